@@ -29,6 +29,8 @@ pub struct PendingMerge {
     pub lineage: Lineage,
     /// The other replicas that have pending batches.
     pub sources: Vec<BrokerId>,
+    /// Whether a replica takes no part, so that it may have records where the result has a gap.
+    pub is_unclean: bool,
 }
 
 impl MetadataImage {
@@ -41,6 +43,7 @@ impl MetadataImage {
             leader_epoch: it.leader_epoch,
             lineage: it.lineage(it.replicas.clone()),
             sources: it.merge_sources().collect(),
+            is_unclean: it.replicas.iter().any(|id| it.report_of(*id).is_none()),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }

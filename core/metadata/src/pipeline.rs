@@ -66,14 +66,20 @@ impl<W> Pipeline<W> {
         }
     }
 
-    /// Like [`new`](Self::new), for a cluster in which several nodes make controller decisions.
+    /// Like [`new`](Self::new), but decisions wait until [`applied`](Self::applied) reports `image`.
+    /// A starting broker waits on an empty decision until its logs are open.
+    #[must_use]
+    pub fn starting(image: Arc<MetadataImage>) -> Self {
+        let committed = [(image.offset(), Vec::new())].into();
+        Self { applied: Offset(i64::MIN), committed, ..Self::new(image) }
+    }
+
+    /// Like [`starting`](Self::starting), for a cluster in which several nodes make controller decisions.
     /// Even a decision without records may be based on stale metadata, so it is checked by
     /// proposing an empty entry that is never written.
     #[must_use]
     pub fn shared(image: Arc<MetadataImage>) -> Self {
-        // A starting broker waits on an empty decision until its logs are open, so `image` counts
-        // as applied only once `applied` reports it.
-        Self { is_shared: true, applied: Offset(i64::MIN), ..Self::new(image) }
+        Self { is_shared: true, ..Self::starting(image) }
     }
 
     /// The offset of the metadata log entry that this node's next proposed entry is based on and

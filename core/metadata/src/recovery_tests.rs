@@ -269,6 +269,7 @@ fn a_merge_delays_a_reassignment_and_an_unclean_election_drops_its_sources() {
     assert_eq!(alter(reassign), (3, true));
     assert_eq!(alter(PartitionOperation::ElectLeader { unclean: true }), (3, true));
     let forced = cluster.merge();
+    assert!(forced.is_unclean && !merging().merge().is_unclean);
     assert_eq!((forced.lineage, forced.sources), (merging().merge().lineage, ids(&[])));
     cluster.end_merge();
     assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[2]));

@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 use std::path::Path;
 
-use ottla_integration::{OttlaCluster, OttlaOptions};
+use ottla_integration::{OttlaCluster, OttlaOptions, tools};
 use ottla_wire::record::BatchIter;
 use rustix::process::Signal;
 
@@ -19,15 +19,17 @@ fn options() -> OttlaOptions {
         .set("replica.high.watermark.checkpoint.interval.ms", 600_000)
 }
 
-fn kill_all(cluster: &mut OttlaCluster) {
-    (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
-    (1..=3).for_each(|id| cluster.node(id).kill());
+const ALL: [u64; 3] = [1, 2, 3];
+
+fn kill(cluster: &mut OttlaCluster, ids: &[u64]) {
+    ids.iter().for_each(|id| cluster.node(*id).signal(Signal::STOP));
+    ids.iter().for_each(|id| cluster.node(*id).kill());
 }
 
-fn cut_power(cluster: &mut OttlaCluster) {
-    kill_all(cluster);
-    for id in 1..=3 {
-        std::fs::write(cluster.node(id).data_dir().join(".boot"), "earlier").expect("written");
+fn cut_power(cluster: &mut OttlaCluster, ids: &[u64]) {
+    kill(cluster, ids);
+    for id in ids {
+        std::fs::write(cluster.node(*id).data_dir().join(".boot"), "earlier").expect("written");
     }
 }
 
@@ -52,7 +54,7 @@ fn restart_without_3(cluster: &mut OttlaCluster) {
 #[test]
 fn two_replicas_that_lost_their_tails_without_a_reboot_wait_for_the_third() {
     let mut cluster = cluster_with_records(&options());
-    kill_all(&mut cluster);
+    kill(&mut cluster, &ALL);
     (1..=2).for_each(|id| lose_tail(&cluster.node(id).data_dir()));
     restart_without_3(&mut cluster);
     cluster.start_again(&[3]);
@@ -63,7 +65,7 @@ fn two_replicas_that_lost_their_tails_without_a_reboot_wait_for_the_third() {
 #[test]
 fn the_advised_unclean_election_picks_the_longest_live_log() {
     let mut cluster = cluster_with_records(&options());
-    cut_power(&mut cluster);
+    cut_power(&mut cluster, &ALL);
     lose_tail(&cluster.node(1).data_dir());
     restart_without_3(&mut cluster);
     let bootstrap = cluster.node(1).bootstrap();
@@ -75,7 +77,7 @@ fn the_advised_unclean_election_picks_the_longest_live_log() {
 #[test]
 fn after_a_power_loss_on_all_the_last_to_return_is_not_trusted() {
     let mut cluster = cluster_with_records(&options());
-    cut_power(&mut cluster);
+    cut_power(&mut cluster, &ALL);
     lose_tail(&cluster.node(3).data_dir());
     cluster.start_again(&[1, 2]);
     cluster.start_again(&[3]);
@@ -98,7 +100,7 @@ fn cluster_with_lost_pages() -> OttlaCluster {
     let mut cluster = cluster_with_records(&options());
     // kcat reads its input in blocks, so each call makes about three batches.
     (1..4).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
-    cut_power(&mut cluster);
+    cut_power(&mut cluster, &ALL);
     for (id, batches) in [(1, &[0, 5, 6][..]), (2, &[1, 3, 5]), (3, &[3, 6])] {
         lose_pages(&cluster.node(id).data_dir(), batches);
     }
@@ -112,6 +114,35 @@ fn replicas_that_lost_different_pages_with_the_power_are_merged() {
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..4 * LINES);
     assert!(cluster.node(3).log().contains("merged the replicas' logs after a power loss"));
+}
+
+/// The offsets that kcat reads, one batch per fetch.
+fn read_offsets(bootstrap: &str) -> Vec<i64> {
+    let mut kcat = tools::kcat().expect("kcat is there");
+    kcat.args(["-b", bootstrap, "-C", "-t", TOPIC, "-e", "-q", "-f", "%o\n"]);
+    let read = kcat.args(["-X", "max.partition.fetch.bytes=1"]).output().expect("kcat runs");
+    String::from_utf8_lossy(&read.stdout).lines().map(|it| it.parse().expect("an offset")).collect()
+}
+
+#[test]
+fn only_the_records_that_no_disk_has_are_lost() {
+    for nodes in [1, 3] {
+        let options = options().set("default.replication.factor", nodes);
+        let mut cluster = OttlaCluster::start(nodes, &options.set("min.insync.replicas", 1));
+        (0..2).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
+        cluster.wait_for_isr(TOPIC, nodes);
+        let segment = cluster.node(1).data_dir().join(format!("{TOPIC}-0/{:020}.log", 0));
+        let content = std::fs::read(segment).expect("readable");
+        let lost = BatchIter::new(&content).flatten().nth(1).expect("several batches").header;
+        let ids: Vec<_> = (1..=nodes as u64).collect();
+        cut_power(&mut cluster, &ids);
+        ids.iter().for_each(|id| lose_pages(&cluster.node(*id).data_dir(), &[1]));
+        cluster.start_again(&ids);
+        cluster.wait_for_isr(TOPIC, nodes);
+        let is_kept = |it: &i64| !(lost.base_offset.0..lost.next_offset().0).contains(it);
+        let expected: Vec<_> = (0..i64::from(2 * LINES)).filter(is_kept).collect();
+        assert_eq!(read_offsets(&cluster.bootstrap()), expected);
+    }
 }
 
 #[test]

@@ -72,7 +72,7 @@ impl ControllerActor {
         self.consensus = Some(consensus);
         self.pipeline = match self.cluster {
             Some(_) => Pipeline::shared(Arc::clone(&image)),
-            None => Pipeline::new(Arc::clone(&image)),
+            None => Pipeline::starting(Arc::clone(&image)),
         };
         tracing::debug!(
             offset = image.offset().0,

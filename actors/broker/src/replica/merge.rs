@@ -31,7 +31,8 @@ use crate::partition::{Replicate, SALVAGE_REPLICA_ID};
 const FETCH_VERSION: i16 = 15;
 const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const BACKOFF: Duration = Duration::from_millis(100);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The number of partitions that fetch at a time, which bounds the memory for responses.
 const MAX_CONCURRENT: usize = 16;
@@ -84,17 +85,21 @@ impl Merger {
     /// `unclean.leader.election.enable` limits the wait for a replica.
     async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
-        let mut deadline_ms = None;
+        let (mut deadline_ms, mut backoff) = (None, MIN_BACKOFF);
         while let Err(Unavailable(source)) = self.merge(&merge).await {
             if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
                 deadline_ms = None;
                 match gives_up(&self.handles.image.load(), &merge, source) {
                     true if source == self.handles.broker_id => break,
-                    true => merge.sources.retain(|id| *id != source),
+                    true => {
+                        merge.sources.retain(|id| *id != source);
+                        merge.is_unclean = true;
+                    }
                     false => {}
                 }
             }
-            sleep(BACKOFF).await;
+            sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(2 * backoff);
         }
         merge
     }
@@ -109,7 +114,9 @@ impl Merger {
         let log = self.handles.partitions.extent(&merge.partition, merge.leader_epoch).await;
         let log = log.map_err(|_| Unavailable(self.handles.broker_id))?;
         let common_end = merge.lineage.common_end(&log);
-        if let Some(last) = log.epochs.last().filter(|_| common_end < log.end) {
+        // Only an earlier attempt has written in the epoch of the merge.
+        let last = log.epochs.last().filter(|it| it.epoch < merge.leader_epoch);
+        if let Some(last) = last.filter(|_| common_end < log.end) {
             self.apply(merge, FollowerAction::Truncate(last.epoch, common_end)).await?;
         }
         let mut result = Ok(());
@@ -117,7 +124,8 @@ impl Merger {
             result = result.and(self.fill_gaps(merge, *source).await);
         }
         result?;
-        self.apply(merge, FollowerAction::Merge(merge.lineage.clone())).await
+        let new_epoch = merge.is_unclean.then_some(merge.leader_epoch);
+        self.apply(merge, FollowerAction::Merge(merge.lineage.clone(), new_epoch)).await
     }
 
     /// Copies the pending batches of `source` that this replica lacks.

@@ -50,8 +50,11 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else {
             return msg.ack.reply.send(Err(NOT_OPEN.into()));
         };
+        let is_abort = is_abort(&msg);
         slot.inbox.push(msg);
         match (slot.inbox.len(), &self.me) {
+            // Another operation would write a queued abort marker on this thread.
+            _ if is_abort => self.write_some(id),
             // A burst shows as a second append within the millisecond, which is gathered again.
             (1, _) if slot.single_write_ms.is_some_and(|at| at < monotonic_ms()) => {
                 self.write_some(id);
@@ -120,6 +123,11 @@ impl StorageActor {
     }
 }
 
+fn is_abort(append: &AppendLog) -> bool {
+    !append.context.origin.is_client()
+        && matches!(&append.records, Records::Untrusted(it) if has_abort_marker(it))
+}
+
 /// The error message for producers when the disk is full.
 const DISK_FULL_MESSAGE: &str =
     "the broker's disk is full: writes are accepted again when there is free space";
@@ -146,8 +154,7 @@ impl Slot {
 
     /// Whether a queued append is an abort marker, whose write waits for an fsync.
     pub(super) fn has_queued_abort(&self) -> bool {
-        let mut internal = self.inbox.iter().filter(|it| !it.context.origin.is_client());
-        internal.any(|it| matches!(&it.records, Records::Untrusted(it) if has_abort_marker(it)))
+        self.inbox.iter().any(is_abort)
     }
 
     /// Writes all queued appends.

@@ -36,6 +36,12 @@ pub(crate) struct FollowLog {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
+impl FollowLog {
+    fn is_merge(&self) -> bool {
+        matches!(self.action, FollowerAction::AddPending(_) | FollowerAction::Merge(..))
+    }
+}
+
 /// Sent by the partition actor to the storage actor: this broker's leader epoch starts at the log
 /// end offset.
 #[derive(Message)]
@@ -73,6 +79,14 @@ impl Handler<BeginEpoch> for StorageActor {
 
 impl StorageActor {
     pub(super) fn begin_epoch(&mut self, msg: &BeginEpoch) {
+        self.write_epoch_start(msg);
+        let has_pending = self.slots.get_mut(msg.log).is_some_and(|it| it.log.pending().is_some());
+        if has_pending && self.close_later.is_none() {
+            self.offload(msg.log, OffloadTask::SettlePending);
+        }
+    }
+
+    fn write_epoch_start(&mut self, msg: &BeginEpoch) {
         // Write the queued appends first, so that they come before the start of the new leader
         // epoch.
         self.write_out(msg.log);
@@ -81,19 +95,19 @@ impl StorageActor {
         if !msg.writes {
             return;
         }
-        let ready = slot.log.end_copy().and_then(|()| slot.log.settle_pending(true));
-        let flush = match ready.and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
-            Ok(None) => return,
-            Ok(Some(info)) => {
-                let reply = ReplyPort::new(drop);
-                let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
-                slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
-            }
-            Err(error) => {
-                self.read_failed(msg.log, error);
-                return;
-            }
-        };
+        let flush =
+            match slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
+                Ok(None) => return,
+                Ok(Some(info)) => {
+                    let reply = ReplyPort::new(drop);
+                    let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
+                    slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
+                }
+                Err(error) => {
+                    self.read_failed(msg.log, error);
+                    return;
+                }
+            };
         self.sweep.touched(msg.log, slot);
         self.handles.used(msg.log, &mut self.slots);
         if flush {
@@ -109,7 +123,7 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
-        if slot.log.check_free_space().is_err() {
+        if !msg.is_merge() && slot.log.check_free_space().is_err() {
             let log = slot.log.log();
             if msg.leader_start.min(log.log_end_offset()) <= log.log_start_offset() {
                 return msg.reply.send(Err(NOT_OPEN));
@@ -175,7 +189,7 @@ impl Slot {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
             | FollowerAction::AddPending(_)
-            | FollowerAction::Merge(_) => true,
+            | FollowerAction::Merge(..) => true,
             FollowerAction::Append(records) => {
                 self.log.ends_inside(records).is_some()
                     || !records.is_empty() && !self.log.matches_source(message.expired)
@@ -203,8 +217,7 @@ impl Slot {
         let (now, mut rolled) = (now(), false);
         // If records at the end of the log were lost in a power failure, first truncate to where
         // the loss begins, so that they are fetched from the leader again.
-        let is_merge =
-            matches!(message.action, FollowerAction::AddPending(_) | FollowerAction::Merge(_));
+        let is_merge = message.is_merge();
         let lost_end = self.log.log().lost_tail_start().filter(|_| !is_merge);
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
@@ -245,11 +258,11 @@ impl Slot {
                 self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
             FollowerAction::AddPending(records) => self.log.add_pending(records),
-            FollowerAction::Merge(lineage) => {
+            FollowerAction::Merge(lineage, new_epoch) => {
                 // The flush that follows a roll also advances the recovery point.
                 rolled = true;
                 let cause = self.truncation(TruncationReason::Diverged);
-                self.log.merge_pending(dir, now, lineage, cause)?;
+                self.log.merge_pending(dir, now, (lineage, *new_epoch), cause)?;
                 self.commits.distrust_below(self.log.log().log_end_offset());
                 Ok(())
             }

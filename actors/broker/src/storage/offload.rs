@@ -88,6 +88,8 @@ pub(super) enum OffloadTask {
     Roll,
     /// Apply a follower action.
     Follow(Box<FollowLog>),
+    /// Give up the pending batches of a log that leads without them.
+    SettlePending,
     /// Replace the log with its future replica in another directory.
     Swap(Box<PendingSwap>),
     /// Replace damaged segments with repaired ones.
@@ -102,6 +104,7 @@ pub(super) enum OffloadResult {
     Retained(Result<(), StorageError>),
     Rolled(Result<bool, StorageError>),
     Followed(Box<Followed>),
+    Settled(Result<(), StorageError>),
     Swapped(Result<(), StorageError>),
     Installed(Installed),
 }
@@ -150,6 +153,7 @@ impl OffloadJob {
         let syncs = match &task {
             OffloadTask::Write => self.slot.has_queued_abort(),
             OffloadTask::Follow(message) => self.slot.may_sync(message),
+            OffloadTask::SettlePending => true,
             _ => false,
         };
         let work = (!syncs).then(|| self.claim.dir.slow_disk_detector().begin(begun));
@@ -160,6 +164,9 @@ impl OffloadJob {
             OffloadTask::Follow(message) => {
                 let followed = self.slot.follow(self.claim.dir.log_dir(), *message);
                 OffloadResult::Followed(Box::new(followed))
+            }
+            OffloadTask::SettlePending => {
+                OffloadResult::Settled(self.slot.log.settle_pending(true))
             }
             OffloadTask::Install(install) => {
                 OffloadResult::Installed(self.slot.install(self.claim.dir.log_dir(), install))
@@ -209,6 +216,7 @@ impl StorageActor {
                 self.publish_damage(id);
                 self.followed(id, *followed);
             }
+            OffloadResult::Settled(result) => _ = result.map_err(|it| self.read_failed(id, it)),
             OffloadResult::Installed(installed) => self.installed(id, installed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
         }

@@ -86,8 +86,9 @@ pub enum FollowerAction {
     TruncateFullyAndStartAt(Offset),
     /// Keep these pending batches of another replica for a merge.
     AddPending(Bytes),
-    /// Append the pending batches of this lineage.
-    Merge(Lineage),
+    /// Append the pending batches of this lineage; from the first gap on in this leader epoch, if
+    /// one is given.
+    Merge(Lineage, Option<LeaderEpoch>),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

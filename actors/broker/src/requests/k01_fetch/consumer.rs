@@ -75,20 +75,21 @@ pub(super) async fn serve(
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);
     }
-    if version <= empty_batches::LAST_VERSION {
-        let is_compacted =
-            |it: &Target| node.partitions.spec(&it.partition).is_some_and(|it| it.log.compact);
-        for ((wanted, found), target) in
-            context.partitions.iter().zip(&mut found).zip(reading.targets())
+    let is_trimmed = |it: &Target| {
+        version <= empty_batches::LAST_VERSION
+            && node.partitions.spec(&it.partition).is_some_and(|it| it.log.compact)
+    };
+    for ((wanted, found), target) in
+        context.partitions.iter().zip(&mut found).zip(reading.targets())
+    {
+        if let Some(slice) = found.as_ref().ok().and_then(|it| it.records.as_ref())
+            && (empty_batches::is_one(slice) && !limits.is_repair()
+                || target.as_ref().is_ok_and(is_trimmed))
+            && Box::pin(empty_batches::skip(&request, &image, wanted, limits, found))
+                .await
+                .is_none()
         {
-            if found.as_ref().is_ok_and(|it| it.records.is_some())
-                && target.as_ref().is_ok_and(is_compacted)
-                && Box::pin(empty_batches::skip(&request, &image, wanted, limits, found))
-                    .await
-                    .is_none()
-            {
-                return;
-            }
+            return;
         }
     }
     let mut budget = Budget::new(limits.max_bytes);

@@ -1,8 +1,11 @@
-//! Keeps runs of empty batches from consumers of Fetch versions 4 to 10.
+//! Keeps empty batches from consumers that cannot get past them.
 //!
 //! Compaction leaves up to five batch headers of each producer, so that a new replica recognises
-//! every retry. Kafka leaves one. The reader of kafka-go, which uses these versions, fails on two
-//! in a row. So a response starts behind such a run, or ends before it.
+//! every retry. Kafka leaves one. The reader of kafka-go, which uses Fetch versions 4 to
+//! 10, fails on two in a row. So a response starts behind such a run, or ends before it.
+//!
+//! KafkaJS does not advance over a response that has nothing but an empty batch, such as the one
+//! that takes the offsets lost in a power loss. In any version, the read then continues behind it.
 
 use ottla_log::partition::FetchRequestPartition;
 use ottla_log::storage::LogSlice;
@@ -24,7 +27,12 @@ const WINDOW: u32 = 16 << 10;
 /// The most reads of one partition for one fetch.
 const MAX_READS: usize = 256;
 
-/// Trims what was `found` in a compacted partition, and reads on while that has only empty batches.
+/// Whether `slice` is a single empty batch.
+pub(super) fn is_one(slice: &LogSlice) -> bool {
+    slice.length as usize == BatchHeader::SIZE
+}
+
+/// Trims what was `found` in a partition, and reads on while that has only empty batches.
 /// Returns `None` if the broker is stopping.
 pub(super) async fn skip(
     request: &Request,

@@ -75,14 +75,14 @@ impl PartitionLog {
     }
 
     /// Checks that the directory accepts replicated records for this log. Internal topics are still
-    /// replicated while client records are rejected.
+    /// replicated while client records are rejected, and pending batches are still restored.
     ///
     /// # Errors
     /// Fails if the directory is offline or low on space.
     pub fn check_free_space(&self) -> Result<(), StorageError> {
         let health = self.log.health();
-        let is_own = is_internal_topic(&self.log.partition().topic);
-        if is_own && !health.is_full() { health.check() } else { health.check_free_space() }
+        let is_urgent = is_internal_topic(&self.log.partition().topic) || self.pending.is_some();
+        if is_urgent && !health.is_full() { health.check() } else { health.check_free_space() }
     }
 
     /// The base offset of the first fetched batch, if this log ends inside that batch. The log

@@ -116,13 +116,16 @@ impl PartitionLog {
     /// Appends the pending batches that belong to `lineage`, of which this log must be a prefix.
     /// Blocks on reading them and on fsync. May be repeated after a failure.
     ///
+    /// If a replica that takes no part may have the lost offsets, all batches from the first gap on
+    /// get `new_epoch`, so that it truncates its log there when it returns.
+    ///
     /// # Errors
     /// Fails on a log directory error.
     pub fn merge_pending(
         &mut self,
         dir: &LogDir,
         now: Tick,
-        lineage: &Lineage,
+        (lineage, new_epoch): (&Lineage, Option<LeaderEpoch>),
         cause: Truncation,
     ) -> Result<(), StorageError> {
         let Some(pending) = self.pending.clone() else { return Ok(()) };
@@ -141,19 +144,23 @@ impl PartitionLog {
         };
         let (from, mut lost) = (self.log.log_end_offset(), 0);
         let mut reader = self.reader(&pending, &lineage);
-        while let Some((first, records)) = reader.read(dir)? {
+        while let Some((first, mut records)) = reader.read(dir)? {
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
                 self.truncate_fully_and_start_at(dir, now, base, cause)?;
             }
-            // The later epoch makes a follower truncate what it has at these offsets.
-            lost += self.skip_to(now, first.base_offset, first.partition_leader_epoch, &commits)?;
+            // A gap has the epoch of what follows, so that a follower truncates a stale tail.
+            let epoch = new_epoch.unwrap_or(first.partition_leader_epoch);
+            lost += self.skip_to(now, first.base_offset, epoch, &commits)?;
+            if new_epoch.is_some() && self.last_epoch() == new_epoch {
+                records = in_epoch(&records, epoch);
+            }
             if let Some(damage) = self.append_as_follower(now, &records)?.corruption {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
             }
         }
-        if let Some(epoch) = lost_tail.and(self.last_epoch()) {
+        if let Some(epoch) = lost_tail.and(new_epoch.or(self.last_epoch())) {
             lost += self.skip_to(now, reached, epoch, &commits)?;
         }
         self.advance_log_start(start.min(self.log.log_end_offset()))?;
@@ -254,6 +261,16 @@ impl PartitionLog {
         self.append_as_follower(now, &batches)?;
         Ok(base_offset.0 - start.0)
     }
+}
+
+/// Copies `records` with another leader epoch, which their checksums do not cover.
+fn in_epoch(records: &[u8], partition_leader_epoch: LeaderEpoch) -> Vec<u8> {
+    let mut copy = Vec::with_capacity(records.len());
+    for batch in BatchIter::new(records).map_while(Result::ok) {
+        copy.extend(BatchHeader { partition_leader_epoch, ..batch.header }.encode());
+        copy.extend(batch.payload());
+    }
+    copy
 }
 
 #[cfg(test)]

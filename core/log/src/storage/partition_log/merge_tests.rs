@@ -85,7 +85,7 @@ impl Replica {
     }
 
     fn try_merge(&mut self, lineage: &Lineage) -> Result<(), StorageError> {
-        self.log.merge_pending(&self.dir, NOW, lineage, TruncationReason::Diverged.into())
+        self.log.merge_pending(&self.dir, NOW, (lineage, None), TruncationReason::Diverged.into())
     }
 
     fn merged(mut self) -> Self {
@@ -155,6 +155,15 @@ fn other_replicas_fill_the_gaps_also_where_the_epoch_changes() {
     replica.copy_from(&source, &lineage);
     replica.try_merge(&lineage).unwrap();
     assert_eq!(replica.content(), "0000-111");
+}
+
+#[test]
+fn an_unclean_merge_begins_a_new_epoch_at_the_first_gap() {
+    let mut replica = plain_log(&[2]);
+    let (lineage, cause) = (replica.lineage(), TruncationReason::Diverged.into());
+    replica.log.merge_pending(&replica.dir, NOW, (&lineage, Some(LeaderEpoch(5))), cause).unwrap();
+    assert_eq!(replica.content(), "00-55555");
+    assert_eq!(replica.log.truncation_offset(LeaderEpoch(1), Offset(8)), Offset(2));
 }
 
 #[test]
