@@ -82,6 +82,14 @@ fn a_log_that_lost_a_page_before_its_start_offset_is_merged() {
 }
 
 #[test]
+fn a_single_broker_keeps_what_follows_a_lost_page_and_moves_a_log_with_a_lost_tail() {
+    use Fault::{Dirs, Kill, Power, Restart, SlowDisk};
+    for seed in [7, 139] {
+        assert_seed_holds(seed, 1, &[Kill, Power, Restart, SlowDisk, Dirs]);
+    }
+}
+
+#[test]
 fn groups_and_queues_hold_under_all_faults_and_are_reproducible() {
     let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Groups, Workload::Queues]);
     let [first, second, _] = [1, 1, 3].map(|machines| {

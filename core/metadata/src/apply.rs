@@ -246,6 +246,9 @@ impl MetadataImage {
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
         let was_merging = self.is_merging(r.topic_id, r.partition_id);
+        let elected = r.leader.filter(|id| id.0 >= 0 && !was_merging);
+        let before = self.partition_ref(r.topic_id, r.partition_id).zip(elected);
+        let merge_state = before.and_then(|(it, leader)| it.recovery_after_election(leader));
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();
         let partition = usize::try_from(r.partition_id)
@@ -266,9 +269,8 @@ impl MetadataImage {
         if r.recovery.is_some() {
             let remains = |it: &&ReplicaRecovery| !has_leader || !it.awaited.is_empty();
             self.set_recovery(key, r.recovery.as_ref().filter(remains));
-        } else if has_leader && self.recoveries.contains_key(&key) {
-            let partition = self.partition_ref(r.topic_id, r.partition_id);
-            self.set_recovery(key, partition.and_then(|it| it.recovery_during_merge()).as_ref());
+        } else if has_leader && !was_merging && self.recoveries.contains_key(&key) {
+            self.set_recovery(key, merge_state.as_ref());
         }
         if self.is_merging(r.topic_id, r.partition_id)
             && let Some(partition) =

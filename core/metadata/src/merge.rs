@@ -93,11 +93,6 @@ impl PartitionRef<'_> {
         self.leader == replica && self.is_merging()
     }
 
-    /// Whether any replica has reported pending batches.
-    pub(super) fn has_pending(&self) -> bool {
-        self.replicas.iter().any(|id| self.has_pending_on(*id))
-    }
-
     fn has_pending_on(&self, replica: BrokerId) -> bool {
         self.report_of(replica).is_some_and(|log| !log.pending.is_empty())
     }
@@ -108,9 +103,9 @@ impl PartitionRef<'_> {
 
     /// Whether pending batches may be the last copies of committed records.
     pub(super) fn needs_merge(&self) -> bool {
-        self.image.recovery(self.topic.id, self.index).is_some_and(|it| !it.awaited.is_empty())
-            && self.has_pending()
-            && (self.has_leader() || !self.has_available_elr())
+        let has_complete = || self.complete_replicas().any(|id| self.is_available(id));
+        self.replicas.iter().any(|id| self.has_pending_on(*id))
+            && (self.has_leader() || !has_complete())
     }
 
     /// The lineage of the logs that `replicas` have reported.
@@ -131,10 +126,16 @@ impl PartitionRef<'_> {
         replicas.into_iter().rev().max_by_key(common_end)
     }
 
-    /// The recovery state that remains after the election of the current leader.
-    pub(super) fn recovery_during_merge(&self) -> Option<ReplicaRecovery> {
-        let mut recovery = self.needs_merge().then(|| self.recovery())?;
+    /// The recovery state that remains if `leader` is elected now.
+    pub(super) fn recovery_after_election(&self, leader: BrokerId) -> Option<ReplicaRecovery> {
+        let is_complete = self.complete_replicas().any(|id| id == leader);
+        let merges = self.needs_merge() && !is_complete && self.report_of(leader).is_some();
+        let mut recovery = merges.then(|| self.recovery())?;
         recovery.reports.retain(|report| self.is_available(report.replica));
+        if recovery.awaited.is_empty() {
+            // An unclean election: if the merge is interrupted, any replica may be the best.
+            recovery.awaited.clone_from(&self.replicas);
+        }
         Some(recovery)
     }
 

@@ -66,7 +66,7 @@ impl<W> Pipeline<W> {
         }
     }
 
-    /// Like [`new`](Self::new), but decisions wait until [`applied`](Self::applied) reports `image`.
+    /// Like [`new`](Self::new), but decisions wait until `image` is [applied](Self::applied).
     /// A starting broker waits on an empty decision until its logs are open.
     #[must_use]
     pub fn starting(image: Arc<MetadataImage>) -> Self {
@@ -74,7 +74,7 @@ impl<W> Pipeline<W> {
         Self { applied: Offset(i64::MIN), committed, ..Self::new(image) }
     }
 
-    /// Like [`starting`](Self::starting), for a cluster in which several nodes make controller decisions.
+    /// Like [`starting`](Self::starting), for a cluster in which several nodes make decisions.
     /// Even a decision without records may be based on stale metadata, so it is checked by
     /// proposing an empty entry that is never written.
     #[must_use]

@@ -240,7 +240,7 @@ impl<'a> PartitionRef<'a> {
     }
 
     /// An ELR member has every committed record, so no absent replica or merge is needed.
-    pub(super) fn has_available_elr(&self) -> bool {
+    fn has_available_elr(&self) -> bool {
         self.elr().iter().any(|id| self.is_available(*id))
     }
 
@@ -320,10 +320,6 @@ impl<'a> PartitionRef<'a> {
             isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
         }
         let mut record = self.change();
-        if self.has_pending() && !self.needs_merge() {
-            // The election empties the ELR, which would make a merge seem necessary.
-            record.recovery = Some(ReplicaRecovery::default());
-        }
         record.leader = Some(*isr.first().filter(|_| is_due)?);
         self.set_isr(&mut record, &isr, &self.replicas);
         Some(record)

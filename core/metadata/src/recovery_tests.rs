@@ -198,6 +198,24 @@ fn being_elected_to_merge_does_not_make_a_stale_tail_committed() {
 }
 
 #[test]
+fn an_unclean_election_merges_while_the_last_isr_member_is_down() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    [2, 3].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+    cluster.fence(&[1]);
+    cluster.report_log(2, with_hole(50, 0, 60..300));
+    cluster.report_log(3, with_hole(100, 0, 110..250));
+    let mut returned = cluster.clone();
+    returned.restart(1, LogCondition::Intact, &before);
+    assert_eq!((returned.leader(), returned.0.recovery(TOPIC, 0)), (1, None));
+
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[election]).records);
+    let merge = cluster.merge();
+    assert_eq!((cluster.leader(), merge.sources, merge.is_unclean), (3, ids(&[2]), true));
+}
+
+#[test]
 fn an_only_replica_with_pending_batches_merges_before_it_leads() {
     let mut cluster = Cluster::new(1);
     let operation = PartitionOperation::Reassign { target: Some(ids(&[1])), keeps_count: false };

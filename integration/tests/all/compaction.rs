@@ -255,7 +255,10 @@ fn fetch_version_10_gets_no_run_of_empty_batches() {
         let records = response.responses[0].partitions[0].records.clone().unwrap_or_default();
         BatchIter::new(&records).flatten().map(|it| it.header.base_offset.0).collect()
     };
-    assert!(batches(11, 0, 1)[0] < 120, "the log has no empty batch");
+    let oldest = std::fs::read(broker.data_dir().join(format!("t-0/{:020}.log", 0))).expect("read");
+    let first = BatchIter::new(&oldest).flatten().next().expect("a batch");
+    assert_eq!(first.header.records_count, 0, "the log has no empty batch");
+    assert_eq!(batches(11, 0, 1), [120], "a response of one empty batch");
     assert_eq!((batches(10, 0, 1), batches(10, 121, 1)), (vec![120], vec![241]));
     // A single empty batch may follow, if it ends a segment.
     assert!(matches!(batches(10, 0, 1 << 20)[..], [120] | [120, _]));

@@ -2,7 +2,7 @@
 //! them all.
 
 use std::fs::OpenOptions;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ottla_integration::{OttlaCluster, OttlaOptions, tools};
 use ottla_wire::record::BatchIter;
@@ -33,9 +33,13 @@ fn cut_power(cluster: &mut OttlaCluster, ids: &[u64]) {
     }
 }
 
+fn segment(data: &Path, topic: &str) -> PathBuf {
+    data.join(format!("{topic}-0/00000000000000000000.log"))
+}
+
 /// Removes the second half of the partition's log, from the middle of a batch on.
 fn lose_tail(data: &Path) {
-    let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
+    let segment = segment(data, TOPIC);
     let file = OpenOptions::new().write(true).open(&segment).expect("a segment");
     let half = file.metadata().expect("a size").len() / 2;
     let content = std::fs::read(&segment).expect("readable");
@@ -86,8 +90,8 @@ fn after_a_power_loss_on_all_the_last_to_return_is_not_trusted() {
 }
 
 /// Zeroes a part of each of the partition's batches with these indexes.
-fn lose_pages(data: &Path, batches: &[usize]) {
-    let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
+pub(crate) fn lose_pages(data: &Path, topic: &str, batches: &[usize]) {
+    let segment = segment(data, topic);
     let mut content = std::fs::read(&segment).expect("readable");
     let positions: Vec<_> = BatchIter::new(&content).flatten().map(|it| it.position).collect();
     batches.iter().for_each(|index| content[positions[*index]..][..40].fill(0));
@@ -102,7 +106,7 @@ fn cluster_with_lost_pages() -> OttlaCluster {
     (1..4).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
     cut_power(&mut cluster, &ALL);
     for (id, batches) in [(1, &[0, 5, 6][..]), (2, &[1, 3, 5]), (3, &[3, 6])] {
-        lose_pages(&cluster.node(id).data_dir(), batches);
+        lose_pages(&cluster.node(id).data_dir(), TOPIC, batches);
     }
     cluster
 }
@@ -131,18 +135,33 @@ fn only_the_records_that_no_disk_has_are_lost() {
         let mut cluster = OttlaCluster::start(nodes, &options.set("min.insync.replicas", 1));
         (0..2).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
         cluster.wait_for_isr(TOPIC, nodes);
-        let segment = cluster.node(1).data_dir().join(format!("{TOPIC}-0/{:020}.log", 0));
+        let segment = segment(&cluster.node(1).data_dir(), TOPIC);
         let content = std::fs::read(segment).expect("readable");
         let lost = BatchIter::new(&content).flatten().nth(1).expect("several batches").header;
         let ids: Vec<_> = (1..=nodes as u64).collect();
         cut_power(&mut cluster, &ids);
-        ids.iter().for_each(|id| lose_pages(&cluster.node(*id).data_dir(), &[1]));
+        ids.iter().for_each(|id| lose_pages(&cluster.node(*id).data_dir(), TOPIC, &[1]));
         cluster.start_again(&ids);
         cluster.wait_for_isr(TOPIC, nodes);
         let is_kept = |it: &i64| !(lost.base_offset.0..lost.next_offset().0).contains(it);
         let expected: Vec<_> = (0..i64::from(2 * LINES)).filter(is_kept).collect();
         assert_eq!(read_offsets(&cluster.bootstrap()), expected);
     }
+}
+
+#[test]
+fn an_unclean_election_merges_the_running_replicas_and_the_third_follows_them() {
+    let mut cluster = cluster_with_lost_pages();
+    restart_without_3(&mut cluster);
+    let bootstrap = cluster.node(1).bootstrap();
+    command_output("leader-election --election-type unclean --all-topic-partitions", &bootstrap);
+    cluster.wait_for_isr(TOPIC, 2);
+    assert_eq!(read_offsets(&bootstrap).last(), Some(&(4 * i64::from(LINES) - 1)));
+    cluster.start_again(&[3]);
+    cluster.wait_for_isr(TOPIC, 3);
+    let [one, two, three] =
+        ALL.map(|id| std::fs::read(segment(&cluster.node(id).data_dir(), TOPIC)).expect("read"));
+    assert!(one == two && two == three, "the replicas differ");
 }
 
 #[test]

@@ -422,6 +422,24 @@ fn a_transaction_that_lost_its_marker_keeps_its_outcome_when_the_producer_contin
     }
 }
 
+#[test]
+fn a_transaction_whose_marker_was_on_a_lost_page_keeps_its_outcome() {
+    for commit in [true, false] {
+        let mut broker = broker_with_topic(options());
+        let mut producer = Producer::init(broker.port(), "tx");
+        for commit in [commit, !commit] {
+            assert_eq!(producer.write(12, broker.port(), "t"), 0);
+            let end = producer.commit_request().with_committed(commit);
+            producer.epoch =
+                producer.coordinator().call(5, &end).expect("a response").producer_epoch;
+            producer.wait_for_state(if commit { "CompleteCommit" } else { "CompleteAbort" });
+        }
+        lose_power(&mut broker, |data| crate::replica_recovery::lose_pages(data, "t", &[1]));
+        assert_eq!(markers(&broker.data_dir(), "t"), [commit, !commit]);
+        wait_for_stable_offset(broker.port(), "t", 4);
+    }
+}
+
 /// Runs `lose` on the files of a killed broker, and starts it as after a power loss.
 fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
     broker.kill();

@@ -354,7 +354,8 @@ impl PartitionActor {
             let epoch = self.machine.leader_epoch();
             let writes = writes && self.machine.admit(1).is_ok();
             self.marked_epoch = writes.then_some(epoch);
-            self.tell_log(move |log| BeginEpoch { log, epoch, writes });
+            let is_replicated = self.cell.spec.load().leadership.is_replicated();
+            self.tell_log(move |log| BeginEpoch { log, epoch, is_replicated, writes });
         }
     }
 }

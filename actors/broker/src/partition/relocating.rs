@@ -148,6 +148,8 @@ impl Handler<SwapResult> for PartitionActor {
             SwapResult::Swapped => self.attach(ctx),
             SwapResult::RetryLater(leaving) => {
                 self.finish_relocation(Relocated::RetryLater(leaving.copy));
+                // A lost tail must be marked first, which no follower prompts on an only replica.
+                self.begin_epoch(true);
                 self.stop_if_requested(ctx);
             }
             SwapResult::Failed => {

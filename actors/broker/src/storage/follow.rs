@@ -49,6 +49,7 @@ impl FollowLog {
 pub(crate) struct BeginEpoch {
     pub(crate) log: LogId,
     pub(crate) epoch: LeaderEpoch,
+    pub(crate) is_replicated: bool,
     /// Whether the log may also append the batch that marks the offsets of records lost from its
     /// end, for example in a power failure.
     pub(crate) writes: bool,
@@ -91,7 +92,7 @@ impl StorageActor {
         // epoch.
         self.write_out(msg.log);
         let Some(slot) = self.slots.get_mut(msg.log) else { return };
-        slot.log.begin_epoch(msg.epoch);
+        slot.log.begin_epoch(msg.epoch, msg.is_replicated);
         if !msg.writes {
             return;
         }

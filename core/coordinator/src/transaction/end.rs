@@ -38,7 +38,9 @@ impl TransactionCoordinator {
         if known.state != Ongoing {
             // A decision that kept the epoch is retried with that epoch.
             let kept_epoch = end.version == V1 || end.commit && known.version == V1;
-            if kept_epoch && outcome == Some(end.commit) {
+            // librdkafka aborts the transaction that a retired id was not allowed to start.
+            let was_refused = end.version == V1 && !end.commit && self.is_retired(end.producer.id);
+            if kept_epoch && outcome == Some(end.commit) || was_refused {
                 return Ok(Step::Respond(Response::Producer(end.producer)));
             }
             // Version 2 may abort without an open transaction: the producer cannot know whether a

@@ -2,7 +2,8 @@
 //!
 //! Recovery ends a log at its first lost page and moves the later batches to `.log.aside.pending`
 //! files. If no replica is known to be complete, the elected one merges these files of all replicas
-//! into its log. Otherwise they become ordinary `.log.aside` files.
+//! into its log. Otherwise they are fetched from the leader again, and the files are deleted. If
+//! the leader lacks some, the files become ordinary `.log.aside` files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -95,10 +96,10 @@ impl PendingBatches {
         ranges
     }
 
-    /// Whether a log that is merged along `lineage` has all of these batches.
-    pub(super) fn is_within(&self, lineage: &Lineage) -> bool {
-        let covers = |it: &EpochRange, run: EpochRange| it.epoch == run.epoch && run.end <= it.end;
-        self.runs.iter().all(|run| lineage.ranges().iter().any(|it| covers(it, run.range)))
+    /// Whether every run of adjacent batches can be read and passes `test`. Blocks on reading them.
+    pub(super) fn all(&self, disk: &dyn Disk, mut test: impl FnMut(&[u8]) -> bool) -> bool {
+        let read = |run: &Run| run.slice(disk)?.read_to_vec();
+        self.runs.iter().all(|run| read(run).is_ok_and(|records| test(&records)))
     }
 
     /// The parts of `lineage` from offset `from` on that these files lack.
@@ -136,10 +137,14 @@ impl PendingBatches {
 }
 
 impl Run {
-    fn find(&self, disk: &dyn Disk, wanted: EpochRange) -> io::Result<Option<LogSlice>> {
+    fn slice(&self, disk: &dyn Disk) -> io::Result<LogSlice> {
         let file = disk.open(&self.path, OpenMode::Read)?;
         let (position, segment_base_offset) = (self.position.into(), self.range.start);
-        let mut slice = LogSlice { file, position, length: self.bytes, segment_base_offset };
+        Ok(LogSlice { file, position, length: self.bytes, segment_base_offset })
+    }
+
+    fn find(&self, disk: &dyn Disk, wanted: EpochRange) -> io::Result<Option<LogSlice>> {
+        let mut slice = self.slice(disk)?;
         let bytes = slice.read_to_vec()?;
         slice.length = 0;
         for batch in BatchIter::new(&bytes) {

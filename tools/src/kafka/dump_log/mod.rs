@@ -196,7 +196,7 @@ fn dump(
     Ok(())
 }
 
-/// Whether a file holds batches that a broker removed from a log but kept: `.log.aside[.pending][.N]`.
+/// Whether a file holds batches that a broker took from a log: `.log.aside[.pending][.N]`.
 fn is_quarantined(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.split_once(".log.aside").is_some_and(|(_, rest)| {

@@ -6,10 +6,14 @@
 //!
 //! KafkaJS does not advance over a response that has nothing but an empty batch, such as the one
 //! that takes the offsets lost in a power loss. In any version, the read then continues behind it.
+//! If nothing follows yet, kafka-go would start again at offset 1, so it does not get that batch.
+
+use std::sync::atomic::Ordering;
 
 use ottla_log::partition::FetchRequestPartition;
 use ottla_log::storage::LogSlice;
 use ottla_metadata::MetadataImage;
+use ottla_runtime::monotonic_ms;
 use ottla_wire::base::Offset;
 use ottla_wire::record::BatchHeader;
 
@@ -23,6 +27,9 @@ pub(super) const LAST_VERSION: i16 = 10;
 
 /// The bytes that are read at a time. A longer range is searched on a worker thread.
 const WINDOW: u32 = 16 << 10;
+
+/// How long the next fetch waits after one that has found only lost offsets.
+const GAP_PAUSE_MS: u64 = 20;
 
 /// The most reads of one partition for one fetch.
 const MAX_READS: usize = 256;
@@ -44,11 +51,17 @@ pub(super) async fn skip(
     for reads in 1.. {
         let Ok(outcome) = found else { break };
         let Some(slice) = outcome.records.take() else { break };
-        let Trimmed { slice, empty_until } = match slice.length <= WINDOW {
+        let Trimmed { slice, empty_until, is_gap } = match slice.length <= WINDOW {
             true => trim(slice),
             false => run_on_worker(move || trim(slice)).await.ok()?,
         };
-        outcome.records = Some(slice);
+        let is_last = is_gap && empty_until >= Some(outcome.limit);
+        if is_last {
+            // A consumer that does not advance fetches again at once.
+            let pause_ms = limits.max_wait_ms.min(GAP_PAUSE_MS);
+            request.session.next_fetch_ms.fetch_max(monotonic_ms() + pause_ms, Ordering::Relaxed);
+        }
+        outcome.records = (!is_last || request.header.version > LAST_VERSION).then_some(slice);
         let next = empty_until.filter(|next| *next < outcome.limit && reads < MAX_READS);
         let Some(fetch_offset) = next else { break };
         let wanted = [FetchRequestPartition { fetch_offset, ..wanted.clone() }];
@@ -66,6 +79,8 @@ struct Trimmed {
     slice: LogSlice,
     /// The offset after the range if all its batches are empty. `slice` is then the last of them.
     empty_until: Option<Offset>,
+    /// Whether that last batch has no producer, and so stands for lost offsets.
+    is_gap: bool,
 }
 
 /// Removes the empty batches at the start, and everything from the next two in a row on. What
@@ -74,6 +89,7 @@ fn trim(mut slice: LogSlice) -> Trimmed {
     let (mut window, mut window_start) = (Vec::new(), 0);
     let (mut at, mut start, mut end) = (0, 0, slice.length);
     let (mut previous_empty, mut empty_until, mut has_records) = (None, None, false);
+    let mut is_gap = false;
     while at < end {
         if (at - window_start) as usize + BatchHeader::SIZE > window.len() {
             let (position, length) = (slice.position + u64::from(at), WINDOW.min(end - at));
@@ -86,6 +102,7 @@ fn trim(mut slice: LogSlice) -> Trimmed {
         let is_empty = header.records_count == 0 && header.size_in_bytes() == BatchHeader::SIZE;
         if !has_records {
             (start, empty_until) = (at, is_empty.then(|| header.next_offset()));
+            is_gap = is_empty && !header.has_producer_id();
         } else if let Some(previous) = previous_empty.filter(|_| is_empty) {
             end = previous;
         }
@@ -94,5 +111,5 @@ fn trim(mut slice: LogSlice) -> Trimmed {
         at = at.saturating_add(u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX));
     }
     (slice.position, slice.length) = (slice.position + u64::from(start), end - start);
-    Trimmed { slice, empty_until }
+    Trimmed { slice, empty_until, is_gap }
 }

@@ -46,6 +46,7 @@ fn version_1_ends_its_transaction_after_a_loss_but_starts_no_other() {
     assert_eq!(h.producer(end(old, true, V1)), old);
     h.write_markers();
     h.rejects(add(old, &[0], AddMode::Add(V1)), E::UnknownProducerId);
+    assert_eq!(h.producer(end(old, false, V1)), old);
     let new = h.producer(init(ID, Some(old)));
     assert_eq!(h.ask(add(new, &[0], AddMode::Add(V1))), ADDED);
 }

@@ -72,7 +72,7 @@ pub enum FindingKind {
         from: Offset,
         /// The next readable offset; `None` at the end of the log.
         next: Option<Offset>,
-        /// Whether this is the torn tail of a log that was being written.
+        /// Whether this is the torn tail of a log that was being written, or a lost unsynced page.
         torn: bool,
     },
     /// The file has more corrupt ranges than are reported.
@@ -160,6 +160,10 @@ impl FindingKind {
                 "start the broker with the node.id of these logs, or restore meta.properties"
             }
             Self::Stray => "delete it when you are sure that its records are not needed",
+            Self::Batches { torn: true, next: Some(_), .. } => {
+                "start all replicas: this range was not synced before a power loss, and recovery \
+                 keeps every record that any of them has"
+            }
             Self::Batches { torn: true, .. } => {
                 "no action needed: the broker truncates the torn tail during recovery"
             }
@@ -223,7 +227,7 @@ impl fmt::Display for FindingKind {
             Self::Unclean => f.write_str("the directory was not shut down cleanly"),
             Self::NoMeta => f.write_str("there are logs, but no meta.properties"),
             Self::Stray => f.write_str("a stray log that belongs to no topic"),
-            Self::Batches { position, problem, bytes, torn: true, .. } => {
+            Self::Batches { position, problem, bytes, torn: true, next: None, .. } => {
                 write!(f, "{problem} at byte {position}; {bytes} bytes from there to the end")
             }
             Self::Batches { position, problem, bytes, from, next, .. } => {

@@ -20,7 +20,7 @@ pub(crate) use corruption::{LogCorruption, find_corruption};
 pub use finding::{Finding, FindingKind, Severity};
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint};
+use super::dir::{CLEAN_SHUTDOWN, LOCK, boot_has_changed, read_checkpoint};
 use super::names::{self, DirKind, METADATA_LOG_DIR};
 use super::{Checkpoint, Disk, LogDir, MetaProperties, StorageError};
 
@@ -50,6 +50,8 @@ struct Context<'a> {
     /// cleanly.
     may_be_torn: bool,
     in_use: bool,
+    /// The recovery points, if the next start will recover the logs from a power loss.
+    recovery_points: Option<BTreeMap<TopicPartition, Offset>>,
     /// The first offset of each log that the cleaner has not passed.
     first_dirty: BTreeMap<TopicPartition, Offset>,
     /// A progress callback that receives the segment bytes processed since its last call.
@@ -136,7 +138,10 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
     // `checkpoints` reports a file that cannot be read.
     let first_dirty = read_checkpoint(disk, path, Checkpoint::Cleaner).unwrap_or_default();
     let may_be_torn = in_use || !clean;
-    let mut context = Context { disk, partition, may_be_torn, in_use, first_dirty, read };
+    let recovery_points = (!in_use && !clean && boot_has_changed(disk, path))
+        .then(|| read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default());
+    let mut context =
+        Context { disk, partition, may_be_torn, in_use, recovery_points, first_dirty, read };
     let mut ends = BTreeMap::new();
     for (partition, dir) in logs {
         context.partition = partition.clone();

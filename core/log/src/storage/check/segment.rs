@@ -128,7 +128,10 @@ impl SegmentFindings {
     ) {
         for corruption in &self.corruptions {
             let next = corruption.next.or(segment_behind);
-            let torn = next.is_none() && context.may_be_torn;
+            let points = context.recovery_points.as_ref();
+            let is_unsynced =
+                points.is_some_and(|it| it.get(&context.partition) <= Some(&corruption.from));
+            let torn = next.is_none() && context.may_be_torn || is_unsynced;
             // A write in progress on a running broker is not corruption.
             if torn && context.in_use {
                 continue;

@@ -213,6 +213,23 @@ fn a_locked_directory_is_reported() {
 }
 
 #[test]
+fn an_unsynced_page_that_a_power_loss_took_is_left_to_recovery() {
+    let fixture = Fixture::new(false);
+    fixture.write(&fixture.file(fixture.segments[1], names::LOG), 0, &[0; 100]);
+    let severities = || -> Vec<_> {
+        let findings = fixture.check().findings.into_iter();
+        findings
+            .filter(|it| matches!(it.kind, FindingKind::Batches { .. }))
+            .map(|it| it.severity)
+            .collect()
+    };
+    fixture.write(&fixture.dir.path().join(".boot"), 0, b"earlier");
+    assert_eq!(severities(), [Severity::Error], "below the recovery point");
+    RealDisk.remove_file(&fixture.dir.path().join("recovery-point-offset-checkpoint")).unwrap();
+    assert_eq!(severities(), [Severity::Warning]);
+}
+
+#[test]
 fn corruption_torn_tails_and_gaps_are_distinguished() {
     let fixture = Fixture::new(true);
     let dir = fixture.dir.path().join("t-0");

@@ -61,7 +61,7 @@ impl Boot {
 }
 
 /// Whether the machine has rebooted or the disk has failed since the directory was last recovered.
-pub(super) fn has_changed(disk: &dyn Disk, dir: &Path) -> bool {
+pub(in crate::storage) fn has_changed(disk: &dyn Disk, dir: &Path) -> bool {
     let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
     !before.is_empty() && disk.boot_id().is_some_and(|now| now != before.trim())
 }

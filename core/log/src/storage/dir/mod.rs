@@ -17,6 +17,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+pub(super) use boot::has_changed as boot_has_changed;
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;

@@ -484,8 +484,8 @@ fn keep_after(
         tracing::warn!(
             partition = %open.partition,
             file = %kept.path.display(),
-            "a power loss destroyed the unsynced offsets {} to {}, so the log ends there; the \
-             later records were kept in a file",
+            "this replica lost the unsynced offsets {} to {} with the power, so its log ends there \
+             for now; the later records were kept in a file",
             hole.from, next.plus(-1)
         );
     }

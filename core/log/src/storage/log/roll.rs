@@ -133,7 +133,8 @@ impl Log {
         }
         tracing::warn!(
             partition = %self.partition, found_upto = %self.next_offset, next_offset = %from,
-            "log tail is lost: skipping its offsets, new records start at next_offset"
+            "log tail is lost: new records start at next_offset, and the offsets before it are \
+             skipped unless a replica or a pending file has them"
         );
         self.roll_at(now, from)?;
         self.lost_from = Some(self.next_offset);

@@ -121,13 +121,12 @@ impl PartitionLog {
         done: &mut Replicated,
     ) -> Result<(), StorageError> {
         let Run { from, metas, producers, bytes, epoch } = std::mem::take(run);
-        let (Some(first), Some(batches)) = (metas.first(), records.get(from..from + bytes)) else {
+        let Some(batches) = records.get(from..from + bytes).filter(|_| !metas.is_empty()) else {
             return Ok(());
         };
-        // Compaction may have removed the first batches of the epoch. If it started too late here,
-        // a replica that has older, diverging records in the gap would never be told to truncate.
-        let is_compacted = self.log.config().compact;
-        let start = if is_compacted { self.log.log_end_offset() } else { first.base_offset };
+        // Compaction or a power loss may have removed the first batches of the epoch. If it started
+        // too late here, a replica with older records in the gap would never be told to truncate.
+        let start = self.log.log_end_offset();
         let has_abort = producers.iter().any(|(_, marker)| marker.is_some_and(|it| !it.commit));
         let aborts =
             abort_markers(if has_abort { batches } else { &[] }).collect::<Vec<_>>().concat();
@@ -155,9 +154,14 @@ impl PartitionLog {
     /// Starts a leader epoch at the log end offset when this broker becomes leader, so that
     /// followers and consumers can look up the end of every earlier epoch, even before this one has
     /// any record. An older epoch, which only stale metadata can name, changes nothing.
-    pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
+    ///
+    /// If the partition `is_replicated`, the epoch includes the offsets of a lost tail, so that a
+    /// replica that returns with records there truncates them.
+    pub fn begin_epoch(&mut self, epoch: LeaderEpoch, is_replicated: bool) {
         if self.epochs.latest_epoch().is_none_or(|latest| latest < epoch) {
-            self.epochs_dirty |= self.epochs.assign(epoch, self.log.log_end_offset());
+            let start = self.log.lost_tail_start().filter(|_| is_replicated);
+            self.epochs_dirty |=
+                self.epochs.assign(epoch, start.unwrap_or(self.log.log_end_offset()));
         }
     }
 

@@ -71,7 +71,7 @@ proptest! {
             let [a, b] = &mut logs;
             let (leader, follower, at) =
                 if first_leads { (a, b, &dirs[1]) } else { (b, a, &dirs[0]) };
-            leader.begin_epoch(LeaderEpoch(epoch));
+            leader.begin_epoch(LeaderEpoch(epoch), true);
             for _ in 0..batches {
                 // Use a new producer each time, so that records missing from the other log cause no
                 // sequence gap.
@@ -83,7 +83,7 @@ proptest! {
             }
         }
         let [leader, follower] = &mut logs;
-        leader.begin_epoch(LeaderEpoch(100));
+        leader.begin_epoch(LeaderEpoch(100), true);
         catch_up(&dirs[1], leader, follower);
         prop_assert_eq!(whole(leader), whole(follower));
         prop_assert_eq!(leader.log().log_end_offset(), follower.log().log_end_offset());
@@ -177,11 +177,21 @@ fn followers_reach_an_end_that_was_lost() {
     assert_eq!(follower.log().log_end_offset(), Offset(3));
 
     let (now, epoch) = (Tick::at(1), LeaderEpoch(2));
-    leader.begin_epoch(epoch);
+    leader.begin_epoch(epoch, true);
     let mark = leader.mark_lost_tail(now, epoch).expect("written").expect("the tail was lost");
     assert_eq!((mark.first_offset, mark.log_end), (Offset(9), Offset(10)));
     assert_eq!(leader.mark_lost_tail(now, epoch).expect("nothing to do"), None);
     catch_up(&dir(&disk), &mut leader, &mut follower);
     assert_eq!(follower.log().log_end_offset(), Offset(10));
     assert_eq!(follower.last_epoch(), Some(epoch));
+
+    // Whichever of them leads, a replica that returns with some of the lost records truncates them.
+    for source in [&mut leader, &mut follower] {
+        let (disk, mut absent) = fresh();
+        for sequence in [0, 3] {
+            append(&mut absent, 1, batch(1, 0, sequence, 3)).expect("appended");
+        }
+        assert_eq!(catch_up(&dir(&disk), source, &mut absent), 1);
+        assert_eq!(whole(&mut absent), whole(source));
+    }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ottla_metadata::{EpochRange, Lineage, is_internal_topic};
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
-    BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
+    Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
 };
 
 use super::{PartitionLog, StorageError};
@@ -104,13 +104,39 @@ impl PartitionLog {
     /// # Errors
     /// Fails on a log directory error.
     pub fn settle_pending(&mut self, has_caught_up: bool) -> Result<(), StorageError> {
-        let Some(pending) = &self.pending else { return Ok(()) };
+        let Some(pending) = self.pending.clone() else { return Ok(()) };
         self.log.sync_records()?;
         if has_caught_up || self.extent(Offset::ZERO).pending.is_empty() {
-            self.log.retire_pending(pending, true)?;
-            self.pending = None;
+            self.retire_pending(&pending)?;
         }
         Ok(())
+    }
+
+    /// Deletes the pending files if the durable log has all their batches, and otherwise keeps them
+    /// as `.log.aside` files.
+    fn retire_pending(&mut self, pending: &PendingBatches) -> Result<(), StorageError> {
+        let disk = Arc::clone(self.log.disk());
+        let is_redundant = pending.all(&*disk, |records| self.has_batches(records).is_some());
+        self.log.retire_pending(pending, !is_redundant)?;
+        self.pending = None;
+        Ok(())
+    }
+
+    /// Returns `None` unless the log has these adjacent batches, in any leader epoch, or has
+    /// deleted them.
+    fn has_batches(&mut self, records: &[u8]) -> Option<()> {
+        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let checksum = |it: Batch<'_>| (it.header.base_offset, it.header.crc);
+        let wanted = BatchIter::new(records).map_while(Result::ok);
+        let mut wanted =
+            wanted.filter(|it| start < it.header.next_offset()).map(checksum).peekable();
+        while let Some(&(from, _)) = wanted.peek() {
+            let max_bytes = u32::try_from(records.len()).ok()?;
+            let own = self.read(from.max(start), max_bytes, end).ok()?.read_to_vec().ok()?;
+            let own = BatchIter::new(&own).map_while(Result::ok).map(checksum);
+            own.take_while(|own| wanted.next_if_eq(own).is_some()).last()?;
+        }
+        Some(())
     }
 
     /// Appends the pending batches that belong to `lineage`, of which this log must be a prefix.
@@ -165,8 +191,7 @@ impl PartitionLog {
         }
         self.advance_log_start(start.min(self.log.log_end_offset()))?;
         self.log.sync_records()?;
-        self.log.retire_pending(&pending, !pending.is_within(&lineage))?;
-        self.pending = None;
+        self.retire_pending(&pending)?;
         let (partition, restored) =
             (self.log.partition(), self.log.log_end_offset().0 - from.0 - lost);
         match lost {

@@ -266,12 +266,12 @@ fn the_retry_of_a_lost_batch_is_written_once_and_the_producer_continues() {
 fn a_follower_keeps_its_pending_batches_until_it_has_fetched_them_again() {
     let mut leader = Replica::with(&[&vec![plain(); 4], &vec![plain(); 4]]);
     let mut follower = plain_log(&[1]);
-    for (end, kept) in [(5, "aside.pending"), (8, "aside")] {
+    for (end, kept) in [(5, &["aside.pending"][..]), (8, &[])] {
         let from = follower.log.log().log_end_offset();
         let records = leader.log.read(from, u32::MAX, Offset(end)).unwrap().read_to_vec().unwrap();
         follower.log.append_as_follower(NOW, &records).unwrap();
         follower.log.settle_pending(false).unwrap();
-        assert_eq!(follower.quarantined(), [kept]);
+        assert_eq!(follower.quarantined(), kept);
     }
     let mut restarted = Replica::on(follower.disk.restart(Survival::Synced), after_power_loss());
     assert_eq!(restarted.content(), "00001111");
@@ -285,6 +285,7 @@ fn pending_batches_that_a_leader_has_overruled_are_given_up() {
     let records = leader.log.read(Offset(1), u32::MAX, Offset(4)).unwrap().read_to_vec().unwrap();
     follower.log.append_as_follower(NOW, &records).unwrap();
     follower.log.settle_pending(false).unwrap();
+    assert_eq!(follower.quarantined(), ["aside"]);
     assert_eq!(follower.merged().content(), "0000");
 }
 

@@ -187,8 +187,8 @@ impl Segment {
     }
 }
 
-/// The first of `<offset>.log<ending>`, `<ending>.1`, `<ending>.2` and so on that does not exist, so
-/// that no quarantined file is ever replaced.
+/// The first of `<offset>.log<ending>`, `<ending>.1`, `<ending>.2` and so on that does not exist,
+/// so that no quarantined file is ever replaced.
 pub(crate) fn unused_quarantine_path(
     location: LogLocation<'_>,
     first_offset: Offset,
