@@ -59,7 +59,7 @@ impl<'a> PartitionRef<'a> {
     /// The effective `min.insync.replicas`: the smallest ISR size with which any of `replicas`
     /// would commit a record as the leader. Per-broker values are considered because the metadata
     /// may hold some from an earlier release, although new ones are rejected.
-    fn min_isr(&self, replicas: &[BrokerId]) -> usize {
+    pub(super) fn min_isr(&self, replicas: &[BrokerId]) -> usize {
         let of = |resource| self.image.setting::<usize>(&resource, MIN_ISR);
         let configured = of(ConfigResource::topic(&self.topic.name)).or_else(|| {
             let cluster = of(ConfigResource::all_brokers()).unwrap_or(1);

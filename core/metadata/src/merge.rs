@@ -31,6 +31,9 @@ pub struct PendingMerge {
     pub sources: Vec<BrokerId>,
     /// Whether a replica takes no part, so that it may have records where the result has a gap.
     pub is_unclean: bool,
+    /// Whether `min.insync.replicas` replicas may have lost records, as it takes to lose every copy
+    /// of a committed one.
+    pub may_lack_committed: bool,
 }
 
 impl MetadataImage {
@@ -44,6 +47,8 @@ impl MetadataImage {
             lineage: it.lineage(it.replicas.clone()),
             sources: it.merge_sources().collect(),
             is_unclean: it.replicas.iter().any(|id| it.report_of(*id).is_none()),
+            may_lack_committed: it.replicas.iter().filter(|id| it.may_have_lost(**id)).count()
+                >= it.min_isr(&it.replicas),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }
@@ -95,6 +100,11 @@ impl PartitionRef<'_> {
 
     fn has_pending_on(&self, replica: BrokerId) -> bool {
         self.report_of(replica).is_some_and(|log| !log.pending.is_empty())
+    }
+
+    fn may_have_lost(&self, replica: BrokerId) -> bool {
+        self.report_of(replica).is_none_or(|log| !log.pending.is_empty())
+            || self.isr_exit(replica).is_some_and(|exit| exit.suspect_after.is_some())
     }
 
     fn merge_sources(&self) -> impl Iterator<Item = BrokerId> {

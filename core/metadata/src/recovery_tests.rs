@@ -216,6 +216,16 @@ fn an_unclean_election_merges_while_the_last_isr_member_is_down() {
 }
 
 #[test]
+fn fewer_power_losses_than_min_insync_replicas_take_no_committed_record() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    [2, 3].into_iter().for_each(|id| cluster.restart(id, LogCondition::Crashed, &before));
+    cluster.restart(1, LogCondition::Incomplete, &before);
+    cluster.report_log(1, with_hole(50, 0, 60..300));
+    [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 200));
+    assert!(!cluster.merge().may_lack_committed && merging().merge().may_lack_committed);
+}
+
+#[test]
 fn an_only_replica_with_pending_batches_merges_before_it_leads() {
     let mut cluster = Cluster::new(1);
     let operation = PartitionOperation::Reassign { target: Some(ids(&[1])), keeps_count: false };

@@ -93,7 +93,7 @@ impl Merger {
                     true if source == self.handles.broker_id => break,
                     true => {
                         merge.sources.retain(|id| *id != source);
-                        merge.is_unclean = true;
+                        (merge.is_unclean, merge.may_lack_committed) = (true, true);
                     }
                     false => {}
                 }
@@ -124,8 +124,7 @@ impl Merger {
             result = result.and(self.fill_gaps(merge, *source).await);
         }
         result?;
-        let new_epoch = merge.is_unclean.then_some(merge.leader_epoch);
-        self.apply(merge, FollowerAction::Merge(merge.lineage.clone(), new_epoch)).await
+        self.apply(merge, FollowerAction::Merge(Box::new(merge.clone()))).await
     }
 
     /// Copies the pending batches of `source` that this replica lacks.

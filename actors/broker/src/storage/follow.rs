@@ -38,7 +38,7 @@ pub(crate) struct FollowLog {
 
 impl FollowLog {
     fn is_merge(&self) -> bool {
-        matches!(self.action, FollowerAction::AddPending(_) | FollowerAction::Merge(..))
+        matches!(self.action, FollowerAction::AddPending(_) | FollowerAction::Merge(_))
     }
 }
 
@@ -190,7 +190,7 @@ impl Slot {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
             | FollowerAction::AddPending(_)
-            | FollowerAction::Merge(..) => true,
+            | FollowerAction::Merge(_) => true,
             FollowerAction::Append(records) => {
                 self.log.ends_inside(records).is_some()
                     || !records.is_empty() && !self.log.matches_source(message.expired)
@@ -259,11 +259,11 @@ impl Slot {
                 self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
             FollowerAction::AddPending(records) => self.log.add_pending(records),
-            FollowerAction::Merge(lineage, new_epoch) => {
+            FollowerAction::Merge(merge) => {
                 // The flush that follows a roll also advances the recovery point.
                 rolled = true;
                 let cause = self.truncation(TruncationReason::Diverged);
-                self.log.merge_pending(dir, now, (lineage, *new_epoch), cause)?;
+                self.log.merge_pending(dir, now, merge, cause)?;
                 self.commits.distrust_below(self.log.log().log_end_offset());
                 Ok(())
             }

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
-use ottla_metadata::Lineage;
+use ottla_metadata::PendingMerge;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
@@ -86,9 +86,8 @@ pub enum FollowerAction {
     TruncateFullyAndStartAt(Offset),
     /// Keep these pending batches of another replica for a merge.
     AddPending(Bytes),
-    /// Append the pending batches of this lineage; from the first gap on in this leader epoch, if
-    /// one is given.
-    Merge(Lineage, Option<LeaderEpoch>),
+    /// Append the pending batches that belong to this merge.
+    Merge(Box<PendingMerge>),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

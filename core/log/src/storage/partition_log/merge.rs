@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_metadata::{EpochRange, Lineage, is_internal_topic};
+use ottla_metadata::{EpochRange, Lineage, PendingMerge, is_internal_topic};
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
@@ -27,6 +27,8 @@ struct Reader {
     pending: Arc<PendingBatches>,
     lineage: Lineage,
     next: Offset,
+    /// The batches end at the first gap that does not start below this offset.
+    gaps_below: Offset,
 }
 
 impl Reader {
@@ -39,6 +41,9 @@ impl Reader {
                 slice.read_to_vec().map_err(|it| StorageError::io("read", dir.path(), it))?;
             let mut headers = BatchIter::new(&bytes).map_while(Result::ok).map(|it| it.header);
             let Some(first) = headers.next() else { continue };
+            if (self.gaps_below..first.base_offset).contains(&self.next) {
+                break;
+            }
             self.next = headers.last().unwrap_or(first).next_offset();
             return Ok(Some((first, bytes)));
         }
@@ -139,11 +144,11 @@ impl PartitionLog {
         Some(())
     }
 
-    /// Appends the pending batches that belong to `lineage`, of which this log must be a prefix.
+    /// Appends the pending batches of the merge's lineage, of which this log must be a prefix.
     /// Blocks on reading them and on fsync. May be repeated after a failure.
     ///
     /// If a replica that takes no part may have the lost offsets, all batches from the first gap on
-    /// get `new_epoch`, so that it truncates its log there when it returns.
+    /// get the merge's leader epoch, so that it truncates its log there when it returns.
     ///
     /// # Errors
     /// Fails on a log directory error.
@@ -151,16 +156,27 @@ impl PartitionLog {
         &mut self,
         dir: &LogDir,
         now: Tick,
-        (lineage, new_epoch): (&Lineage, Option<LeaderEpoch>),
+        merge: &PendingMerge,
         cause: Truncation,
     ) -> Result<(), StorageError> {
         let Some(pending) = self.pending.clone() else { return Ok(()) };
         let (start, reached) = (self.log.log_start_offset(), self.log.log_end_offset());
         let lost_tail = self.log.lost_tail_start();
         self.truncate_in(dir, now, lost_tail.unwrap_or(reached), TruncationReason::LostTail)?;
-        let mut lineage = lineage.clone();
+        let (mut lineage, new_epoch) =
+            (merge.lineage.clone(), merge.is_unclean.then_some(merge.leader_epoch));
+        // What follows an uncommitted gap is uncommitted too, and its producers retry it in order.
+        let may_lack_committed = merge.may_lack_committed && self.log.config().flush_messages > 1;
+        let gaps_below = if may_lack_committed { Offset(i64::MAX) } else { reached };
+        let reader = |log: &Self, lineage: &Lineage| Reader {
+            disk: Arc::clone(log.log.disk()),
+            pending: Arc::clone(&pending),
+            lineage: lineage.clone(),
+            next: log.log.log_end_offset(),
+            gaps_below,
+        };
         let commits = loop {
-            match self.review(dir, self.reader(&pending, &lineage), cause.high_watermark)? {
+            match self.review(dir, reader(self, &lineage), cause.high_watermark)? {
                 Ok(commits) => break commits,
                 Err(stale) => {
                     lineage.discard_from(stale);
@@ -169,7 +185,7 @@ impl PartitionLog {
             }
         };
         let (from, mut lost) = (self.log.log_end_offset(), 0);
-        let mut reader = self.reader(&pending, &lineage);
+        let mut reader = reader(self, &lineage);
         while let Some((first, mut records)) = reader.read(dir)? {
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
@@ -204,11 +220,6 @@ impl PartitionLog {
             ),
         }
         Ok(())
-    }
-
-    fn reader(&self, pending: &Arc<PendingBatches>, lineage: &Lineage) -> Reader {
-        let (disk, pending) = (Arc::clone(self.log.disk()), Arc::clone(pending));
-        Reader { disk, pending, lineage: lineage.clone(), next: self.log.log_end_offset() }
     }
 
     /// Finds the commit markers that are lost. The inner error is the offset of a batch that a

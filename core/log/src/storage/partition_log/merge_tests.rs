@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use bytes::Bytes;
-use ottla_wire::base::{ProducerEpoch, ProducerId};
+use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
 use ottla_wire::record::verify_crc;
 use proptest::prelude::*;
 
@@ -37,6 +37,18 @@ fn transactional(epoch: i16, sequence: i32) -> Bytes {
 fn marker(epoch: i16, commit: bool) -> Bytes {
     let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(epoch));
     Marker { producer_id, producer_epoch, coordinator_epoch: 3, commit }.to_batch(1000)
+}
+
+fn merge_of(lineage: Lineage) -> PendingMerge {
+    PendingMerge {
+        partition: TopicPartition::new("t", 0),
+        topic_id: uuid::Uuid::nil(),
+        leader_epoch: LeaderEpoch(5),
+        lineage,
+        sources: Vec::new(),
+        is_unclean: false,
+        may_lack_committed: true,
+    }
 }
 
 struct Replica {
@@ -85,7 +97,11 @@ impl Replica {
     }
 
     fn try_merge(&mut self, lineage: &Lineage) -> Result<(), StorageError> {
-        self.log.merge_pending(&self.dir, NOW, (lineage, None), TruncationReason::Diverged.into())
+        self.run(&merge_of(lineage.clone()))
+    }
+
+    fn run(&mut self, merge: &PendingMerge) -> Result<(), StorageError> {
+        self.log.merge_pending(&self.dir, NOW, merge, TruncationReason::Diverged.into())
     }
 
     fn merged(mut self) -> Self {
@@ -160,10 +176,21 @@ fn other_replicas_fill_the_gaps_also_where_the_epoch_changes() {
 #[test]
 fn an_unclean_merge_begins_a_new_epoch_at_the_first_gap() {
     let mut replica = plain_log(&[2]);
-    let (lineage, cause) = (replica.lineage(), TruncationReason::Diverged.into());
-    replica.log.merge_pending(&replica.dir, NOW, (&lineage, Some(LeaderEpoch(5))), cause).unwrap();
+    replica.run(&PendingMerge { is_unclean: true, ..merge_of(replica.lineage()) }).unwrap();
     assert_eq!(replica.content(), "00-55555");
     assert_eq!(replica.log.truncation_offset(LeaderEpoch(1), Offset(8)), Offset(2));
+}
+
+#[test]
+fn a_merge_ends_at_a_gap_that_cannot_have_been_committed() {
+    for (flush_messages, may_lack_committed) in [(u64::MAX, false), (1, true)] {
+        let (mut replica, source) = (plain_log(&[1, 4]), plain_log(&[0, 4]));
+        replica.log.log.set_config(Arc::new(LogConfig { flush_messages, ..LogConfig::default() }));
+        let lineage = replica.lineage();
+        replica.copy_from(&source, &lineage);
+        replica.run(&PendingMerge { may_lack_committed, ..merge_of(lineage) }).unwrap();
+        assert_eq!(replica.content(), "0000");
+    }
 }
 
 #[test]
