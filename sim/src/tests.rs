@@ -90,6 +90,12 @@ fn a_single_broker_keeps_what_follows_a_lost_page_and_moves_a_log_with_a_lost_ta
 }
 
 #[test]
+fn consumers_reach_the_end_of_a_single_brokers_log_that_has_lost_its_tail() {
+    let all = options(&[Fault::Kill, Fault::Power], &WORKLOADS.map(|(_, workload)| workload));
+    assert_no_violations(61, &Options { length: Duration::from_secs(21), machines: 1, ..all });
+}
+
+#[test]
 fn groups_and_queues_hold_under_all_faults_and_are_reproducible() {
     let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Groups, Workload::Queues]);
     let [first, second, _] = [1, 1, 3].map(|machines| {

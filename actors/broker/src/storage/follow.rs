@@ -81,9 +81,14 @@ impl Handler<BeginEpoch> for StorageActor {
 impl StorageActor {
     pub(super) fn begin_epoch(&mut self, msg: &BeginEpoch) {
         self.write_epoch_start(msg);
-        let has_pending = self.slots.get_mut(msg.log).is_some_and(|it| it.log.pending().is_some());
-        if has_pending && self.close_later.is_none() {
-            self.offload(msg.log, OffloadTask::SettlePending);
+        let Some(Slot { log, .. }) = self.slots.get_mut(msg.log) else { return };
+        // Without a power loss, an operator may yet restore the file that is missing.
+        let fills = !msg.is_replicated
+            && self.dir.log_dir().lost_power()
+            && log.log().replacing().is_none();
+        let fill_in = log.log().lost_tail_start().filter(|_| fills).map(|_| msg.epoch);
+        if (log.pending().is_some() || fill_in.is_some()) && self.close_later.is_none() {
+            self.offload(msg.log, OffloadTask::FinishRecovery(fill_in));
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::StorageError;
 use ottla_runtime::{ReplyPort, now};
-use ottla_wire::base::{HashMap, Offset, Tick, TopicPartition, without_blocking};
+use ottla_wire::base::{HashMap, LeaderEpoch, Offset, Tick, TopicPartition, without_blocking};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -88,8 +88,9 @@ pub(super) enum OffloadTask {
     Roll,
     /// Apply a follower action.
     Follow(Box<FollowLog>),
-    /// Give up the pending batches of a log that leads without them.
-    SettlePending,
+    /// Give up the pending batches of a log that leads without them. With a leader epoch, also
+    /// fill its lost tail.
+    FinishRecovery(Option<LeaderEpoch>),
     /// Replace the log with its future replica in another directory.
     Swap(Box<PendingSwap>),
     /// Replace damaged segments with repaired ones.
@@ -104,7 +105,7 @@ pub(super) enum OffloadResult {
     Retained(Result<(), StorageError>),
     Rolled(Result<bool, StorageError>),
     Followed(Box<Followed>),
-    Settled(Result<(), StorageError>),
+    Recovered(Result<(), StorageError>),
     Swapped(Result<(), StorageError>),
     Installed(Installed),
 }
@@ -153,7 +154,7 @@ impl OffloadJob {
         let syncs = match &task {
             OffloadTask::Write => self.slot.has_queued_abort(),
             OffloadTask::Follow(message) => self.slot.may_sync(message),
-            OffloadTask::SettlePending => true,
+            OffloadTask::FinishRecovery(_) => true,
             _ => false,
         };
         let work = (!syncs).then(|| self.claim.dir.slow_disk_detector().begin(begun));
@@ -165,8 +166,10 @@ impl OffloadJob {
                 let followed = self.slot.follow(self.claim.dir.log_dir(), *message);
                 OffloadResult::Followed(Box::new(followed))
             }
-            OffloadTask::SettlePending => {
-                OffloadResult::Settled(self.slot.log.settle_pending(true))
+            OffloadTask::FinishRecovery(epoch) => {
+                let (log, dir) = (&mut self.slot.log, self.claim.dir.log_dir());
+                let filled = epoch.map_or(Ok(()), |epoch| log.fill_lost_tail(dir, begun, epoch));
+                OffloadResult::Recovered(filled.and_then(|()| log.settle_pending(true)))
             }
             OffloadTask::Install(install) => {
                 OffloadResult::Installed(self.slot.install(self.claim.dir.log_dir(), install))
@@ -216,7 +219,8 @@ impl StorageActor {
                 self.publish_damage(id);
                 self.followed(id, *followed);
             }
-            OffloadResult::Settled(result) => _ = result.map_err(|it| self.read_failed(id, it)),
+            OffloadResult::Recovered(Ok(())) => self.flush(id),
+            OffloadResult::Recovered(Err(error)) => _ = self.read_failed(id, error),
             OffloadResult::Installed(installed) => self.installed(id, installed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
         }

@@ -14,7 +14,7 @@ const MAX_NAMED_FILES: usize = 8;
 pub enum TruncationReason {
     /// The log has records that the leader's log does not have.
     Diverged,
-    /// The log ends in offsets whose records were lost, and a follower fetches them again.
+    /// The log ends in offsets whose records were lost, which are about to be written again.
     LostTail,
     /// The leader rejected the fetch offset as out of range.
     OutOfRange,
@@ -38,7 +38,7 @@ impl fmt::Display for TruncationReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Diverged => "it diverges from the leader's log",
-            Self::LostTail => "its tail was lost and is fetched from the leader again",
+            Self::LostTail => "its tail was lost, and those offsets are written again",
             Self::OutOfRange => "its end is outside the leader's log",
             Self::StartsInsideBatch => "it is empty and starts inside the first fetched batch",
             Self::MissedTombstones => {

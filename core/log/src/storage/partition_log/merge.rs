@@ -222,6 +222,30 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Fills a lost tail with an empty batch, so that consumers reach the log end offset, which
+    /// stays the same. Blocks on fsync.
+    ///
+    /// # Errors
+    /// Fails on a log directory error, which takes the directory offline if the log has changed.
+    pub fn fill_lost_tail(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        epoch: LeaderEpoch,
+    ) -> Result<(), StorageError> {
+        let Some(start) = self.log.lost_tail_start() else { return Ok(()) };
+        let (log_start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
+        // A new epoch would tell the consumers beyond `start` that the log was truncated.
+        let epoch = self.epochs.epoch_for_offset(start).unwrap_or(epoch);
+        self.check_free_space()?;
+        let truncated = self.truncate_in(dir, now, start, TruncationReason::LostTail);
+        let filled = truncated.and_then(|_| self.skip_to(now, end, epoch, &Commits::new()));
+        filled
+            .and_then(|_| self.advance_log_start(log_start))
+            .map_err(|it| self.log.health().fail(it))?;
+        self.log.sync_records()
+    }
+
     /// Finds the commit markers that are lost. The inner error is the offset of a batch that a
     /// later leader has written again, so that it and the rest of its epoch were not committed.
     fn review(

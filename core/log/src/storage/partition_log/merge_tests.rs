@@ -201,6 +201,18 @@ fn offsets_that_the_log_had_reached_are_not_reused() {
 }
 
 #[test]
+fn a_lost_tail_is_filled_up_to_the_log_end_offset() {
+    let state = LogState { end: Offset(5), ..after_power_loss() };
+    let mut replica = Replica::with(&[&vec![plain(); 5]]).lose(&[3, 4], state);
+    replica.log.begin_epoch(LeaderEpoch(1), false);
+    replica.log.fill_lost_tail(&replica.dir, NOW, LeaderEpoch(1)).unwrap();
+    assert_eq!(
+        (replica.content(), replica.log.last_epoch()),
+        ("000--".to_owned(), Some(LeaderEpoch(0)))
+    );
+}
+
+#[test]
 fn deleted_records_stay_deleted_if_the_lost_page_precedes_the_log_start() {
     let state = LogState { log_start: Offset(4), ..after_power_loss() };
     let batches = [plain(), plain(), plain(), batch(-1, -1, -1, 3), plain()];
