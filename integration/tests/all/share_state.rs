@@ -40,7 +40,8 @@ fn wait_for_lag(port: u16, lag: i64) -> TopicId {
     wait_for("the lag", LIMIT, || {
         let response = RawClient::connect(port).ok()?.call(1, &request).ok()?;
         let topic = response.groups[0].topics.first()?;
-        (topic.partitions[0].lag == lag).then_some(topic.topic_id)
+        // A topic that the broker does not know yet has no id, and a lag of -1.
+        (topic.partitions[0].lag == lag && !topic.topic_id.is_nil()).then_some(topic.topic_id)
     })
 }
 
