@@ -10,7 +10,7 @@ use ottla_metadata::{ConfigResource, MetadataImage};
 use ottla_wire::base::BrokerId;
 
 use super::StartError;
-use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind, reset_on_close};
+use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind};
 
 /// The maximum number of in-flight requests per connection; beyond it, reading pauses.
 const MAX_IN_FLIGHT: usize = 128;
@@ -31,11 +31,11 @@ pub(super) struct Bound {
 /// # Errors
 /// The first listener that cannot be bound.
 pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
-    let Bound { mut sockets, mut listeners } = open(&settings.listeners, settings).await?;
+    let Bound { mut sockets, mut listeners } = open(&settings.listeners, settings, true).await?;
     // Spare listeners, which serve a configured listener on an additional port, are optional:
     // another broker may already be using that port.
     if let Ok(Bound { sockets: spare, listeners: known }) =
-        open(&settings.spare_listeners, settings).await
+        open(&settings.spare_listeners, settings, true).await
     {
         for listener in &known {
             tracing::info!("also listening on port {}", listener.bound.port());
@@ -43,7 +43,6 @@ pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
         sockets.extend(spare);
         listeners.extend(known);
     }
-    sockets.iter().for_each(|socket| reset_on_close(socket, true));
     Ok(Bound { sockets, listeners })
 }
 
@@ -80,7 +79,7 @@ pub(super) fn without_removed(
 pub(super) async fn probe(settings: &Settings) -> Vec<StartError> {
     let mut errors = Vec::new();
     for listener in &settings.listeners {
-        errors.extend(bind_one(listener, &socket_options(settings)).await.err());
+        errors.extend(bind_one(listener, &socket_options(settings, true)).await.err());
     }
     errors
 }
@@ -99,7 +98,12 @@ pub(super) async fn bind_web(
     configured: &Configured,
     key: &str,
 ) -> Result<TcpListener, StartError> {
-    let options = SocketOptions { send_buffer: None, receive_buffer: None, backlog: 0 };
+    let options = SocketOptions {
+        send_buffer: None,
+        receive_buffer: None,
+        backlog: 0,
+        resets_unserved: false,
+    };
     let bound = bind_one(configured, &options).await;
     let by = |listener: String| {
         let address = listener.split_once("://").map_or(listener.as_str(), |(_, address)| address);
@@ -139,8 +143,12 @@ fn explain_metrics_conflict(
     }
 }
 
-async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartError> {
-    let options = socket_options(settings);
+async fn open(
+    all: &[Configured],
+    settings: &Settings,
+    for_clients: bool,
+) -> Result<Bound, StartError> {
+    let options = socket_options(settings, for_clients);
     let (mut sockets, mut listeners) = (Vec::new(), Vec::new());
     for configured in all {
         let socket = bind_one(configured, &options).await;
@@ -160,7 +168,7 @@ async fn open(all: &[Configured], settings: &Settings) -> Result<Bound, StartErr
 pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound>, StartError> {
     let Some(quorum) = &settings.quorum else { return Ok(None) };
     let Some(listener) = &quorum.listener else { return Ok(None) };
-    match open(std::slice::from_ref(listener), settings).await {
+    match open(std::slice::from_ref(listener), settings, false).await {
         Ok(bound) => Ok(Some(with_advertised_address(bound, quorum))),
         Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) == 1 => {
             tracing::warn!(%error, "controller listener not bound: no other node can join");
@@ -176,7 +184,7 @@ pub(super) async fn rebind_controllers(settings: &Settings, port: u16) -> Option
     let quorum = settings.quorum.as_ref()?;
     let mut listener = quorum.listener.clone().filter(|listener| listener.port == 0)?;
     listener.port = port;
-    Some(with_advertised_address(open(&[listener], settings).await.ok()?, quorum))
+    Some(with_advertised_address(open(&[listener], settings, false).await.ok()?, quorum))
 }
 
 /// Sets the advertised address of the controller listener.
@@ -225,7 +233,7 @@ pub(super) fn rules(settings: &Settings) -> ConnectionRules {
 
 /// Returns the options for listener sockets. Buffer sizes that are not configured are left to the
 /// kernel's auto-tuning; Kafka's default of 100 KiB would throttle distant consumers.
-fn socket_options(settings: &Settings) -> SocketOptions {
+fn socket_options(settings: &Settings, for_clients: bool) -> SocketOptions {
     let buffer = |key: &str, bytes: i32| match settings.layer(key) {
         Layer::Default => None,
         _ => usize::try_from(bytes).ok(),
@@ -234,6 +242,7 @@ fn socket_options(settings: &Settings) -> SocketOptions {
         send_buffer: buffer("socket.send.buffer.bytes", settings.socket_send_buffer_bytes),
         receive_buffer: buffer("socket.receive.buffer.bytes", settings.socket_receive_buffer_bytes),
         backlog: settings.socket_listen_backlog_size,
+        resets_unserved: for_clients,
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::messages::{Adopt, StopAccepting};
 use super::quotas::{AcceptRate, ConnectionPermit, ConnectionQuotas};
+use super::reset::reset_on_close;
 use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
 use crate::tls::ListenerTls;
@@ -44,6 +45,8 @@ pub(crate) struct SocketOptions {
     pub receive_buffer: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub backlog: i32,
+    /// Whether a connection that is closed before its first response is reset.
+    pub resets_unserved: bool,
 }
 
 /// The minimum listen backlog, regardless of the setting. If thousands of clients reconnect at once
@@ -69,6 +72,7 @@ pub(crate) fn bind(
     // Accepted sockets inherit these options.
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
+    reset_on_close(&socket, options.resets_unserved);
     if let Some(bytes) = options.receive_buffer {
         socket.set_recv_buffer_size(bytes)?;
     }

@@ -61,7 +61,6 @@ pub use listener::{Listener, SecurityProtocol};
 pub(crate) use outbox::{ReplySlot, Segment};
 pub(crate) use overrides::{OVERRIDES, resolve_overrides};
 pub(crate) use quotas::ConnectionQuotas;
-pub(crate) use reset::reset_on_close;
 pub use server::Server;
 
 /// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.

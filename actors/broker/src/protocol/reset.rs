@@ -12,7 +12,7 @@ use std::time::Duration;
 use socket2::SockRef;
 
 /// Sets whether closing `socket` resets the connection, which also discards unsent bytes.
-pub(crate) fn reset_on_close(socket: &impl AsFd, resets: bool) {
+pub(super) fn reset_on_close(socket: &impl AsFd, resets: bool) {
     // This fails only for a descriptor that is no socket.
     _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
 }

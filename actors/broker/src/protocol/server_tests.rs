@@ -58,7 +58,12 @@ fn with_clock<F: Future<Output = ()>>(
 ) {
     actix::System::new().block_on(async {
         let node = node_with_clock(clock, 2, Settings::with(settings.iter().copied()).unwrap());
-        let sockets = SocketOptions { send_buffer: None, receive_buffer: None, backlog: 50 };
+        let sockets = SocketOptions {
+            send_buffer: None,
+            receive_buffer: None,
+            backlog: 50,
+            resets_unserved: false,
+        };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let socket = bind(any, &sockets).unwrap();
         let bound = socket.local_addr().unwrap();
