@@ -66,10 +66,10 @@ impl Lineage {
     }
 
     /// Ends the range that contains `offset` there, because its later records were not committed.
-    /// Returns whether there is such a range.
-    pub fn discard_from(&mut self, offset: Offset) -> bool {
-        let range = self.0.iter_mut().find(|it| (it.start..it.end).contains(&offset));
-        range.map(|range| range.end = offset).is_some()
+    pub fn discard_from(&mut self, offset: Offset) {
+        if let Some(range) = self.0.iter_mut().find(|it| (it.start..it.end).contains(&offset)) {
+            range.end = offset;
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_config::SecurityProtocol;
 use ottla_metadata::{BrokerEndpoint, LossReport, RegisterBrokerRecord};
-use ottla_runtime::{blocking, monotonic_ms, sleep};
+use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
 use super::loss;
@@ -13,8 +13,7 @@ use crate::controller::{BrokerRequest, ControllerError};
 use crate::node::Node;
 
 /// How long a merge may delay the start. It goes on afterwards, with its partition offline.
-const MAX_MERGE_WAIT_MS: u64 = 10_000;
-const MERGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_MERGE_WAIT: Duration = Duration::from_secs(10);
 
 /// Registers this process under `node.incarnation_id`.
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
@@ -49,10 +48,7 @@ async fn await_merges(node: &Node) {
     if !is_merging() {
         return;
     }
-    let deadline_ms = monotonic_ms() + MAX_MERGE_WAIT_MS;
-    while is_merging() && monotonic_ms() < deadline_ms {
-        sleep(MERGE_POLL_INTERVAL).await;
-    }
+    timeout(MAX_MERGE_WAIT, node.image_changes.subscribe().wait_for(|()| !is_merging())).await;
     // An image is published before the partitions have applied it.
     node.controller.request(BrokerRequest::CatchUp).await;
 }
