@@ -14,7 +14,7 @@ use ottla_wire::base::HashSet;
 use super::Request;
 use crate::node::Node;
 use crate::transaction::{
-    COMMITTED_TAG, OUTCOMES_TAG, encode_range, error_of, requested_range, wire_topic,
+    COMMITTED_TAG, encode_committed, error_of, requested_commits, wire_topic,
 };
 
 /// Responds once the coordinator of every id has replied.
@@ -24,12 +24,12 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 async fn serve(request: Request, body: DescribeTransactionsRequest) {
-    let range = requested_range(&body);
+    let commits = requested_commits(&body);
     // Drop repeated ids: each repetition would list all partitions of the transaction again.
     let (mut ids, mut seen) = (body.transactional_ids, HashSet::default());
     ids.retain(|id| seen.insert(id.clone()));
     let mut denied = Vec::new();
-    let topic = range.as_ref().map(|(_, partition)| Resource::topic(&partition.topic));
+    let topic = commits.as_ref().map(|(_, partition)| Resource::topic(&partition.topic));
     ids.retain(|id| {
         let mut resources = [Resource::transactional_id(id)].into_iter().chain(topic);
         let Err(error) = resources.try_for_each(|it| request.authorize(it)) else { return true };
@@ -38,7 +38,7 @@ async fn serve(request: Request, body: DescribeTransactionsRequest) {
     });
     let send = |node: &Node, id: &TransactionalId, reply: ReplyPort<Option<Response>>| {
         let transactional_id = id.as_str().into();
-        let call = match range.clone() {
+        let call = match commits.clone() {
             Some((producer, partition)) => {
                 transaction::Request::Committed { transactional_id, producer, partition }
             }
@@ -49,7 +49,6 @@ async fn serve(request: Request, body: DescribeTransactionsRequest) {
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
-        state.unknown_tagged_fields.retain(|tag, _| body.unknown_tagged_fields.contains_key(tag));
         state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
         state.with_transactional_id(id)
     });
@@ -67,8 +66,8 @@ fn reply_memory(reply: &Option<Response>) -> usize {
 fn describe(reply: Response) -> TransactionState {
     let transaction = match reply {
         Response::Described(transaction) => transaction,
-        Response::Committed(range) => {
-            let field = range.map(|range| (COMMITTED_TAG, encode_range(range)));
+        Response::Committed(committed) => {
+            let field = committed.map(|it| (COMMITTED_TAG, encode_committed(it)));
             return TransactionState::default()
                 .with_unknown_tagged_fields(field.into_iter().collect());
         }
@@ -86,5 +85,4 @@ fn describe(reply: Response) -> TransactionState {
         .with_producer_id(transaction.producer.id.0.into())
         .with_producer_epoch(transaction.producer.epoch.0)
         .with_topics(topics.collect())
-        .with_unknown_tagged_field(OUTCOMES_TAG, transaction.outcomes.encode().into())
 }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    CommitRange, InitProducer, ListFilter, Listing, MarkerBound, Outcomes, Producer, Request,
+    CommitRange, Committed, InitProducer, ListFilter, Listing, MarkerBound, Producer, Request,
     Response, TransactionState, TransactionalId,
 };
 use ottla_metadata::TRANSACTION_STATE;
@@ -26,12 +26,8 @@ use crate::coordinator::coordinator_of;
 /// as 32-bit numbers. Without it, a coordinator that is moving between brokers is silently missed.
 const COORDINATORS_TAG: i32 = 1_000;
 
-/// The tagged field of DescribeTransactions that asks for the [`Outcomes`] of each id, and that
-/// holds them in the response.
-pub(crate) const OUTCOMES_TAG: i32 = 1_000;
-
-/// The tagged field of DescribeTransactions that asks for the [`CommitRange`] of a producer in a
-/// partition instead, and that holds it in the response if there is one.
+/// The tagged field of DescribeTransactions that asks what a producer has [`Committed`] in a
+/// partition, and that holds it in the response: a range, or nothing for the whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,8 +41,8 @@ pub(crate) fn requested_coordinators(request: &ListTransactionsRequest) -> Optio
     Some(indexes)
 }
 
-/// The producer and the partition whose commit range a request asks for, if it does.
-pub(crate) fn requested_range(
+/// The producer and the partition whose commits a request asks for, if it does.
+pub(crate) fn requested_commits(
     request: &DescribeTransactionsRequest,
 ) -> Option<(Producer, TopicPartition)> {
     let mut field = Reader::<FieldError>::new(request.unknown_tagged_fields.get(&COMMITTED_TAG)?);
@@ -54,23 +50,28 @@ pub(crate) fn requested_range(
     Some((producer, TopicPartition::new(field.text().ok()??, field.i32().ok()?)))
 }
 
-pub(crate) fn encode_range(range: CommitRange) -> Bytes {
+pub(crate) fn encode_committed(committed: Committed) -> Bytes {
     let mut field = Writer::default();
-    field.i64(range.start.0);
-    range.end.write(&mut field);
+    if let Committed::Range(range) = committed {
+        field.i64(range.start.0);
+        range.end.write(&mut field);
+    }
     field.into()
 }
 
-fn decode_range(field: &[u8]) -> Result<CommitRange, FieldError> {
+fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
+    if field.is_empty() {
+        return Ok(Committed::Epoch);
+    }
     let mut field = Reader::<FieldError>::new(field);
-    Ok(CommitRange { start: Offset(field.i64()?), end: MarkerBound::read(&mut field)? })
+    let start = Offset(field.i64()?);
+    Ok(Committed::Range(CommitRange { start, end: MarkerBound::read(&mut field)? }))
 }
 
 /// What the coordinator of an id says about it.
 pub(super) struct Description {
     pub(super) producer: Producer,
     pub(super) timeout_ms: i32,
-    pub(super) outcomes: Outcomes,
     state: TransactionState,
     /// Whether the latest transaction includes the partition in question.
     has_partition: bool,
@@ -130,44 +131,40 @@ impl TransactionsHandle {
             return Some(Description {
                 producer: it.producer,
                 timeout_ms: it.timeout_ms,
-                outcomes: it.outcomes,
                 state: it.state,
                 has_partition: it.partitions.contains(partition),
             });
         }
-        let request = DescribeTransactionsRequest::default()
-            .with_transactional_ids(vec![wire_id(id)])
-            .with_unknown_tagged_field(OUTCOMES_TAG, Bytes::new());
+        let request =
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![wire_id(id)]);
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         let has_partition = it.topics.iter().any(|topic| {
             topic.topic.as_str() == &*partition.topic
                 && topic.partitions.contains(&partition.partition)
         });
-        let outcomes = it.unknown_tagged_fields.get(&OUTCOMES_TAG).map(|it| Outcomes::decode(it));
         Some(Description {
             producer: Producer::new(it.producer_id.0, it.producer_epoch),
             timeout_ms: it.transaction_timeout_ms,
-            outcomes: outcomes.transpose().ok()?.unwrap_or_default(),
             state: TransactionState::from_name(&it.transaction_state)?,
             has_partition,
         })
     }
 
-    /// Returns where `producer` is known to have committed in `partition`, if anywhere.
+    /// Returns what `producer` is known to have committed in `partition`, if anything.
     pub(super) async fn committed_anywhere(
         &self,
         id: &TransactionalId,
         producer: Producer,
         partition: &TopicPartition,
-    ) -> Option<Option<CommitRange>> {
+    ) -> Option<Option<Committed>> {
         let host = &self.0.host;
         let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
         if broker == host.broker_id {
             let (transactional_id, partition) = (Arc::clone(id), partition.clone());
             let request = Request::Committed { transactional_id, producer, partition };
-            let Response::Committed(range) = self.ask(request.into()).await else { return None };
-            return Some(range);
+            let Response::Committed(it) = self.ask(request.into()).await else { return None };
+            return Some(it);
         }
         let mut field = Writer::default();
         field.i64(producer.id.0);
@@ -179,7 +176,7 @@ impl TransactionsHandle {
             .with_unknown_tagged_field(COMMITTED_TAG, field.into());
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
-        it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_range(it)).transpose().ok()
+        it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.

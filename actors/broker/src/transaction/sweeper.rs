@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
-use ottla_coordinator::transaction::{ListFilter, Producer, TransactionState, TransactionalId};
+use ottla_coordinator::transaction::{
+    Committed, ListFilter, Producer, TransactionState, TransactionalId,
+};
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::Marker;
@@ -228,15 +230,12 @@ async fn was_committed(
     open: &Open,
 ) -> Option<bool> {
     let Open { partition, producer, first_offset, last_offset, .. } = open;
-    if transactions.describe_anywhere(id, partition).await?.outcomes.is_committed(*producer) {
-        return Some(true);
-    }
-    let (range, partitions) = (
-        transactions.committed_anywhere(id, *producer, partition).await?,
-        &transactions.0.host.partitions,
-    );
-    let topic_id = partitions.topic_id(partition)?;
-    let Some(range) = range.filter(|it| it.end.topic_id == topic_id) else { return Some(false) };
+    let partitions = &transactions.0.host.partitions;
+    let range = match transactions.committed_anywhere(id, *producer, partition).await? {
+        Some(Committed::Epoch) => return Some(true),
+        Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
+        _ => return Some(false),
+    };
     // Records of a later leader epoch were written after the marker, whatever their offsets.
     let (reply, epoch_end) = ReplyPort::oneshot();
     let (epoch, current_leader_epoch) = (range.end.leader_epoch, LeaderEpoch::NONE);

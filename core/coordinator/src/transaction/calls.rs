@@ -148,8 +148,8 @@ pub enum Response {
     },
     /// The state of one id.
     Described(Transaction),
-    /// Where a producer of version 1 is known to have committed in a partition.
-    Committed(Option<CommitRange>),
+    /// What a producer is known to have committed in a partition.
+    Committed(Option<Committed>),
     /// Some of the coordinator's ids.
     Listed(ListPage),
 }
@@ -212,3 +212,12 @@ pub enum MarkerOutcome {
 /// A new `max.message.bytes` of the transaction topic.
 #[derive(Clone, Copy, Debug)]
 pub struct MaxBatchBytes(pub usize);
+
+/// The records of one producer id and epoch that are committed in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    /// All of them: in version 2 they are one transaction.
+    Epoch,
+    /// Those in a range.
+    Range(CommitRange),
+}

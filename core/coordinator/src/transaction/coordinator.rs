@@ -10,6 +10,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerId, Tick, TimerId, TimerWheel};
 
 use super::commit_ranges::CommitRanges;
+use super::outcomes::EarlierCommits;
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
@@ -95,7 +96,8 @@ pub struct TransactionCoordinator {
     /// A tree, so that scans can resume and growth never rehashes a million ids at once.
     pub(super) entries: BTreeMap<TransactionalId, Entry>,
     pub(super) open: BTreeMap<TransactionalId, OpenTransaction>,
-    commit_ranges: CommitRanges,
+    pub(super) commit_ranges: CommitRanges,
+    pub(super) earlier_commits: EarlierCommits,
     pub(super) timers: TimerWheel<Timer>,
     pub(super) loaded_at: Tick,
     /// The number of parked requests.
@@ -117,6 +119,7 @@ impl TransactionCoordinator {
             entries: BTreeMap::new(),
             open: BTreeMap::new(),
             commit_ranges: CommitRanges::default(),
+            earlier_commits: EarlierCommits::default(),
             timers: TimerWheel::new(),
             loaded_at: Tick::default(),
             parked: 0,
@@ -246,6 +249,8 @@ impl Coordinator for TransactionCoordinator {
         self.partition_bytes += transaction.as_ref().map_or(0, partition_bytes);
         match (self.entries.entry(id), transaction) {
             (btree_map::Entry::Occupied(known), Some(transaction)) => {
+                let old = &known.get().transaction.outcomes;
+                self.earlier_commits.replay(known.key(), old, &transaction.outcomes);
                 let replaced = std::mem::replace(&mut known.into_mut().transaction, transaction);
                 self.partition_bytes -= partition_bytes(&replaced);
             }
@@ -288,8 +293,8 @@ impl Coordinator for TransactionCoordinator {
                 .check_connection(end, call.connection)
                 .and_then(|()| self.end(now, end, call.fresh_id, out)),
             Request::Describe(id) => self.describe(id).map(Step::Respond),
-            Request::Committed { producer, partition, .. } => {
-                Ok(Step::Respond(Response::Committed(self.commit_ranges.get(*producer, partition))))
+            Request::Committed { transactional_id, producer, partition } => {
+                Ok(Step::Respond(self.committed(transactional_id, *producer, partition)))
             }
             Request::List { filter, after } => {
                 Ok(Step::Respond(self.list(now, filter, after.as_deref())))

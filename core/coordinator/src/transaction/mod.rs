@@ -36,8 +36,8 @@ mod validate;
 use std::sync::Arc;
 
 pub use calls::{
-    AddMode, AddPartitions, Call, EndTransaction, InitProducer, ListFilter, ListPage, Listing,
-    MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
+    AddMode, AddPartitions, Call, Committed, EndTransaction, InitProducer, ListFilter, ListPage,
+    Listing, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
 };
 pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};

@@ -3,10 +3,16 @@
 //! In transaction version 2 an epoch identifies a transaction, so a partition can ask for its
 //! outcome. Before that, all transactions of a producer share an epoch; see `commit_ranges.rs`.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use ottla_wire::base::ProducerId;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 
-use super::Producer;
+use super::{Producer, TransactionalId};
+
+/// The most runs in [`EarlierCommits`]. Only markers of the last seconds are at risk.
+const MAX_EARLIER_RUNS: usize = 8_192;
 
 /// Consecutive epochs of one producer id whose transactions were committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +20,12 @@ struct Run {
     id: ProducerId,
     first: i16,
     last: i16,
+}
+
+impl Run {
+    fn contains(&self, producer: Producer) -> bool {
+        self.id == producer.id && (self.first..=self.last).contains(&producer.epoch.0)
+    }
 }
 
 /// What is remembered of the decisions of one transactional id.
@@ -27,10 +39,8 @@ pub struct Outcomes {
 
 impl Outcomes {
     /// Whether the transaction of this id and epoch is known to be committed.
-    #[must_use]
-    pub fn is_committed(&self, producer: Producer) -> bool {
-        let mut runs = self.committed.iter().flatten();
-        runs.any(|run| run.id == producer.id && (run.first..=run.last).contains(&producer.epoch.0))
+    pub(super) fn is_committed(&self, producer: Producer) -> bool {
+        self.committed.iter().flatten().any(|run| run.contains(producer))
     }
 
     /// The producer ids that have committed transactions.
@@ -57,8 +67,7 @@ impl Outcomes {
     }
 
     /// Encodes the content of a tagged field.
-    #[must_use]
-    pub fn encode(&self) -> Writer {
+    pub(super) fn encode(&self) -> Writer {
         let mut out = Writer::default();
         out.bool(self.has_abort_in_epoch);
         for run in self.committed.iter().flatten() {
@@ -70,10 +79,7 @@ impl Outcomes {
     }
 
     /// Decodes the content of a tagged field.
-    ///
-    /// # Errors
-    /// The field is truncated.
-    pub fn decode(bytes: &[u8]) -> Result<Self, FieldError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, FieldError> {
         let mut input = Reader::<FieldError>::new(bytes);
         let mut outcomes = Self { has_abort_in_epoch: input.bool()?, ..Self::default() };
         for run in &mut outcomes.committed {
@@ -83,5 +89,32 @@ impl Outcomes {
             }
         }
         Ok(outcomes)
+    }
+}
+
+/// The latest runs that have left the [`Outcomes`] of their ids. A load finds them again in the
+/// records that are not yet compacted.
+#[derive(Debug, Default)]
+pub(super) struct EarlierCommits(VecDeque<(TransactionalId, Run)>);
+
+impl EarlierCommits {
+    /// Keeps the runs that `id` loses as its outcomes change from `old` to `new`.
+    pub(super) fn replay(&mut self, id: &TransactionalId, old: &Outcomes, new: &Outcomes) {
+        let is_dropped = |run: &&Run| !new.is_committed(Producer::new(run.id.0, run.last));
+        for run in old.committed.iter().flatten().filter(is_dropped) {
+            if self.0.len() == MAX_EARLIER_RUNS {
+                self.0.pop_front();
+            }
+            self.0.push_back((Arc::clone(id), *run));
+        }
+    }
+
+    pub(super) fn contains(&self, producer: Producer) -> bool {
+        self.0.iter().any(|(_, run)| run.contains(producer))
+    }
+
+    /// The transactional id and the producer id of each run.
+    pub(super) fn producers(&self) -> impl Iterator<Item = (&TransactionalId, ProducerId)> {
+        self.0.iter().map(|(id, run)| (id, run.id))
     }
 }

@@ -1,13 +1,15 @@
 //! DescribeTransactions and ListTransactions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{ProducerId, Tick};
+use ottla_wire::base::{ProducerId, Tick, TopicPartition};
 
 use super::coordinator::entries_after;
 use super::{
-    ListFilter, ListPage, Listing, Response, Transaction, TransactionCoordinator, TransactionalId,
+    Committed, ListFilter, ListPage, Listing, Producer, Response, Transaction,
+    TransactionCoordinator, TransactionalId,
 };
 
 /// A page ends when the ids that it has visited add up to this many bytes.
@@ -22,14 +24,24 @@ impl TransactionCoordinator {
         Ok(Response::Described(known.clone()))
     }
 
+    pub(super) fn committed(&self, id: &str, producer: Producer, at: &TopicPartition) -> Response {
+        let is_recent = self.transaction(id).is_some_and(|it| it.outcomes.is_committed(producer));
+        Response::Committed(match is_recent || self.earlier_commits.contains(producer) {
+            true => Some(Committed::Epoch),
+            false => self.commit_ranges.get(producer, at).map(Committed::Range),
+        })
+    }
+
     pub(super) fn list(&self, now: Tick, filter: &ListFilter, after: Option<&str>) -> Response {
+        let earlier = self.earlier_commits.producers().filter(|_| filter.includes_replaced);
+        let earlier = earlier.collect();
         // Open transactions are few, however many ids there are.
         if filter.states.as_ref().is_some_and(|states| states.iter().all(|it| it.is_open())) {
             let open = entries_after(&self.open, after);
-            filter.page(now, open.filter_map(|(id, _)| Some((id, self.transaction(id)?))))
+            filter.page(now, &earlier, open.filter_map(|(id, _)| Some((id, self.transaction(id)?))))
         } else {
             let all = entries_after(&self.entries, after);
-            filter.page(now, all.map(|(id, entry)| (id, &entry.transaction)))
+            filter.page(now, &earlier, all.map(|(id, entry)| (id, &entry.transaction)))
         }
     }
 }
@@ -38,13 +50,15 @@ impl ListFilter {
     fn page<'a>(
         &self,
         now: Tick,
+        earlier: &BTreeSet<(&'a TransactionalId, ProducerId)>,
         candidates: impl Iterator<Item = (&'a TransactionalId, &'a Transaction)>,
     ) -> Response {
         let mut page = ListPage::default();
         let mut bytes = 0;
         for (id, known) in candidates {
             let previous = Some(known.previous_id).filter(|it| *it != ProducerId::NONE);
-            let replaced = known.outcomes.producer_ids().filter(|it| Some(*it) != previous);
+            let earlier = earlier.range((id, ProducerId::NONE)..).take_while(|it| it.0 == id);
+            let replaced = earlier.map(|it| it.1).chain(known.outcomes.producer_ids());
             let replaced = replaced.chain(previous);
             let replaced = replaced.filter(|it| self.includes_replaced && *it != known.producer.id);
             let producer_ids = replaced.chain([known.producer.id]);

@@ -72,7 +72,7 @@ fn an_epoch_with_an_abort_commits_nothing_after_a_loss() {
 fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
     let mut before = Harness::new();
     let mut producer = before.producer(init(ID, None));
-    let decisions = [true, true, false, true].map(|commit| {
+    let decisions = [true, true, false, true, false, true].map(|commit| {
         let ended = producer;
         assert_eq!(before.ask(add(ended, &[0], AddMode::Add(V2))), ADDED);
         producer = before.producer(end(ended, commit, V2));
@@ -80,11 +80,20 @@ fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
         (ended, commit)
     });
     let mut h = after_loss(&before);
-    assert_ne!(h.producer(init(ID, None)).id, producer.id);
+    for _ in 0..3 {
+        let successor = h.producer(init(ID, None));
+        assert_ne!(successor.id, producer.id);
+        assert_eq!(h.ask(add(successor, &[0], AddMode::Add(V2))), ADDED);
+        h.producer(end(successor, true, V2));
+        h.write_markers();
+    }
     h.fail_over();
-    let outcomes = h.machine().transaction(ID).unwrap().outcomes;
     for (ended, commit) in decisions.into_iter().chain([(producer, false)]) {
-        assert_eq!(outcomes.is_committed(ended), commit, "{ended:?}");
+        assert_eq!(
+            ask_committed(&mut h, ended, 0),
+            commit.then_some(Committed::Epoch),
+            "{ended:?}"
+        );
     }
     for includes_replaced in [false, true] {
         let producer_ids = Some([producer.id].into());
@@ -115,14 +124,21 @@ fn transact(
     );
 }
 
+fn ask_committed(h: &mut Harness, producer: Producer, index: i32) -> Option<Committed> {
+    let partition = TopicPartition::new("t", index);
+    match h.ask(Request::Committed { transactional_id: ID.into(), producer, partition }) {
+        Response::Committed(committed) => committed,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// The offsets in which `producer` is known to have committed, after a loss and a new instance.
 fn committed(before: &Harness, producer: Producer, index: i32) -> Option<std::ops::Range<i64>> {
     let mut h = after_loss(before);
     h.producer(init(ID, None));
-    let partition = TopicPartition::new("t", index);
-    match h.ask(Request::Committed { transactional_id: ID.into(), producer, partition }) {
-        Response::Committed(range) => range.map(|it| it.start.0..it.end.offset.0),
-        other => panic!("{other:?}"),
+    match ask_committed(&mut h, producer, index)? {
+        Committed::Range(range) => Some(range.start.0..range.end.offset.0),
+        Committed::Epoch => panic!("an epoch of version 1 may include an abort"),
     }
 }
 
