@@ -75,6 +75,7 @@ fn options(bug: Bug) -> Options {
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
         Bug::AssignedBeforeRevoked | Bug::DelayIgnored | Bug::DeadLetterNotWritten => (1, &[]),
         Bug::ShareAckNotStored => (1, &[Fault::BrokenDisk, Fault::SlowDisk, Fault::Power]),
+        Bug::CommitMarkerNotSynced => (1, &[Fault::Power]),
         Bug::BridgeRepeatsCommand => (1, &[Fault::ZkLose]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
@@ -85,7 +86,9 @@ fn options(bug: Bug) -> Options {
         _ => 60,
     };
     let workloads = match bug {
-        Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => vec![Workload::Transactions],
+        Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend | Bug::CommitMarkerNotSynced => {
+            vec![Workload::Transactions]
+        }
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],
         Bug::TombstoneDroppedEarly | Bug::ResumesBelowExpired => vec![Workload::Compaction],
         Bug::AssignedBeforeRevoked => vec![Workload::Groups],

@@ -190,6 +190,7 @@ impl Losses {
         env: &Environment,
     ) {
         let (observer, mut is_hit) = (env.observer.borrow(), false);
+        env.ledger.borrow_mut().transactions.on_fault(loss == Loss::Files);
         for (partition, batches, pending) in before.0 {
             let replica = (node, partition.clone());
             self.cuts.0.remove(&replica);
@@ -302,7 +303,7 @@ fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
             }
         }
         if header.is_control() {
-            ledger.transactions.excuse_decisions();
+            ledger.transactions.excuse_marker();
         }
     }
 }

@@ -4,9 +4,9 @@
 //! or its offset. The ledger then expects all of its records everywhere, which checks atomicity
 //! also for a commit whose result the producer never learned.
 //!
-//! Atomicity rests on the decisions in `__transaction_state` and on the markers. If faults destroy
-//! every copy of either, a transaction may be torn, stay open, or share the outcome of its
-//! producer's next one, and the outcomes of that run are not checked.
+//! Atomicity rests on the decisions in `__transaction_state`. If faults destroy every copy of one,
+//! a transaction may be torn or stay open. Only the outcomes that fsynced markers have settled are
+//! checked then. If faults destroy files, and with them every copy of a marker, none are.
 
 use std::fmt;
 
@@ -54,6 +54,10 @@ struct Transaction {
     has_offset: bool,
     /// Whether a reader has seen one of its records, or its offset.
     is_seen: bool,
+    /// The number of disk faults before it began.
+    faults_before: usize,
+    /// Whether each of its partitions has fsynced its marker.
+    is_settled: bool,
     /// The end of the transaction log when the commit was requested.
     before_decision: Option<ReplicatedEnd>,
 }
@@ -73,7 +77,12 @@ struct StableOffset {
 pub(crate) struct Transactions {
     all: Vec<Transaction>,
     stable_offsets: Vec<StableOffset>,
+    /// The number of faults that have hit a disk.
+    faults: usize,
+    has_lost_files: bool,
     has_lost_decisions: bool,
+    /// Whether a marker may be lost although it was fsynced.
+    has_lost_markers: bool,
     has_lost_offsets: bool,
     /// Whether the output topic was read to its end, after all transactions had ended.
     is_output_read: bool,
@@ -90,6 +99,8 @@ impl Transactions {
             state,
             has_offset: false,
             is_seen: false,
+            faults_before: self.faults,
+            is_settled: false,
             before_decision,
         });
         TransactionId(self.all.len() - 1)
@@ -131,6 +142,12 @@ impl Transactions {
         if self.all[id.0].is_seen {
             self.report(format!("{id} is visible, but its producer was told that it failed"));
         }
+    }
+
+    /// Records that the producer has written again after a transaction whose markers are fsynced.
+    pub(crate) fn settle(&mut self, id: TransactionId) {
+        let transaction = &mut self.all[id.0];
+        transaction.is_settled = transaction.faults_before == self.faults;
     }
 
     /// Records that a reader has seen `what`, which is a part of a transaction.
@@ -191,7 +208,19 @@ impl Transactions {
         self.findings.push(format!("{}: {what}", elapsed_text()));
     }
 
-    /// Excuses the loss of a marker or of a record of `__transaction_state`.
+    /// Records a fault that has destroyed unsynced data, or any data if it `destroys_files`.
+    pub(crate) fn on_fault(&mut self, destroys_files: bool) {
+        self.faults += 1;
+        self.has_lost_files |= destroys_files;
+    }
+
+    /// Excuses the loss of a marker. Unless files were destroyed, that changes no outcome.
+    pub(crate) fn excuse_marker(&mut self) {
+        self.has_lost_markers |= self.has_lost_files;
+        self.has_lost_decisions |= self.has_lost_files;
+    }
+
+    /// Excuses the loss of a record of `__transaction_state`.
     pub(crate) fn excuse_decisions(&mut self) {
         self.has_lost_decisions = true;
     }
@@ -215,7 +244,8 @@ impl Transactions {
     pub(super) fn outcome(&self, id: TransactionId, may_be_lost: bool) -> Outcome {
         let transaction = &self.all[id.0];
         match transaction.state {
-            _ if self.has_lost_decisions => Outcome::Unknown,
+            _ if self.has_lost_markers => Outcome::Unknown,
+            _ if self.has_lost_decisions && !transaction.is_settled => Outcome::Unknown,
             State::Committed => Outcome::Committed,
             State::Committing if transaction.is_seen => Outcome::Committed,
             State::Committing if may_be_lost || !self.is_output_read => Outcome::Unknown,
@@ -226,7 +256,9 @@ impl Transactions {
     /// Returns the violations among the outcomes and the group offsets.
     pub(super) fn check(&self) -> Vec<String> {
         if self.has_lost_decisions {
-            return Vec::new();
+            let seen = (0..self.all.len()).map(TransactionId).filter(|id| self.all[id.0].is_seen);
+            let aborted = seen.filter(|id| self.outcome(*id, true) == Outcome::Aborted);
+            return aborted.map(|id| format!("{id} is visible, but was aborted")).collect();
         }
         let reads = self.stable_offsets.iter().filter(|_| !self.has_lost_offsets);
         let wrong = reads.filter_map(|StableOffset { owner, offset, begun, at }| {

@@ -81,6 +81,9 @@ struct Instance {
     client: TransactionalProducer,
     /// The producer's number in the ledger.
     producer: u32,
+    bumps_epoch: bool,
+    /// The last transaction, if its markers are fsynced before the next one can write.
+    settling: Option<TransactionId>,
     _process: CrashOnDrop,
 }
 
@@ -175,11 +178,12 @@ impl Application<'_> {
         transactions.timeout = TRANSACTION_TIMEOUT;
         transactions.max_version = one_of(&[1, 2]);
         tracing::debug!(self.id, producer, transactions.max_version, "a producer starts");
-        let before_marker = self.before_marker.take();
+        let (before_marker, bumps_epoch) =
+            (self.before_marker.take(), transactions.max_version > 1);
         let client = TransactionalProducer::start(config, transactions).await;
         let client = client.inspect_err(|error| self.on_error("start", error))?;
         self.check_marker(before_marker);
-        Ok(Instance { client, producer, _process: process })
+        Ok(Instance { client, producer, bumps_epoch, settling: None, _process: process })
     }
 
     fn on_error(&self, call: &str, error: &TransactionError) {
@@ -215,6 +219,7 @@ impl Application<'_> {
             }
             Ending::Abort => {
                 let result = instance.client.abort().await;
+                instance.settling = Some(open.id);
                 return result.inspect_err(|it| self.on_error("abort", it)).ok().map(|()| instance);
             }
             Ending::Stall => {
@@ -282,6 +287,9 @@ impl Application<'_> {
         }
         if !one_in(4) && join_all(deliveries).await.into_iter().flatten().any(|is_acked| is_acked) {
             self.check_marker(self.before_marker.take());
+            if let Some(ended) = instance.settling.take() {
+                env.ledger.borrow_mut().transactions.settle(ended);
+            }
         }
         Ok(())
     }
@@ -311,6 +319,7 @@ impl Application<'_> {
                 transactions.acknowledge_commit(open.id);
                 transactions.check_decided(open.id, &mut env.observer.borrow_mut());
                 self.before_marker.set(before_marker);
+                instance.settling = Some(open.id).filter(|_| !instance.bumps_epoch);
             }
             Err(error) if error.is_outcome_unknown() => {}
             Err(_) => transactions.reject_commit(open.id),

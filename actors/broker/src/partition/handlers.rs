@@ -11,13 +11,14 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
     DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, PruneLog, Read,
-    RecordsDeleted, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
+    RecordsDeleted, SpecChanged, Stop, SyncReplica, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
 use crate::storage::replies::{ReadOutcome, ReadReply};
 use crate::storage::{
     FindBoundaries, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
+    SyncLog,
 };
 
 impl Handler<Read> for PartitionActor {
@@ -189,6 +190,14 @@ impl Handler<RecordsDeleted> for PartitionActor {
         let ack = PendingAck { required: log_start, deadline_ms, port };
         self.machine.on_records_deleted(epoch, ack, &mut self.out);
         self.run(ctx);
+    }
+}
+
+impl Handler<SyncReplica> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, SyncReplica(reply): SyncReplica, _: &mut Context<Self>) {
+        self.tell_log(move |log| SyncLog { log, reply });
     }
 }
 

@@ -168,6 +168,12 @@ pub(crate) struct PruneLog {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
+/// Sent by the writer of a marker to the partition actor: fsync this replica. Replies once that is
+/// done, and with `None` if it cannot be.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SyncReplica(pub ReplyPort<Option<()>>);
+
 /// Sent by the partition actor to itself: the leader of `epoch` has applied a [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]

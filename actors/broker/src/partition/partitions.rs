@@ -18,7 +18,7 @@ use ottla_wire::base::{
 use super::following::LeaseExpired;
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
-    PruneLog, Read, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
+    PruneLog, Read, SpecChanged, Stop, SyncReplica, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
@@ -101,6 +101,12 @@ impl Refusable for Relocate {
     /// retried.
     fn refuse(self, _: PartitionError) {
         self.reply.send(Some(Relocated::RetryLater(self.copy)));
+    }
+}
+
+impl Refusable for SyncReplica {
+    fn refuse(self, _: PartitionError) {
+        self.0.send(None);
     }
 }
 

@@ -9,7 +9,6 @@ use ottla_runtime::{ReplyPort, now};
 
 use super::messages::LogId;
 use super::ops::LogOp;
-use super::slot::PendingPass;
 use super::{Slot, StorageActor};
 
 /// Gets the backlog of a log; `None` if it has none.
@@ -82,12 +81,9 @@ impl StorageActor {
         let backlog = slot.backlog(self.dir.log_dir());
         let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, now()));
         let is_planned = matches!(plan, Ok(Some(_)));
-        if is_planned {
-            slot.pending_pass = Some(PendingPass { upto: slot.log.log().log_end_offset(), synced });
-        }
         self.handles.used(id, &mut self.slots);
         if is_planned {
-            self.flush(id);
+            self.sync(id, synced);
         }
         reply.send(plan.transpose());
     }

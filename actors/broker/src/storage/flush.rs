@@ -2,12 +2,12 @@
 
 use actix::{Context, Handler};
 use ottla_log::storage::{Flushed, StorageError};
-use ottla_runtime::{now, tell};
+use ottla_runtime::{ReplyPort, now, tell};
 use tokio::time::{Instant, sleep_until};
 
 use super::StorageActor;
 use super::group_commit::Start;
-use super::messages::{FlushDue, Job, LogId};
+use super::messages::{FlushDue, Job, LogId, SyncLog};
 use super::ops::LogOp;
 
 impl Handler<FlushDue> for StorageActor {
@@ -18,7 +18,22 @@ impl Handler<FlushDue> for StorageActor {
     }
 }
 
+impl Handler<SyncLog> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, SyncLog { log, reply }: SyncLog, _: &mut Context<Self>) {
+        self.submit(log, LogOp::Sync(reply));
+    }
+}
+
 impl StorageActor {
+    /// Replies when all that the log has now is fsynced.
+    pub(super) fn sync(&mut self, id: LogId, reply: ReplyPort<Option<()>>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.sync_waiters.push((slot.log.log().log_end_offset(), reply));
+        self.flush(id);
+    }
+
     /// Starts an fsync of a log or, if one is in flight, schedules another after it.
     pub(super) fn flush(&mut self, id: LogId) {
         let Some(slot) = self.slots.get_mut(id) else { return };
@@ -90,9 +105,41 @@ impl StorageActor {
         while let Some(response) = slot.pop_synced() {
             response.send(&*slot.partition);
         }
-        slot.release_pass();
+        slot.release_sync_waiters();
         if slot.awaits_sync() && !slot.flushing || slot.flush_again {
             self.flush(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::partition::messages::SyncReplica;
+    use crate::partition::testing::{Rig, batch, spec, until};
+    use crate::storage::slow_disk::SlowDisk;
+
+    #[test]
+    fn a_requested_fsync_delays_no_append() {
+        let dir = tempfile::tempdir().unwrap();
+        actix_rt::System::new().block_on(async {
+            let (disk, spec) = (SlowDisk::default(), spec("heavy", 0));
+            let rig = Rig::on(Arc::new(disk.clone()), dir.path());
+            rig.open(spec.clone()).await;
+            rig.append(&spec.partition, -1, batch(1)).await.unwrap();
+            disk.syncs.set(true);
+            let (reply, mut synced) = ReplyPort::oneshot();
+            rig.partitions.send(&spec.partition, SyncReplica(reply));
+            until(async || *disk.syncs.waiting.lock() > 0).await;
+            rig.append(&spec.partition, -1, batch(1)).await.unwrap();
+            assert!((&mut synced).now_or_never().is_none());
+            disk.syncs.set(false);
+            assert_eq!(synced.await, Some(()));
+            assert!(rig.close().await);
+        });
     }
 }

@@ -184,6 +184,16 @@ pub(crate) struct MoveLogStart {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
+/// Sent by the partition actor to the storage actor: fsync the log; replies through the port.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct SyncLog {
+    /// The target log.
+    pub log: LogId,
+    /// The reply port; receives `None` if the log is closed first.
+    pub reply: ReplyPort<Option<()>>,
+}
+
 /// Sent by the partition actor to the storage actor: look up the end offset of a leader epoch;
 /// replies through the port.
 #[derive(Message)]

@@ -65,7 +65,7 @@ pub use messages::LogSize;
 pub(crate) use messages::{
     AckPort, AppendLog, Attach, CloseAll, Evict, FindBoundaries, FindEpochEnd, FindOffset,
     HighWatermark, ListLogs, ListProducers, LogId, LogSpec, MoveLogStart, ReadLog, Reconfigure,
-    Release,
+    Release, SyncLog,
 };
 use ottla_log::storage::{AppendActivity, AppendOutcome};
 use ottla_runtime::{ExitNotice, now, run_interval, tell};

@@ -57,6 +57,8 @@ pub(super) enum LogOp {
     Roll,
     /// Write the appends that have been accepted.
     Write,
+    /// Start an fsync, and reply when it is done.
+    Sync(ReplyPort<Option<()>>),
     /// Start an fsync.
     Flush,
     Flushed(Result<Flushed, StorageError>),
@@ -99,7 +101,8 @@ impl LogOp {
             | Self::Assess(_)
             | Self::PlanCleaning(_)
             | Self::Retain
-            | Self::Roll => Order::Loose,
+            | Self::Roll
+            | Self::Sync(_) => Order::Loose,
             Self::Write
             | Self::Flush
             | Self::Flushed(_)
@@ -135,6 +138,7 @@ impl LogOp {
             | Self::Reconfigure(_)
             | Self::Roll
             | Self::Write
+            | Self::Sync(_)
             | Self::Flush
             | Self::Flushed(_)
             | Self::WrittenBack(_)
@@ -256,6 +260,7 @@ impl StorageActor {
             LogOp::Retain => self.retain_log(id),
             LogOp::Roll => self.roll_for_compaction(id),
             LogOp::Write => self.write_some(id),
+            LogOp::Sync(reply) => self.sync(id, reply),
             LogOp::Flush => self.flush(id),
             LogOp::Flushed(result) => self.flushed(id, result),
             LogOp::WrittenBack(result) => self.write_back_done(id, result),

@@ -31,8 +31,9 @@ pub(super) struct Slot {
     pub(super) group_commit: GroupCommit,
     /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
-    /// The cleaner's pass that waits for an fsync. Unlike `waiting`, it delays no reply to a write.
-    pub(super) pending_pass: Option<PendingPass>,
+    /// The cleaner's pass and the commit markers that wait for an fsync up to an offset. Unlike
+    /// `waiting`, they delay no reply to a write.
+    pub(super) sync_waiters: Vec<(Offset, ReplyPort<Option<()>>)>,
     pub(super) handles: HandleUse,
     /// The accepted appends that make up the next write.
     pub(super) inbox: Vec<AppendLog>,
@@ -72,12 +73,6 @@ pub(super) struct PendingReply {
     pub(super) reply: WriteReply,
 }
 
-/// A pass of the cleaner that may start when the log is fsynced up to an offset.
-pub(super) struct PendingPass {
-    pub(super) upto: Offset,
-    pub(super) synced: ReplyPort<Option<()>>,
-}
-
 impl Slot {
     pub(super) fn new(
         log: PartitionLog,
@@ -96,7 +91,7 @@ impl Slot {
             flush_again: false,
             group_commit: GroupCommit::default(),
             waiting: VecDeque::new(),
-            pending_pass: None,
+            sync_waiters: Vec::new(),
             handles: HandleUse::default(),
             inbox: Vec::new(),
             single_write_ms: None,
@@ -114,17 +109,15 @@ impl Slot {
         upto.min(log.log_end_offset()) <= log.flushed_offset()
     }
 
-    /// Whether a reply or a pass waits for an fsync.
+    /// Whether anything waits for an fsync.
     pub(super) fn awaits_sync(&self) -> bool {
-        !self.waiting.is_empty() || self.pending_pass.is_some()
+        !self.waiting.is_empty() || !self.sync_waiters.is_empty()
     }
 
-    /// Lets the pending pass start if its fsync is done.
-    pub(super) fn release_pass(&mut self) {
-        let is_synced = self.pending_pass.as_ref().is_some_and(|pass| self.is_synced(pass.upto));
-        if let Some(pass) = self.pending_pass.take_if(|_| is_synced) {
-            pass.synced.send(Some(()));
-        }
+    /// Replies to the `sync_waiters` whose fsync is done.
+    pub(super) fn release_sync_waiters(&mut self) {
+        let done = self.sync_waiters.iter().take_while(|(upto, _)| self.is_synced(*upto)).count();
+        self.sync_waiters.drain(..done).for_each(|(_, reply)| reply.send(Some(())));
     }
 
     /// Takes the next reply whose fsync is done.

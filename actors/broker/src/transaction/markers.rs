@@ -22,14 +22,14 @@ use ottla_runtime::{
     Child, DeadlineDriver, ExitNotice, LastResort, ReplyPort, Route, monotonic_ms, tell,
 };
 use ottla_wire::base::fields::{FieldError, Reader};
-use ottla_wire::base::{BrokerId, HashMap, TimerWheel, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, HashMap, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
 use super::{TransactionHost, wire_topic};
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
-use crate::partition::messages::{Append, AppendReply};
+use crate::partition::messages::{Append, AppendReply, SyncReplica};
 
 /// The tagged field of a marker in a request that says that it has a bumped epoch. Version 2 of the
 /// request has a field for this (KIP-1228), but `kafka-protocol` lacks that version. The number
@@ -87,6 +87,10 @@ pub(super) fn start(host: &Arc<TransactionHost>, addr: &SenderAddr) {
 }
 
 /// Writes a marker to a partition of this broker, and calls `done` when it is committed.
+///
+/// A commit marker that does not bump the epoch is also fsynced here first. Nothing else separates
+/// its transaction from the producer's next one, which cannot begin before `done`. Without the
+/// marker, an abort of the next transaction would hide the records of both.
 pub(crate) fn write_local(
     partitions: &Arc<Partitions>,
     groups: &GroupsHandle,
@@ -95,16 +99,24 @@ pub(crate) fn write_local(
     bumps_epoch: bool,
     done: impl FnOnce(Written) + Send + 'static,
 ) {
-    let topic_id = if bumps_epoch { None } else { partitions.topic_id(partition) };
-    let bounded = topic_id.map(|id| (id, Arc::clone(partitions), partition.clone()));
+    let replica = (!bumps_epoch).then(|| (Arc::clone(partitions), partition.clone()));
+    let topic_id = replica.as_ref().and_then(|_| partitions.topic_id(partition));
     let done = move |result: Result<(), ResponseError>| {
-        done(result.map(|()| {
-            // A partition publishes its tail before it acknowledges a write.
-            let (topic_id, partitions, partition) = bounded?;
-            let view = partitions.with_tail(&partition, |tail| tail.view())??;
-            let (leader_epoch, offset) = (view.epoch, view.bounds.high_watermark);
-            view.is_leader.then_some(MarkerBound { topic_id, leader_epoch, offset })
-        }));
+        let (Ok(()), Some((partitions, partition))) = (result, replica) else {
+            return done(result.map(|()| None));
+        };
+        // A partition publishes its tail before it acknowledges a write.
+        let view = partitions.with_tail(&partition, |tail| tail.view()).flatten();
+        let bound = topic_id.zip(view.filter(|it| it.is_leader)).map(|(topic_id, view)| {
+            MarkerBound { topic_id, leader_epoch: view.epoch, offset: view.bounds.high_watermark }
+        });
+        if !marker.commit || Bug::CommitMarkerNotSynced.is_planted() {
+            return done(Ok(bound));
+        }
+        let reply = ReplyPort::new(move |synced: Option<()>| {
+            done(synced.map(|()| bound).ok_or(ResponseError::NotLeaderOrFollower));
+        });
+        partitions.send(&partition, SyncReplica(reply));
     };
     if *partition.topic == *CONSUMER_OFFSETS {
         // The group coordinator holds the transaction's offsets back until it has seen the marker.

@@ -71,6 +71,8 @@ pub enum Bug {
     MarkerBeforeCommit,
     /// A marker is acknowledged when it is appended, before the high watermark has passed it.
     MarkerCountedAtAppend,
+    /// A commit marker of transaction version 1 is acknowledged before it is fsynced.
+    CommitMarkerNotSynced,
     /// The cleaner puts the records of aborted transactions into its key map.
     AbortedRecordWinsKeyMap,
     /// The cleaner removes a tombstone before its delete horizon.
@@ -91,7 +93,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -124,6 +126,7 @@ impl Bug {
         Self::PowerLossTakenForRestore,
         Self::MarkerBeforeCommit,
         Self::MarkerCountedAtAppend,
+        Self::CommitMarkerNotSynced,
         Self::AbortedRecordWinsKeyMap,
         Self::TombstoneDroppedEarly,
         Self::BridgeRepeatsCommand,
