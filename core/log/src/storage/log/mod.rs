@@ -91,18 +91,11 @@ pub struct LogState {
     /// Whether the machine has rebooted since the directory was last used, so that any unsynced
     /// data may be missing. A process crash alone loses nothing.
     pub lost_power: bool,
-    /// Whether the process that wrote the log kept an abort journal. Without one, the batches
+    /// Whether the process that wrote the log kept an abort journal. Without one, transactions
     /// behind a lost page cannot be merged.
     pub has_abort_journal: bool,
     /// The highest offset that the log is known to have reached.
     pub end: Offset,
-}
-
-impl LogState {
-    /// Whether batches behind a lost page become pending.
-    fn keeps_pending(self) -> bool {
-        self.lost_power && self.has_abort_journal
-    }
 }
 
 impl Default for LogState {

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use ottla_wire::base::Offset;
 
-use super::Log;
+use super::{Log, OpenLog};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{Segment, unused_quarantine_path};
+use crate::storage::segment::{Part, ScanStart, Segment, SegmentScanner, unused_quarantine_path};
 use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError};
 
 /// The buffer size for copying.
@@ -138,6 +138,35 @@ fn open_if_present(
         }
         opened => opened.map(Some),
     }
+}
+
+/// The file name ending for `bytes` of the segment at `base`, which follow lost records.
+///
+/// Without an abort journal, the lost records may include an abort marker, and a later marker would
+/// commit its transaction. Such a file is therefore only merged if it has no transactional batch.
+pub(super) fn ending_behind_hole(
+    open: &OpenLog<'_>,
+    base: Offset,
+    bytes: std::ops::Range<u32>,
+) -> Result<&'static str, StorageError> {
+    let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
+    let has_transaction = || -> io::Result<bool> {
+        let file = location.disk.open(&location.path(base, names::LOG), OpenMode::Read)?;
+        let start = ScanStart::of_segment(base);
+        let mut scanner = SegmentScanner::new(file, base, start, bytes.end, None);
+        while let Some(part) = scanner.next()? {
+            let Part::Batch(batch) = part else { continue };
+            if bytes.contains(&batch.position) && batch.header.is_transactional() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    };
+    let failed = |error| StorageError::io("read", &location.path(base, names::LOG), error);
+    let state = open.state;
+    let merges =
+        state.lost_power && (state.has_abort_journal || !has_transaction().map_err(failed)?);
+    Ok(if merges { names::PENDING } else { names::ASIDE })
 }
 
 /// Copies a segment from the batch that contains `from`; `None` if there is no such batch.

@@ -15,7 +15,7 @@ use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, Marker};
 
 use super::progress::RecoveryProgress;
-use super::quarantine::{KeptFile, copy_range};
+use super::quarantine::{KeptFile, copy_range, ending_behind_hole};
 use super::truncation::{Truncated, TruncationReason};
 use super::{Log, LogEnv, LogState, leftovers, manifest, roll};
 use crate::storage::index::LogLocation;
@@ -345,10 +345,6 @@ impl<'a> Opening<'a> {
     ) -> Result<(), StorageError> {
         let location = self.location();
         let (mut kept, mut old_end) = (Vec::new(), None);
-        let ending = match reason {
-            TruncationReason::RecordsLost => ending_behind_hole(self.open),
-            _ => names::ASIDE,
-        };
         while self.segments.len() > keep {
             let Some(mut segment) = self.segments.pop_back() else { break };
             self.recovery.removed_segments += 1;
@@ -361,6 +357,12 @@ impl<'a> Opening<'a> {
             if old_end.is_none() {
                 old_end = Some(segment.readable_end(location));
             }
+            let ending = match reason {
+                TruncationReason::RecordsLost => {
+                    ending_behind_hole(self.open, first_offset, 0..segment.size())?
+                }
+                _ => names::ASIDE,
+            };
             kept.push(KeptFile { first_offset, path: segment.quarantine(location, ending)? });
         }
         if let Some(old_end) = old_end {
@@ -427,7 +429,7 @@ impl<'a> Opening<'a> {
             }
         }
         if !open.state.clean {
-            log.recover_abort_journal(open.state.keeps_pending())?;
+            log.recover_abort_journal(open.state.lost_power && open.state.has_abort_journal)?;
         }
         log.validate();
         log.log_all_corruption();
@@ -465,10 +467,6 @@ impl Opening<'_> {
     }
 }
 
-fn ending_behind_hole(open: &OpenLog<'_>) -> &'static str {
-    if open.state.keeps_pending() { names::PENDING } else { names::ASIDE }
-}
-
 /// Quarantines the batches that follow `hole` in the segment of `size` bytes at `base`.
 fn keep_after(
     open: &OpenLog<'_>,
@@ -478,9 +476,8 @@ fn keep_after(
 ) -> Result<(), StorageError> {
     let Some(next) = hole.next else { return Ok(()) };
     let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
-    if let Some(kept) =
-        copy_range(&open.env, location, base, hole.end..size, next, ending_behind_hole(open))?
-    {
+    let ending = ending_behind_hole(open, base, hole.end..size)?;
+    if let Some(kept) = copy_range(&open.env, location, base, hole.end..size, next, ending)? {
         tracing::warn!(
             partition = %open.partition,
             file = %kept.path.display(),

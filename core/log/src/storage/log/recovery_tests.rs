@@ -276,7 +276,7 @@ fn assert_rest_is_set_aside(compact: bool) {
     append(&mut log, 5000);
     let recovery_point = log.recovery_point();
     drop(log);
-    let aside = names::segment_file(bases[2], names::LOG) + names::ASIDE;
+    let aside = names::segment_file(bases[2], names::LOG) + names::PENDING;
     assert_eq!(fixture.read(&fixture.path.join(&aside)), content);
     // The quarantined segment is not loaded again.
     let (mut log, _) = fixture.open_as(LogState { recovery_point, ..state });
@@ -311,7 +311,7 @@ fn a_lost_page_ends_the_log_only_above_the_recovery_point() {
         let offset_of = |index: usize| base.plus(2 * i64::try_from(index).unwrap());
         check(&mut log, offset_of(1024 / batch).0);
         let next = 1536_usize.div_ceil(batch);
-        let kept = fixture.read(&fixture.segment(offset_of(next), "log.aside"));
+        let kept = fixture.read(&fixture.segment(offset_of(next), "log.aside.pending"));
         assert_eq!(kept, content[next * batch..]);
     }
 }

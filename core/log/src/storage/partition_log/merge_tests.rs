@@ -234,11 +234,15 @@ fn a_lost_abort_marker_is_restored_from_the_journal() {
 }
 
 #[test]
-fn without_a_journal_the_log_ends_at_the_lost_page() {
+fn without_a_journal_only_a_log_with_transactions_ends_at_the_lost_page() {
     let state = LogState { has_abort_journal: false, ..after_power_loss() };
-    let mut replica = Replica::with(&[&vec![plain(); 3]]).lose(&[1], state).merged();
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
+    let mut replica = Replica::with(&[&batches]).lose(&[1], state).merged();
     assert_eq!(replica.content(), "0");
     assert_eq!(replica.quarantined(), ["aside"]);
+
+    let mut replica = Replica::with(&[&vec![plain(); 3]]).lose(&[1], state).merged();
+    assert_eq!(replica.content(), "0-0");
 }
 
 #[test]
