@@ -107,6 +107,26 @@ fn a_commit_without_a_result_takes_effect_everywhere_or_nowhere() {
 }
 
 #[test]
+fn a_settled_outcome_is_checked_unless_files_were_destroyed() {
+    let check = |commits: bool, destroys_files| {
+        let mut case = Case::new(&[]);
+        let id = case.transact(&[Content::Output], commits);
+        let transactions = &mut case.0.transactions;
+        if commits {
+            transactions.acknowledge_commit(id);
+        }
+        transactions.settle(id);
+        transactions.on_fault(destroys_files);
+        transactions.excuse_decisions();
+        transactions.excuse_marker();
+        case.check(if commits { &[] } else { &[0] }, 0)
+    };
+    assert_one(&check(true, false), "misses x-0@{0}");
+    assert_one(&check(false, false), "is visible, but was aborted");
+    assert!(check(true, true).is_empty() && check(false, true).is_empty());
+}
+
+#[test]
 fn a_fenced_producer_cannot_commit() {
     let mut case = Case::new(&[]);
     let id = case.transact(&[Content::Output], false);

@@ -17,6 +17,7 @@ use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_wire::record::BatchHeader;
 
+use super::history::History;
 use super::observer::{Observer, machine_of};
 use crate::disk::{Batches, SegmentFile, SimDisk};
 use crate::environment::Environment;
@@ -227,8 +228,14 @@ impl Losses {
         self.review(&observer, env);
     }
 
-    /// Checks that the recovery of `node` has destroyed no batch that follows a lost page.
-    pub(crate) fn on_recovered(&mut self, node: HostId, disk: &SimDisk) -> Result<(), String> {
+    /// Checks that the recovery of `node` has destroyed no batch that follows a lost page, unless
+    /// a client has deleted it.
+    pub(crate) fn on_recovered(
+        &mut self,
+        node: HostId,
+        disk: &SimDisk,
+        history: &History,
+    ) -> Result<(), String> {
         let own: Vec<_> = self.cuts.0.keys().filter(|(id, _)| *id == node).cloned().collect();
         for replica @ (_, partition) in &own {
             let mut cut = self.cuts.0.remove(replica).unwrap_or_default();
@@ -236,6 +243,9 @@ impl Losses {
                 .log_files(partition, |suffix| suffix.is_empty() || suffix.starts_with(".aside"));
             let kept: BTreeSet<_> = files.iter().flat_map(SegmentFile::batches).collect();
             cut.retain(|base, bytes| !kept.contains(&(*base, bytes.clone())));
+            if *partition.topic == *TOPIC {
+                cut = cut.split_off(&history.deleted_before(partition.partition));
+            }
             // a replica that was reassigned meanwhile has no files
             if let Some(base) = cut.keys().next().filter(|_| !files.is_empty()) {
                 return Err(format!("{partition}: node {node} did not keep the batch at {base}"));

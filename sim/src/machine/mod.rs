@@ -171,8 +171,9 @@ impl Machine {
         let mut observer = self.env.observer.borrow_mut();
         observer.on_started(self.host_id, node)?;
         if self.env.topology.is_cluster() {
-            observer.check_complete_replicas(&mut self.env.history.borrow_mut());
-            self.env.losses.borrow_mut().on_recovered(self.host_id, &self.disk)?;
+            let mut history = self.env.history.borrow_mut();
+            observer.check_complete_replicas(&mut history);
+            self.env.losses.borrow_mut().on_recovered(self.host_id, &self.disk, &history)?;
         }
         Ok(Ok(()))
     }
