@@ -149,12 +149,13 @@ impl OttlaProcess {
         self.options.data.clone().unwrap_or_else(|| self.dir.path().join("data"))
     }
 
-    /// Deletes the high watermark checkpoint of a killed broker, as if it had never been written.
-    /// With that file, the broker would notice a lost tail and skip its offsets.
-    pub fn lose_high_watermarks(&self) {
-        let removed = std::fs::remove_file(self.data_dir().join("replication-offset-checkpoint"));
-        if let Err(error) = removed {
-            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
+    /// Deletes the offset checkpoints of a killed broker, as if they had never been written. With
+    /// those files, the broker would notice a lost tail and skip its offsets.
+    pub fn lose_checkpoints(&self) {
+        for name in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
+            if let Err(error) = std::fs::remove_file(self.data_dir().join(name)) {
+                assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
+            }
         }
     }
 

@@ -105,7 +105,7 @@ fn records_that_replace_a_lost_tail_are_delivered() {
     assert_eq!(member.acquire(), [(0, 5, 1)]);
     member.accept(1, 5);
     broker.kill();
-    broker.lose_high_watermarks();
+    broker.lose_checkpoints();
     std::fs::File::options().write(true).open(segment).unwrap().set_len(kept).unwrap();
     broker.start_again();
     produce(&broker, 5);

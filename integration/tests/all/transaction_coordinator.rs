@@ -444,7 +444,7 @@ fn a_transaction_whose_marker_was_on_a_lost_page_keeps_its_outcome() {
 fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
     broker.kill();
     std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
-    broker.lose_high_watermarks();
+    broker.lose_checkpoints();
     lose(&broker.data_dir());
     broker.start_again();
 }
