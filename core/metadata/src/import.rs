@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
+use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName, TopicPartition};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, ResourceType, TopicImage};
 use super::level::MetadataLevel;
+use super::loss::LossReport;
 use super::placement::RandomSource;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 use super::scram::{ScramChange, replace_scram};
@@ -38,6 +39,8 @@ pub struct MetadataImport {
     pub scram_users: Option<Vec<ScramChange>>,
     /// The first producer id that is certain to be unused.
     pub producer_id: ProducerId,
+    /// Whether the logs may have pending batches, which must be merged before they lead.
+    pub may_have_pending: bool,
 }
 
 impl MetadataImport {
@@ -62,7 +65,8 @@ impl MetadataImport {
         });
         let producer_id = image.next_producer_id();
         let scram_users = image.has_had_scram_users().then(|| image.scram_credentials().collect());
-        Self { topics: topics.collect(), others: others.collect(), scram_users, producer_id }
+        let (topics, others) = (topics.collect(), others.collect());
+        Self { topics, others, scram_users, producer_id, may_have_pending: false }
     }
 
     /// Whether `image` continues the lost log, because other nodes had a copy of it or it has been
@@ -117,6 +121,7 @@ pub fn import_metadata(
             .filter(|_| is_lost)
             .flat_map(|users| replace_scram(image, users)),
     );
+    let mut losses = LossReport::default();
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
         let topic_id = match existing {
@@ -144,6 +149,7 @@ pub fn import_metadata(
         let known = i32::try_from(known).unwrap_or(i32::MAX);
         let last = topic.partitions.last_key_value().map_or(-1, |(index, _)| *index);
         for partition_id in known..=last {
+            losses.pending.insert(TopicPartition::new(topic.name.clone(), partition_id));
             let before = topic.partitions.get(&partition_id).copied().unwrap_or(LeaderEpoch::NONE);
             records.push(MetadataRecord::Partition(PartitionRecord {
                 partition_id,
@@ -170,6 +176,11 @@ pub fn import_metadata(
             broker_epoch: image.broker(broker).map_or(-1, |broker| broker.epoch),
             next_producer_id: imported.producer_id,
         });
+    }
+    if imported.may_have_pending
+        && let Ok((image, _)) = image.apply(&records)
+    {
+        records.extend(losses.start_merges(&image, broker));
     }
     records
 }

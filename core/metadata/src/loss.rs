@@ -86,6 +86,25 @@ impl LossReport {
         }
     }
 
+    /// Returns the records that start the merges of the only replicas on `broker`, if its
+    /// registration could not: the metadata level was too low, or their topics were not imported.
+    #[must_use]
+    pub fn start_merges(&self, image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
+        let pending = image.partition_refs().filter(|it| self.must_merge(*it, broker));
+        pending.filter_map(|it| self.demote(it, broker)).collect()
+    }
+
+    fn demote(&self, partition: PartitionRef<'_>, broker: BrokerId) -> Option<MetadataRecord> {
+        let loss = Loss {
+            broker,
+            condition: self.condition_of(partition),
+            known_epoch: self.known_epoch(partition),
+            complete_before: self.complete_before(partition),
+            running: &self.running,
+        };
+        loss.demote(partition)
+    }
+
     /// The last partition epoch that the log has seen. A snapshot of a volume looks like a power
     /// loss, but the metadata in it shows its age.
     fn known_epoch(&self, partition: PartitionRef<'_>) -> i32 {
@@ -115,15 +134,7 @@ pub fn register_with_losses(
     let is_affected =
         |it: &PartitionRef<'_>| is_replicated_on(*it, broker) || losses.must_merge(*it, broker);
     for partition in image.partition_refs().filter(|it| unclean && is_affected(it)) {
-        let condition = losses.condition_of(partition);
-        let loss = Loss {
-            broker,
-            condition,
-            known_epoch: losses.known_epoch(partition),
-            complete_before: losses.complete_before(partition),
-            running: &losses.running,
-        };
-        if let Some(record) = loss.demote(partition) {
+        if let Some(record) = losses.demote(partition, broker) {
             draft.push(record);
         }
     }

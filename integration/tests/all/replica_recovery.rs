@@ -4,6 +4,7 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
+use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, OttlaOptions, tools};
 use ottla_wire::record::BatchIter;
 use rustix::process::Signal;
@@ -146,6 +147,33 @@ fn only_the_records_that_no_disk_has_are_lost() {
         let is_kept = |it: &i64| !(lost.base_offset.0..lost.next_offset().0).contains(it);
         let expected: Vec<_> = (0..i64::from(2 * LINES)).filter(is_kept).collect();
         assert_eq!(read_offsets(&cluster.bootstrap()), expected);
+    }
+}
+
+#[test]
+fn a_log_that_kafka_or_an_earlier_release_left_with_a_lost_page_is_merged_at_the_first_start() {
+    const AUTO_UPGRADE: &str = "ottla.metadata.level.auto.upgrade";
+    for is_imported in [false, true] {
+        let mut broker = OttlaOptions::default().set(AUTO_UPGRADE, false).start();
+        let mut client = RawClient::connect(broker.port()).expect("connected");
+        assert_eq!(client.create_topic(TOPIC, 1).expect("a response"), 0);
+        for _ in 0..3 {
+            client.send_batch(TOPIC, 0, 1, raw::batch(None, &["value".into()])).expect("sent");
+            client.produced().expect("a response");
+        }
+        broker.kill();
+        let data = broker.data_dir();
+        lose_pages(&data, TOPIC, &[1]);
+        for name in [".boot", "ottla.aborts"] {
+            std::fs::remove_file(data.join(name)).expect("removed");
+        }
+        if is_imported {
+            std::fs::remove_dir_all(data.join("__cluster_metadata-0")).expect("removed");
+            broker.set("ottla.unknown.logs", "import");
+        }
+        broker.set(AUTO_UPGRADE, true);
+        broker.start_again();
+        assert_eq!(read_offsets(&broker.bootstrap()), [0, 2], "imported: {is_imported}");
     }
 }
 

@@ -43,9 +43,9 @@ async fn report(node: &Node, losses: LossReport) -> Result<(), ControllerError> 
 }
 
 /// Waits for a single broker's merges, so that its first clients find every partition online.
-async fn await_merges(node: &Node) {
+pub(super) async fn await_merges(node: &Node) {
     let is_merging = || node.image.load().recovering_partitions().next().is_some();
-    if !is_merging() {
+    if node.controller.cluster().is_some() || !is_merging() {
         return;
     }
     timeout(MAX_MERGE_WAIT, node.image_changes.subscribe().wait_for(|()| !is_merging())).await;

@@ -12,6 +12,7 @@ use ottla_metadata::MetadataImport;
 use ottla_runtime::{blocking, new_id};
 use ottla_wire::base::TopicId;
 
+use super::registration::await_merges;
 use crate::capped_list::CappedList;
 use crate::controller::ControllerError;
 use crate::node::Node;
@@ -28,7 +29,7 @@ pub(super) fn knows_directories(node: &Node) -> bool {
 /// that still have no topic.
 pub(super) async fn take_in(
     node: &Arc<Node>,
-    found: MetadataImport,
+    mut found: MetadataImport,
     has_survived: bool,
 ) -> Result<(), ControllerError> {
     let mut ids: BTreeSet<TopicId> = found.topics.iter().filter_map(|topic| topic.id).collect();
@@ -38,7 +39,9 @@ pub(super) async fn take_in(
     if has_survived || !ids.is_disjoint(&deleted.unwrap_or_default()) {
         tracing::warn!("the cluster still has the metadata of these logs, so nothing is imported");
     } else {
+        found.may_have_pending = node.storage.dirs().iter().any(|it| it.log_dir().may_have_holes());
         node.controller.take_in(found).await?;
+        await_merges(node).await;
     }
     ids.retain(|id| node.image.load().topic_by_id(*id).is_none());
     for dir in node.storage.dirs().iter().filter(|dir| dir.is_online() && !ids.is_empty()) {

@@ -21,14 +21,20 @@ const FAILED: &str = "failed:";
 pub(super) struct Boot {
     /// Whether unsynced writes may be lost.
     lost_power: bool,
+    /// Whether Kafka, which stores no boot id, has crashed here. That may have been a power loss.
+    follows_kafka_crash: bool,
     /// The boot id to persist once every log has been recovered.
     pending: Mutex<Option<String>>,
 }
 
 impl Boot {
     /// Compares the stored boot id with the current one. If either is unknown, no reboot is
-    /// assumed.
-    pub(super) fn detect(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
+    /// assumed. `has_crashed` says whether the directory has logs and no clean shutdown marker.
+    pub(super) fn detect(
+        disk: &dyn Disk,
+        dir: &Path,
+        has_crashed: bool,
+    ) -> Result<Self, StorageError> {
         // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
         if before.starts_with(FAILED) {
@@ -36,8 +42,9 @@ impl Boot {
         }
         let now = disk.boot_id().filter(|now| *now != before.trim());
         let lost_power = now.is_some() && !before.is_empty();
-        let this = Self { lost_power, pending: Mutex::new(now) };
-        if !lost_power {
+        let follows_kafka_crash = now.is_some() && before.is_empty() && has_crashed;
+        let this = Self { lost_power, follows_kafka_crash, pending: Mutex::new(now) };
+        if !this.may_have_holes() {
             this.persist(disk, dir)?;
         }
         Ok(this)
@@ -45,6 +52,15 @@ impl Boot {
 
     pub(super) fn lost_power(&self) -> bool {
         self.lost_power
+    }
+
+    pub(super) fn follows_kafka_crash(&self) -> bool {
+        self.follows_kafka_crash
+    }
+
+    /// Whether recovery must expect lost pages among the unsynced ones.
+    pub(super) fn may_have_holes(&self) -> bool {
+        self.lost_power || self.follows_kafka_crash
     }
 
     /// Writes the current boot id to disk, so that the next start does not detect the same reboot

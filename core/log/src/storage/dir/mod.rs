@@ -151,9 +151,9 @@ impl LogDir {
             // Closed segments may be torn too, and must not stay in the log as corrupt ranges.
             boot::record_failure(&*disk, path);
         }
-        let boot = boot::Boot::detect(&*disk, path)?;
         let was_clean = take_clean_mark(&*disk, path)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
+        let boot = boot::Boot::detect(&*disk, path, !was_clean && !partitions.is_empty())?;
         let mut checkpoints = Checkpoints::default();
         for which in Checkpoint::ALL {
             if let Some(slot) = checkpoints.entries.get_mut(which.index()) {
@@ -315,6 +315,12 @@ impl LogDir {
         !self.was_clean && self.boot.lost_power()
     }
 
+    /// Whether the directory has [lost power](Self::lost_power), or may have under Kafka.
+    #[must_use]
+    pub fn may_have_holes(&self) -> bool {
+        !self.was_clean && self.boot.may_have_holes()
+    }
+
     /// A partition's checkpointed state, for [`super::OpenLog`].
     #[must_use]
     pub fn state_of(&self, partition: &TopicPartition) -> LogState {
@@ -324,13 +330,16 @@ impl LogDir {
         let cleaned = self.checkpoint(Checkpoint::Cleaner, partition);
         let start = self.checkpoint(Checkpoint::LogStart, partition);
         let high = self.checkpoint(Checkpoint::HighWatermark, partition);
+        // Kafka's cleaner may have passed the checkpointed recovery point.
+        let synced =
+            if self.boot.follows_kafka_crash() { point.max(cleaned) } else { point.or(cleaned) };
         LogState {
-            recovery_point: point.or(cleaned).unwrap_or(Offset::ZERO),
+            recovery_point: synced.unwrap_or(Offset::ZERO),
             log_start: start.unwrap_or(Offset::ZERO),
             first_dirty: cleaned.unwrap_or(Offset::ZERO),
             is_start_recorded: self.previous_incarnation.is_some() && !self.is_taken_over,
             clean: self.was_clean,
-            lost_power: self.boot.lost_power(),
+            lost_power: self.boot.may_have_holes(),
             has_abort_journal: self.has_abort_journals,
             end: point.max(high).unwrap_or(Offset::ZERO),
         }
@@ -675,7 +684,7 @@ fn begin_abort_journals(
     boot: &boot::Boot,
 ) {
     // The logs of an interrupted recovery must not pass for journaled ones at the next start.
-    if is_synced || !boot.lost_power() && lock.sync_file_system().is_ok() {
+    if is_synced || !boot.may_have_holes() && lock.sync_file_system().is_ok() {
         drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
     }
 }
