@@ -233,6 +233,11 @@ impl Log {
         }))
     }
 
+    /// Makes the next flush job sync what has changed below the recovery point.
+    pub(crate) fn require_flush(&mut self) {
+        self.flush.sealed();
+    }
+
     /// Returns the job that makes everything before `upto` durable; `None` if it already is. For a
     /// log that has just rolled, `upto` is [`Log::active_base_offset`].
     pub fn take_flush_job(

@@ -234,6 +234,23 @@ fn a_lost_abort_marker_is_restored_from_the_journal() {
 }
 
 #[test]
+fn what_recovery_rebuilds_below_a_lost_tail_survives_the_next_power_loss() {
+    let epochs = Path::new(DIR).join("leader-epoch-checkpoint");
+    let stale = Replica::with(&[&[plain()]]).disk.read_small(&epochs, 1 << 10).unwrap().unwrap();
+    let replica = Replica::with(&[&[plain()], &[transactional(0, 0), marker(0, false), plain()]]);
+    let file = replica.disk.open(&epochs, OpenMode::Truncate).unwrap();
+    file.write_at(&[IoSlice::new(&stale)], 0).unwrap();
+    let index = Path::new(DIR).join("00000000000000000000.txnindex");
+    replica.disk.open(&index, OpenMode::Truncate).unwrap();
+    let state = LogState { end: Offset(4), ..after_power_loss() };
+    let replica = replica.lose(&[3], state);
+
+    let state = LogState { recovery_point: replica.log.log().recovery_point(), ..state };
+    let mut replica = Replica::on(replica.disk.restart(Survival::Synced), state);
+    assert_eq!((replica.log.last_epoch(), replica.aborted()), (Some(LeaderEpoch(1)), vec![(1, 2)]));
+}
+
+#[test]
 fn without_a_journal_only_a_log_with_transactions_ends_at_the_lost_page() {
     let state = LogState { has_abort_journal: false, ..after_power_loss() };
     let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];

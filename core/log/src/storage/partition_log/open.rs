@@ -150,13 +150,19 @@ impl PartitionLog {
         } else if !this.snapshots.is_empty() {
             this.log.snapshot_unsynced(this.newest_snapshot());
         }
-        if !open.state.clean && open.config.flush_messages <= 1 {
-            // With `flush.messages` at 1, an acknowledged record must be durable. A killed process
-            // may have left records only in the page cache. They are about to be served, and
-            // acknowledged to producers that retry them, so flush them first.
-            if let Some(job) = this.take_flush_job(open.now)? {
-                this.flushed(job.run()?);
-            }
+        // The recovery point has moved past a lost tail, so no later recovery would rebuild the
+        // leader epochs and transaction indexes that were written since.
+        let has_lost_tail = this.log.lost_tail_start().is_some();
+        if has_lost_tail {
+            this.log.require_flush();
+        }
+        // With `flush.messages` at 1, an acknowledged record must be durable. A killed process may
+        // have left records only in the page cache. They are about to be served, and acknowledged
+        // to producers that retry them, so flush them first.
+        if (has_lost_tail || !open.state.clean && open.config.flush_messages <= 1)
+            && let Some(job) = this.take_flush_job(open.now)?
+        {
+            this.flushed(job.run()?);
         }
         if scanned_from.is_some() && Bug::RecoveryTruncatesTooMuch.is_planted() {
             this.truncate_to(open.now, this.log.log_end_offset().plus(-1))?;
