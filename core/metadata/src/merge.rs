@@ -47,8 +47,7 @@ impl MetadataImage {
             lineage: it.lineage(it.replicas.clone()),
             sources: it.merge_sources().collect(),
             is_unclean: it.replicas.iter().any(|id| it.report_of(*id).is_none()),
-            may_lack_committed: it.replicas.iter().filter(|id| it.may_have_lost(**id)).count()
-                >= it.min_isr(&it.replicas),
+            may_lack_committed: it.may_lack_committed(),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }
@@ -100,6 +99,13 @@ impl PartitionRef<'_> {
 
     fn has_pending_on(&self, replica: BrokerId) -> bool {
         self.report_of(replica).is_some_and(|log| !log.pending.is_empty())
+    }
+
+    fn may_lack_committed(&self) -> bool {
+        // Replicas that are still being added do not raise the effective `min.insync.replicas`.
+        let present = self.replicas.iter().filter(|id| !self.adding_replicas.contains(id));
+        let min_isr = self.min_isr(&present.copied().collect::<Vec<_>>());
+        self.replicas.iter().filter(|id| self.may_have_lost(**id)).count() >= min_isr
     }
 
     fn may_have_lost(&self, replica: BrokerId) -> bool {

@@ -226,6 +226,21 @@ fn fewer_power_losses_than_min_insync_replicas_take_no_committed_record() {
 }
 
 #[test]
+fn replicas_that_are_being_added_do_not_count_as_copies_of_committed_records() {
+    let mut cluster = Cluster::new(2);
+    for target in [&[1][..], &[1, 2, 3]] {
+        let target = Some(ids(target));
+        let operation = PartitionOperation::Reassign { target, keeps_count: false };
+        let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+        cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
+    }
+    cluster.restart(1, LogCondition::Incomplete, &Cluster(Arc::clone(&cluster.0)));
+    cluster.report_log(1, with_hole(50, 0, 60..300));
+    [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 10));
+    assert!(cluster.merge().may_lack_committed);
+}
+
+#[test]
 fn an_only_replica_with_pending_batches_merges_before_it_leads() {
     let mut cluster = Cluster::new(1);
     let operation = PartitionOperation::Reassign { target: Some(ids(&[1])), keeps_count: false };

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::messages::Read;
 use super::wait::{FollowerWatcher, Watcher};
-use super::{PartitionActor, TailRead};
+use super::{PartitionActor, PartitionSpec, TailRead};
 use crate::storage::events::LogFollowed;
 use crate::storage::replies::{ReadReply, ReplicateReply};
 use crate::storage::{BeginEpoch, FollowLog};
@@ -268,7 +268,7 @@ impl Handler<Replicate> for PartitionActor {
                     drop(in_flight);
                     reply.send(response);
                 });
-                let is_stale_from_kafka = self.cell.spec.load().is_stale_from_kafka;
+                let PartitionSpec { is_stale_from_kafka, is_adding, .. } = **self.cell.spec.load();
                 self.tell_log(move |log| FollowLog {
                     log,
                     epoch,
@@ -277,6 +277,7 @@ impl Handler<Replicate> for PartitionActor {
                     leader_start,
                     expired,
                     is_stale_from_kafka,
+                    is_adding,
                     reply,
                 });
             }

@@ -235,10 +235,14 @@ impl Handler<SpecChanged> for PartitionActor {
 
     fn handle(&mut self, _: SpecChanged, ctx: &mut Context<Self>) {
         let spec = self.cell.spec.load_full();
+        let must_sync = self.machine.must_sync_for(&spec.leadership, spec.rules);
         self.machine.on_rules(spec.rules);
         if self.log().is_ok() {
             let (config, rules) = (Arc::clone(&spec.log), spec.records.clone());
             self.tell_log(move |log| Reconfigure { log, config, rules });
+            if must_sync {
+                self.tell_log(|log| SyncLog { log, reply: ReplyPort::new(drop) });
+            }
         }
         let is_settled = Arc::strong_count(&self.in_flight_actions) == 1;
         if !is_settled && self.machine.is_promoted_by(&spec.leadership) {

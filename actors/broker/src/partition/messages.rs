@@ -168,8 +168,8 @@ pub(crate) struct PruneLog {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Sent by the writer of a marker to the partition actor: fsync this replica. Replies once that is
-/// done, and with `None` if it cannot be.
+/// Sent to the partition actor for a transaction of version 1: fsync this replica. Replies once
+/// that is done, and with `None` if it cannot be.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SyncReplica(pub ReplyPort<Option<()>>);

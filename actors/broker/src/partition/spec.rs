@@ -33,6 +33,8 @@ pub struct PartitionSpec {
     pub leadership: Leadership,
     /// Whether this replica was outside Kafka's ISR at a takeover, and still is.
     pub is_stale_from_kafka: bool,
+    /// Whether a reassignment is adding this replica.
+    pub is_adding: bool,
     /// The settings for the partition's state machine.
     pub rules: PartitionRules,
     /// The segment and retention settings.
@@ -100,6 +102,7 @@ impl TopicSpec {
             topic_id: self.topic_id,
             leadership,
             is_stale_from_kafka: false,
+            is_adding: false,
             rules: self.rules,
             log: Arc::clone(log),
             records: self.records.clone(),

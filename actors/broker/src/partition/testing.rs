@@ -131,6 +131,7 @@ impl Rig {
 pub(crate) fn spec(topic: &str, partition: i32) -> PartitionSpec {
     PartitionSpec {
         is_stale_from_kafka: false,
+        is_adding: false,
         schemas: None,
         partition: TopicPartition::new(topic, partition),
         topic_id: TopicId::from_u128(77),

@@ -141,6 +141,7 @@ impl Planner<'_> {
         };
         let mut spec = spec.partition(partition(topic, index), leadership);
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
+        spec.is_adding = image.adding_replicas.contains(&self.broker);
         if self.image.is_merging(topic.id, index) {
             spec.leadership.leader = BrokerId(-1);
         }

@@ -33,6 +33,8 @@ pub(crate) struct FollowLog {
     pub(crate) expired: Option<Expired>,
     /// Whether the replica was outside Kafka's ISR at a takeover, and still is.
     pub(crate) is_stale_from_kafka: bool,
+    /// Whether a reassignment is adding the replica.
+    pub(crate) is_adding: bool,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
@@ -84,7 +86,7 @@ impl StorageActor {
         let Some(Slot { log, .. }) = self.slots.get_mut(msg.log) else { return };
         // Without a power loss, an operator may yet restore the file that is missing.
         let fills = !msg.is_replicated
-            && self.dir.log_dir().lost_power()
+            && self.dir.log_dir().may_have_holes()
             && log.log().replacing().is_none();
         let fill_in = log.log().lost_tail_start().filter(|_| fills).map(|_| msg.epoch);
         if (log.pending().is_some() || fill_in.is_some()) && self.close_later.is_none() {
@@ -164,7 +166,7 @@ impl StorageActor {
             }
         };
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
-        let FollowLog { epoch, committed, reply, .. } = message;
+        let FollowLog { epoch, committed, is_adding, reply, .. } = message;
         let position = slot.position();
         let unstable = slot.log.unstable_offsets(slot.high_watermark.get());
         let answer = WriteReply::Followed(LogFollowed {
@@ -177,7 +179,12 @@ impl StorageActor {
             reply,
         });
         let end = slot.log.log().log_end_offset();
-        let flush = slot.respond_when_synced(end, answer) || rolled;
+        // The next fetch may complete the reassignment, which deletes the durable copies of records
+        // that are only in the page cache here.
+        let completes_copy =
+            is_adding && !slot.is_copied && (Offset::ZERO..=end).contains(&committed);
+        slot.is_copied |= completes_copy;
+        let flush = slot.respond_when_synced(end, answer, completes_copy) || rolled;
         self.sweep.touched(id, slot);
         self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
 use ottla_log::storage::Checkpoint;
@@ -47,13 +48,17 @@ fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<R
 /// Opens a follower and gives it [`END`] batches of one record, `committed` of them committed.
 async fn fill(rig: &Rig, committed: i64) {
     rig.open(led_by(BrokerId(2))).await;
-    let batches = (0..END).flat_map(|offset| {
+    let appended = replicate(rig, append_of(0..END), committed).await;
+    assert_eq!(appended.expect("appended").end, Offset(END));
+}
+
+fn append_of(offsets: std::ops::Range<i64>) -> FollowerAction {
+    let batches = offsets.flat_map(|offset| {
         let mut batch = BatchBuilder::new();
         batch.push(now().wall_ms, None, Some(b"value"), &[]);
         batch.build(Offset(offset), EPOCH, Compression::None)
     });
-    let action = FollowerAction::Append(batches.collect());
-    assert_eq!(replicate(rig, action, committed).await.expect("appended").end, Offset(END));
+    FollowerAction::Append(batches.collect())
 }
 
 /// Applies a truncation that ends the log at `end`, stops the broker and returns the offsets of the
@@ -222,6 +227,23 @@ fn records_of_a_deleted_topic_do_not_reach_its_successor() {
         let rig = Rig::real(path);
         rig.open(PartitionSpec { topic_id: ottla_runtime::new_id(), ..led_by(BrokerId(2)) }).await;
         assert!(replicate(&rig, FollowerAction::ReportPosition, 0).await.is_err());
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
+fn a_replica_that_is_being_added_is_fsynced_before_it_reports_that_it_has_caught_up() {
+    run(async |path| {
+        let disk = SlowDisk::default();
+        let rig = Rig::on(Arc::new(disk.clone()), path);
+        rig.open(PartitionSpec { is_adding: true, ..led_by(BrokerId(2)) }).await;
+        disk.syncs.set(true);
+        replicate(&rig, append_of(0..5), END).await.expect("appended");
+        let mut caught_up = replicate(&rig, append_of(5..END), END);
+        until(async || *disk.syncs.waiting.lock() > 0).await;
+        assert!((&mut caught_up).now_or_never().is_none());
+        disk.syncs.set(false);
+        assert_eq!(caught_up.await.expect("appended").end, Offset(END));
         assert!(rig.close().await);
     });
 }

@@ -31,7 +31,7 @@ pub(super) struct Slot {
     pub(super) group_commit: GroupCommit,
     /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
-    /// The cleaner's pass and the commit markers that wait for an fsync up to an offset. Unlike
+    /// The cleaner's pass and the transactions that wait for an fsync up to an offset. Unlike
     /// `waiting`, they delay no reply to a write.
     pub(super) sync_waiters: Vec<(Offset, ReplyPort<Option<()>>)>,
     pub(super) handles: HandleUse,
@@ -50,6 +50,8 @@ pub(super) struct Slot {
     pub(super) deleting: bool,
     /// Whether the log has damage that another replica may be able to repair.
     pub(super) awaits_repair: bool,
+    /// Whether the log has caught up as a replica that a reassignment is adding.
+    pub(super) is_copied: bool,
 }
 
 /// The reply to a partition after a write.
@@ -100,6 +102,7 @@ impl Slot {
             unsynced: false,
             deleting: false,
             awaits_repair: false,
+            is_copied: false,
         }
     }
 

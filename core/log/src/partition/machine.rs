@@ -351,6 +351,15 @@ impl<A, W> PartitionMachine<A, W> {
         self.leadership.epoch
     }
 
+    /// Whether the log must be fsynced after a change to `leadership` and `rules`. A replica that
+    /// is removed may have the only fsynced copy of a commit marker. And after a power loss, a
+    /// merge assumes that each committed record had the current `min.insync.replicas` copies.
+    #[must_use]
+    pub fn must_sync_for(&self, leadership: &Leadership, rules: PartitionRules) -> bool {
+        self.leadership.replicas.iter().any(|id| !leadership.replicas.contains(id))
+            || self.rules.min_insync_replicas < rules.min_insync_replicas
+    }
+
     /// Whether the log is open and this broker is the leader.
     #[must_use]
     pub fn serves(&self) -> bool {
