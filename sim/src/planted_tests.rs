@@ -34,7 +34,8 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::KeepsDivergentRecords => 23,
         Bug::StaleSync => 64,
         Bug::AckBeforeFsync => 2,
-        Bug::MarkerCountedAtAppend => 752,
+        Bug::MarkerCountedAtAppend => 1_160,
+        Bug::AddedPartitionsNotSynced => 49,
         Bug::CommitMarkerNotSynced => 1,
         Bug::MarkerBeforeCommit => 182,
         Bug::ZombieCoordinator => 33,
@@ -76,7 +77,7 @@ fn options(bug: Bug) -> Options {
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
         Bug::AssignedBeforeRevoked | Bug::DelayIgnored | Bug::DeadLetterNotWritten => (1, &[]),
         Bug::ShareAckNotStored => (1, &[Fault::BrokenDisk, Fault::SlowDisk, Fault::Power]),
-        Bug::CommitMarkerNotSynced => (1, &[Fault::Power]),
+        Bug::CommitMarkerNotSynced | Bug::AddedPartitionsNotSynced => (1, &[Fault::Power]),
         Bug::BridgeRepeatsCommand => (1, &[Fault::ZkLose]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
@@ -87,7 +88,10 @@ fn options(bug: Bug) -> Options {
         _ => 60,
     };
     let workloads = match bug {
-        Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend | Bug::CommitMarkerNotSynced => {
+        Bug::MarkerBeforeCommit
+        | Bug::MarkerCountedAtAppend
+        | Bug::CommitMarkerNotSynced
+        | Bug::AddedPartitionsNotSynced => {
             vec![Workload::Transactions]
         }
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],

@@ -36,7 +36,7 @@ pub(crate) struct RunConfig {
     /// Whether the cleaner leaves recent records alone.
     has_compaction_lag: bool,
     /// Whether an idle transactional id expires within seconds.
-    expires_ids: bool,
+    pub(crate) expires_ids: bool,
     /// Whether a fault skews a wall clock.
     pub(crate) has_clock_skew: bool,
     /// Whether the scrubber passes every few seconds, which makes a run slower.

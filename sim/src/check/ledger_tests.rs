@@ -107,15 +107,15 @@ fn a_commit_without_a_result_takes_effect_everywhere_or_nowhere() {
 }
 
 #[test]
-fn a_settled_outcome_is_checked_unless_files_were_destroyed() {
+fn an_abort_and_a_settled_commit_are_checked_unless_files_were_destroyed() {
     let check = |commits: bool, destroys_files| {
         let mut case = Case::new(&[]);
         let id = case.transact(&[Content::Output], commits);
         let transactions = &mut case.0.transactions;
         if commits {
             transactions.acknowledge_commit(id);
+            transactions.settle(id);
         }
-        transactions.settle(id);
         transactions.on_fault(destroys_files);
         transactions.excuse_decisions();
         transactions.excuse_marker();

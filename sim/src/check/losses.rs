@@ -314,6 +314,10 @@ fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
         }
         if header.is_control() {
             ledger.transactions.excuse_marker();
+            // an id may expire, with its decisions, before the transaction is found hanging
+            if env.config.expires_ids {
+                ledger.transactions.excuse_decisions();
+            }
         }
     }
 }

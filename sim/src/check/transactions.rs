@@ -4,9 +4,9 @@
 //! or its offset. The ledger then expects all of its records everywhere, which checks atomicity
 //! also for a commit whose result the producer never learned.
 //!
-//! Atomicity rests on the decisions in `__transaction_state`. If faults destroy every copy of one,
-//! a transaction may be torn or stay open. Only the outcomes that fsynced markers have settled are
-//! checked then. If faults destroy files, and with them every copy of a marker, none are.
+//! Atomicity rests on the decisions in `__transaction_state`. If power losses take every copy of
+//! one, a commit may be torn or undone, and is only checked if its markers were fsynced. If faults
+//! also destroy files, no outcome of that run is checked.
 
 use std::fmt;
 
@@ -81,8 +81,8 @@ pub(crate) struct Transactions {
     faults: usize,
     has_lost_files: bool,
     has_lost_decisions: bool,
-    /// Whether a marker may be lost although it was fsynced.
-    has_lost_markers: bool,
+    /// Whether a marker or a decision may be lost although it was fsynced.
+    has_lost_synced: bool,
     has_lost_offsets: bool,
     /// Whether the output topic was read to its end, after all transactions had ended.
     is_output_read: bool,
@@ -144,7 +144,7 @@ impl Transactions {
         }
     }
 
-    /// Records that the producer has written again after a transaction whose markers are fsynced.
+    /// Records that the producer has written again after a commit whose markers are fsynced.
     pub(crate) fn settle(&mut self, id: TransactionId) {
         let transaction = &mut self.all[id.0];
         transaction.is_settled = transaction.faults_before == self.faults;
@@ -216,13 +216,15 @@ impl Transactions {
 
     /// Excuses the loss of a marker. Unless files were destroyed, that changes no outcome.
     pub(crate) fn excuse_marker(&mut self) {
-        self.has_lost_markers |= self.has_lost_files;
-        self.has_lost_decisions |= self.has_lost_files;
+        if self.has_lost_files {
+            self.excuse_decisions();
+        }
     }
 
     /// Excuses the loss of a record of `__transaction_state`.
     pub(crate) fn excuse_decisions(&mut self) {
         self.has_lost_decisions = true;
+        self.has_lost_synced |= self.has_lost_files;
     }
 
     /// Excuses the loss of transactional offset commits.
@@ -244,12 +246,13 @@ impl Transactions {
     pub(super) fn outcome(&self, id: TransactionId, may_be_lost: bool) -> Outcome {
         let transaction = &self.all[id.0];
         match transaction.state {
-            _ if self.has_lost_markers => Outcome::Unknown,
+            _ if self.has_lost_synced => Outcome::Unknown,
+            State::Open | State::Fenced => Outcome::Aborted,
             _ if self.has_lost_decisions && !transaction.is_settled => Outcome::Unknown,
             State::Committed => Outcome::Committed,
             State::Committing if transaction.is_seen => Outcome::Committed,
             State::Committing if may_be_lost || !self.is_output_read => Outcome::Unknown,
-            State::Committing | State::Open | State::Fenced | State::Rejected => Outcome::Aborted,
+            State::Committing | State::Rejected => Outcome::Aborted,
         }
     }
 

@@ -82,7 +82,7 @@ struct Instance {
     /// The producer's number in the ledger.
     producer: u32,
     bumps_epoch: bool,
-    /// The last transaction, if its markers are fsynced before the next one can write.
+    /// The last commit, if its markers are fsynced before the next transaction can write.
     settling: Option<TransactionId>,
     _process: CrashOnDrop,
 }
@@ -219,7 +219,6 @@ impl Application<'_> {
             }
             Ending::Abort => {
                 let result = instance.client.abort().await;
-                instance.settling = Some(open.id);
                 return result.inspect_err(|it| self.on_error("abort", it)).ok().map(|()| instance);
             }
             Ending::Stall => {

@@ -133,7 +133,12 @@ impl<S: Service> Coordinators<S> {
         request: Request<S>,
         done: impl FnOnce(Response<S>) + Send + 'static,
     ) {
-        self.call_index(partition_for(key, partition_count::<S>(image)), request, done);
+        self.call_index(self.index_of(image, key), request, done);
+    }
+
+    /// The partition to which `key` belongs.
+    pub(crate) fn index_of(&self, image: &MetadataImage, key: &str) -> i32 {
+        partition_for(key, partition_count::<S>(image))
     }
 
     /// Sends a request to the coordinator of one partition.

@@ -6,18 +6,21 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::transaction::{
-    Call, EndTransaction, InitProducer, ListFilter, Listing, MaxBatchBytes, Producer, Request,
-    Response,
+    AddMode, Call, EndTransaction, InitProducer, ListFilter, Listing, MaxBatchBytes, Producer,
+    Request, Response, TransactionVersion,
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{BrokerId, ProducerId};
+use ottla_wire::base::{BrokerId, Bug, ProducerId, TopicPartition};
 
 use super::service::TransactionService;
 use super::writes::RemoteAdds;
 use super::{TransactionHost, markers, sweeper};
 use crate::controller::ProducerIds;
 use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
+use crate::partition::messages::SyncReplica;
+
+const V1_ADD: AddMode = AddMode::Add(TransactionVersion::V1);
 
 /// Why transactional requests are rejected during an upgrade.
 pub(crate) const LEVEL_TOO_LOW: &str = "transactions need ottla.metadata.level 3: upgrade every \
@@ -174,14 +177,30 @@ impl TransactionsHandle {
     }
 
     /// Sends a call about one id to its coordinator, which must be on this broker.
+    ///
+    /// In version 1, added partitions are also fsynced here. No request or marker of that version
+    /// names its transaction, so a coordinator that lost them would take the producer's commit for
+    /// a retry, or commit the transaction with the markers of the previous one.
     pub(crate) fn call(&self, call: Call, done: impl FnOnce(Response) + Send + 'static) {
         let image = self.0.host.image.load();
         let id = call.request.transactional_id().filter(|id| !id.is_empty()).cloned();
         let Some(id) = id else { return done(Response::Failed(ResponseError::InvalidRequest)) };
-        match self.check_serving(&image) {
-            Ok(()) => self.0.coordinators.call(&image, &id, call, done),
-            Err(error) => done(Response::Failed(error)),
+        if let Err(error) = self.check_serving(&image) {
+            return done(Response::Failed(error));
         }
+        let index = self.0.coordinators.index_of(&image, &id);
+        let must_sync = matches!(&call.request, Request::Add(it) if it.mode == V1_ADD);
+        if !must_sync || Bug::AddedPartitionsNotSynced.is_planted() {
+            return self.0.coordinators.call_index(index, call, done);
+        }
+        let partitions = Arc::clone(&self.0.host.partitions);
+        self.0.coordinators.call_index(index, call, move |response| {
+            let Response::Added { .. } = response else { return done(response) };
+            let reply = ReplyPort::new(|synced: Option<()>| {
+                done(synced.map_or(Response::Failed(ResponseError::NotCoordinator), |()| response));
+            });
+            partitions.send(&TopicPartition::new(TRANSACTION_STATE, index), SyncReplica(reply));
+        });
     }
 
     pub(super) async fn ask(&self, call: Call) -> Response {

@@ -42,8 +42,8 @@ pub(crate) const BOUND_TAG: i32 = 1_000;
 /// The result of a marker. Only one that does not bump the epoch has a bound.
 pub(crate) type Written = Result<Option<MarkerBound>, ResponseError>;
 
-/// The most requests in flight to one broker. Markers that arrive meanwhile share the next one.
-const REQUESTS_PER_BROKER: usize = 4;
+/// The most requests in flight in one lane. Markers that arrive meanwhile share the next one.
+const REQUESTS_PER_LANE: usize = 4;
 
 /// The most markers in one request.
 const MARKERS_PER_REQUEST: usize = 1_000;
@@ -137,8 +137,8 @@ pub(super) struct SendMarkers(pub(super) Arc<Order>);
 #[derive(Message)]
 #[rtype(result = "()")]
 struct MarkersAttempted {
-    /// The broker that the request went to; `None` for a local partition.
-    broker: Option<BrokerId>,
+    /// The lane of the request; `None` for a local partition.
+    lane: Option<Lane>,
     failed: Vec<Delivery>,
 }
 
@@ -168,6 +168,13 @@ impl Delivery {
     }
 }
 
+/// The markers that may share a request. Those that wait for an fsync must not delay the others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    broker: BrokerId,
+    is_synced: bool,
+}
+
 #[derive(Default)]
 struct Destination {
     queue: VecDeque<Delivery>,
@@ -181,7 +188,7 @@ struct Destination {
 pub(super) struct MarkerSender {
     host: Arc<TransactionHost>,
     addr: Arc<Addr<Self>>,
-    destinations: BTreeMap<BrokerId, Destination>,
+    destinations: BTreeMap<Lane, Destination>,
     retries: TimerWheel<Delivery>,
     deadlines: DeadlineDriver,
     next_warning_ms: u64,
@@ -216,8 +223,8 @@ impl Handler<MarkersAttempted> for MarkerSender {
     type Result = ();
 
     fn handle(&mut self, attempted: MarkersAttempted, ctx: &mut Context<Self>) {
-        if let Some(broker) = attempted.broker {
-            self.destinations.get_mut(&broker).expect("a request was in flight").in_flight -= 1;
+        if let Some(lane) = attempted.lane {
+            self.destinations.get_mut(&lane).expect("a request was in flight").in_flight -= 1;
         }
         let now = monotonic_ms();
         for delivery in attempted.failed {
@@ -241,7 +248,11 @@ impl MarkerSender {
         }
         match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
             Some(leader) if leader == self.host.broker_id => self.send_local(delivery),
-            Some(leader) => self.destinations.entry(leader).or_default().queue.push_back(delivery),
+            Some(broker) => {
+                let is_synced = !(delivery.order.bumps_epoch() && delivery.order.marker().commit);
+                let destination = self.destinations.entry(Lane { broker, is_synced }).or_default();
+                destination.queue.push_back(delivery);
+            }
             None => {
                 delivery.error = Some(ResponseError::LeaderNotAvailable);
                 self.retry_later(now, delivery);
@@ -255,7 +266,7 @@ impl MarkerSender {
         let TransactionHost { partitions, groups, .. } = &*self.host;
         write_local(partitions, groups, &partition, marker, bumps_epoch, move |result| {
             if let Some(failed) = delivery.settle(result) {
-                tell(&addr, MarkersAttempted { broker: None, failed: vec![failed] });
+                tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
             }
         });
     }
@@ -287,8 +298,8 @@ impl MarkerSender {
 
     /// Sends what is queued for other brokers, and arms the timer for retries.
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        for (&broker, Destination { queue, in_flight }) in &mut self.destinations {
-            while *in_flight < REQUESTS_PER_BROKER && !queue.is_empty() {
+        for (&lane, Destination { queue, in_flight }) in &mut self.destinations {
+            while *in_flight < REQUESTS_PER_LANE && !queue.is_empty() {
                 let next = queue.drain(..queue.len().min(MARKERS_PER_REQUEST));
                 let batch: Vec<_> = next.filter(|it| it.order.is_current()).collect();
                 if batch.is_empty() {
@@ -297,10 +308,16 @@ impl MarkerSender {
                 *in_flight += 1;
                 let addr = Arc::clone(&self.addr);
                 let timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS.into());
-                self.host.brokers.send(broker, 1..=1, request(&batch), timeout, move |response| {
-                    let failed = settle_all(batch, &response.unwrap_or_default());
-                    tell(&addr, MarkersAttempted { broker: Some(broker), failed });
-                });
+                self.host.brokers.send(
+                    lane.broker,
+                    1..=1,
+                    request(&batch),
+                    timeout,
+                    move |response| {
+                        let failed = settle_all(batch, &response.unwrap_or_default());
+                        tell(&addr, MarkersAttempted { lane: Some(lane), failed });
+                    },
+                );
             }
         }
         self.deadlines.arm(ctx, self.retries.next_deadline(), Self::retry_due);

@@ -9,13 +9,17 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::Tick;
 
 use super::coordinator::Timer;
-use super::{Call, Response, TransactionCoordinator, TransactionalId};
+use super::{Call, Response, TransactionCoordinator, TransactionVersion, TransactionalId};
 use crate::runtime::{Coordinator, Outbox, Waiter};
 
 /// How long after a decision requests wait for its completion. It counts from the decision and not
 /// from the request, so that a transaction with an offline partition does not keep delaying the
 /// other ids in a broker's batched requests.
-pub(super) const PARKING_MS: u64 = 500;
+const PARKING_MS: u64 = 500;
+
+/// The same in version 1, whose markers wait for an fsync. Its producers send their requests
+/// themselves, and KafkaJS does not retry AddOffsetsToTxn.
+pub(super) const V1_PARKING_MS: u64 = 5_000;
 
 /// The most requests that wait for one transaction. Each partition of the next one sends its own.
 pub(super) const MAX_PARKED_PER_ID: usize = 1_024;
@@ -35,8 +39,9 @@ pub(super) struct Parked {
 impl TransactionCoordinator {
     /// Starts the time in which requests wait for the transaction of `id`.
     pub(super) fn start_parking(&mut self, now: Tick, id: &str) {
+        let is_v1 = self.transaction(id).is_some_and(|it| it.version == TransactionVersion::V1);
         let open = self.open.get_mut(id).expect("the transaction is completing");
-        open.parks_until = now.monotonic_ms + PARKING_MS;
+        open.parks_until = now.monotonic_ms + if is_v1 { V1_PARKING_MS } else { PARKING_MS };
     }
 
     /// Keeps a request until its transaction completes, or rejects it with a retriable error.

@@ -73,6 +73,8 @@ pub enum Bug {
     MarkerCountedAtAppend,
     /// A commit marker of transaction version 1 is acknowledged before it is fsynced.
     CommitMarkerNotSynced,
+    /// AddPartitionsToTxn of transaction version 1 is acknowledged before it is fsynced.
+    AddedPartitionsNotSynced,
     /// The cleaner puts the records of aborted transactions into its key map.
     AbortedRecordWinsKeyMap,
     /// The cleaner removes a tombstone before its delete horizon.
@@ -93,7 +95,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -127,6 +129,7 @@ impl Bug {
         Self::MarkerBeforeCommit,
         Self::MarkerCountedAtAppend,
         Self::CommitMarkerNotSynced,
+        Self::AddedPartitionsNotSynced,
         Self::AbortedRecordWinsKeyMap,
         Self::TombstoneDroppedEarly,
         Self::BridgeRepeatsCommand,

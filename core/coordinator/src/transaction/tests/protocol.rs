@@ -1,6 +1,6 @@
 //! The requests, their retries and their errors, in both transaction versions.
 
-use super::super::parking::{MAX_PARKED_PER_ID, PARKING_MS};
+use super::super::parking::{MAX_PARKED_PER_ID, V1_PARKING_MS};
 use super::*;
 
 #[test]
@@ -170,7 +170,7 @@ fn requests_wait_for_slow_markers_only_briefly_and_in_limited_number() {
     let next = add(producer, &[1], AddMode::Add(V1));
     let waiters: Vec<_> = (0..MAX_PARKED_PER_ID).map(|_| h.send(next.clone())).collect();
     h.rejects(next.clone(), E::ConcurrentTransactions);
-    h.advance(PARKING_MS);
+    h.advance(V1_PARKING_MS);
     let busy = Response::Failed(E::ConcurrentTransactions);
     assert!(waiters.iter().all(|waiter| h.responses[waiter] == busy));
     h.rejects(next.clone(), E::ConcurrentTransactions);
