@@ -16,7 +16,7 @@ use super::BoxFuture;
 use super::chunks::{CHUNK_BYTES, Chunk, split};
 use super::types::{
     AppendEntriesRequest, LogId, NodeId, Snapshot, TypeConfig, Vote, VoteRequest, VoteResponse,
-    broker_id, term_of,
+    broker_id, candidate_of, node_id, term_of,
 };
 use super::view::{View, voters_of};
 use super::wire::{
@@ -115,6 +115,16 @@ impl Client {
         Request::Append(Append { request, token, has_majority, chunk }).encode(now().wall_ms)
     }
 
+    /// The vote to adopt from a follower that has a `higher` one. If that names this node, another
+    /// process with its id was elected, and openraft would lead that term with this node's log.
+    /// A vote for the follower elects nobody, since the follower has voted in that term.
+    fn deposing_vote(&self, higher: Vote) -> Vote {
+        match candidate_of(&higher) == self.view.me {
+            true => Vote::new(term_of(&higher), node_id(self.target)),
+            false => higher,
+        }
+    }
+
     async fn send(&self, append: Bytes) -> io::Result<AppendResponse> {
         let sent_ms = monotonic_ms();
         let response: AppendResponse = self.view.call_encoded(self.target, append).await?;
@@ -177,7 +187,7 @@ impl Client {
             let theirs =
                 response.map_err(|_| io::Error::other("a chunk of the snapshot is lost"))?;
             if theirs > vote {
-                return Ok(theirs);
+                return Ok(self.deposing_vote(theirs));
             }
             // openraft takes any vote that is not higher for a completed installation.
             if theirs.partial_cmp(&vote).is_none() {
@@ -205,7 +215,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         match (self.append(request).await.map_err(unreachable)?.outcome, previous) {
             (AppendOutcome::Success, _) => Ok(Ok(last)),
-            (AppendOutcome::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (AppendOutcome::HigherVote(vote), _) => {
+                Ok(Err(AppendError::HigherVote(self.deposing_vote(vote))))
+            }
             (AppendOutcome::Conflict, Some(log_id)) => {
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }

@@ -39,6 +39,8 @@ struct Links {
 struct Wires {
     nodes: Mutex<BTreeMap<BrokerId, Arc<RaftConsensus>>>,
     cut_off: Mutex<Option<BrokerId>>,
+    /// Whether the latest process of each node cannot send.
+    muted: Mutex<BTreeMap<BrokerId, Arc<Mutex<bool>>>>,
     links: Mutex<Links>,
 }
 
@@ -60,10 +62,14 @@ impl Wires {
 struct Wire {
     from: BrokerId,
     wires: Arc<Wires>,
+    is_muted: Arc<Mutex<bool>>,
 }
 
 impl Peers for Wire {
     fn send(&self, to: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
+        if *self.is_muted.lock() {
+            return Box::pin(async { Err(io::ErrorKind::NotConnected.into()) });
+        }
         let (from, wires) = (self.from, Arc::clone(&self.wires));
         let exchange = async move {
             sleep(Duration::from_millis(1) + wires.delay(from, to, request.len())).await;
@@ -141,7 +147,9 @@ impl Cluster {
             entries_per_snapshot: self.entries_per_snapshot,
             lock: LogLock::default(),
         };
-        let peers = Arc::new(Wire { from: id, wires: Arc::clone(&self.wires) });
+        let is_muted = Arc::default();
+        self.wires.muted.lock().insert(id, Arc::clone(&is_muted));
+        let peers = Arc::new(Wire { from: id, wires: Arc::clone(&self.wires), is_muted });
         let (sender, mut committed) = mpsc::channel(8);
         actix_rt::spawn(async move { while committed.recv().await.is_some() {} });
         let quorum = quorum(VOTERS.to_vec(), peers);

@@ -122,6 +122,36 @@ fn a_voter_whose_id_another_process_has_used_elects_no_lagging_one() {
 }
 
 #[test]
+fn a_leader_does_not_take_over_the_term_of_another_process_with_its_id() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        let [leader, ..] = cluster.roles();
+        let original = cluster.wires.nodes.lock().remove(&leader).expect("the node is running");
+        let is_muted = Arc::clone(&cluster.wires.muted.lock()[&leader]);
+        *is_muted.lock() = true;
+        let copy = cluster.disks[&leader].copy(Survival::Written);
+        cluster.disks.insert(leader, copy);
+        cluster.open(leader).await;
+        for _election in 0..20 {
+            sleep(Duration::from_secs(2)).await;
+            let Some(other) = cluster.leader().filter(|id| *id != leader) else { continue };
+            cluster.kill(other, Survival::Written).await;
+            cluster.open(other).await;
+        }
+        cluster.commit("kept").await;
+        assert_eq!(cluster.leader(), Some(leader), "the other process is elected");
+        cluster.same_image().await;
+        cluster.kill(leader, Survival::Written).await;
+        cluster.wires.nodes.lock().insert(leader, original);
+        *is_muted.lock() = false;
+        cluster.commit("last").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+    });
+}
+
+#[test]
 fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
