@@ -49,6 +49,12 @@ pub(crate) fn command_output(words: &str, bootstrap: &str) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
+/// Whether `doctor` has found nothing, but perhaps that this machine's disk is nearly full.
+pub(crate) fn is_healthy(report: &str) -> bool {
+    let is_nearly_full = report.contains("disk nearly full");
+    report.ends_with(if is_nearly_full { "0 errors, 1 warning\n" } else { "nothing wrong\n" })
+}
+
 pub(crate) fn cluster_id(data: &Path) -> String {
     let meta = std::fs::read_to_string(data.join("meta.properties")).expect("a data directory");
     meta.lines().find_map(|line| line.strip_prefix("cluster.id=")).expect("an id").to_owned()

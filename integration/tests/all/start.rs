@@ -7,6 +7,8 @@ use std::time::Duration;
 use ottla_integration::{OttlaProcess, binary, poll_until, wait_for};
 use rustix::process::Signal;
 
+use crate::cluster_faults::is_healthy;
+
 #[test]
 fn starts_stops_and_restarts() {
     let mut broker = OttlaProcess::with_defaults();
@@ -70,5 +72,5 @@ fn closing_the_terminal_stops_the_broker_in_order() {
     wait_for("the end of the broker", LIMIT, gone);
     let look = Command::new(binary::ottla()).args(["doctor", "--log-dirs", &data]).output();
     let found = String::from_utf8_lossy(&look.expect("it runs").stdout).into_owned();
-    assert!(found.ends_with("nothing wrong\n") && !found.contains("cleanly"), "{found}");
+    assert!(is_healthy(&found) && !found.contains("cleanly"), "{found}");
 }

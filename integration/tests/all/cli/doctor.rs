@@ -10,6 +10,7 @@ use ottla_integration::tools::{kcat, or_skip};
 use ottla_integration::{Broker, binary, wait_for};
 
 use super::ottla;
+use crate::cluster_faults::is_healthy;
 
 fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
@@ -59,7 +60,7 @@ fn doctor_finds_damage_and_changes_nothing() {
     broker.stop();
 
     let sound = ottla("doctor", &dirs, "");
-    assert!(sound.exit == 0 && sound.out.ends_with("nothing wrong\n"), "{sound:?}");
+    assert!(sound.exit == 0 && is_healthy(&sound.out), "{sound:?}");
     let log = data.join("orders-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&log).expect("a segment");
     // Corrupt the first record, so that the error is in the batch at byte 0 whether kcat sent one

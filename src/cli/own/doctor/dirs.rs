@@ -124,10 +124,14 @@ mod tests {
     fn the_expected_directory_owner_comes_from_the_settings() {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("meta.properties"), meta(1)).expect("a file");
-        let wrong = check(&[root.path().to_owned()], Some(2), FreeSpaceConfig::default());
-        assert!(wrong[0].findings.iter().any(|line| line.severity == Severity::Error));
-        let right = check(&[root.path().to_owned()], Some(1), FreeSpaceConfig::default());
-        assert!(right[0].findings.is_empty());
+        let findings = |node| {
+            let sections = check(&[root.path().to_owned()], Some(node), FreeSpaceConfig::default());
+            // The free space is that of the machine that runs the test.
+            let found = sections[0].findings.iter().filter(|it| !it.what.contains("nearly full"));
+            found.map(|line| line.severity).collect::<Vec<_>>()
+        };
+        assert_eq!(findings(2), [Severity::Error]);
+        assert_eq!(findings(1), []);
     }
 
     #[test]
