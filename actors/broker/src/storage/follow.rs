@@ -183,7 +183,7 @@ impl StorageActor {
         // that are only in the page cache here.
         let completes_copy =
             is_adding && !slot.is_copied && (Offset::ZERO..=end).contains(&committed);
-        slot.is_copied |= completes_copy;
+        slot.is_copied = is_adding && (slot.is_copied || completes_copy);
         let flush = slot.respond_when_synced(end, answer, completes_copy) || rolled;
         self.sweep.touched(id, slot);
         self.sweep.note_deletions(id, slot);

@@ -9,7 +9,8 @@ use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::{Producer, Transaction, TransactionState, TransactionVersion};
 
-/// The most ranges that one coordinator remembers. Only markers of the last seconds are at risk.
+/// The most ranges that one coordinator remembers. The leader fsyncs these markers, so only a
+/// failed disk or an unclean election loses them, and then the latest ones.
 const MAX_RANGES: usize = 8_192;
 
 /// The high watermark of a partition after a marker was committed there.

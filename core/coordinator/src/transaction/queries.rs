@@ -61,7 +61,8 @@ impl ListFilter {
             let replaced = earlier.map(|it| it.1).chain(known.outcomes.producer_ids());
             let replaced = replaced.chain(previous);
             let replaced = replaced.filter(|it| self.includes_replaced && *it != known.producer.id);
-            let producer_ids = replaced.chain([known.producer.id]);
+            let replaced: BTreeSet<_> = replaced.collect();
+            let producer_ids = replaced.into_iter().chain([known.producer.id]);
             for producer_id in producer_ids.filter(|it| self.accepts(now, known, *it)) {
                 page.listings.push(Listing {
                     transactional_id: Arc::clone(id),
