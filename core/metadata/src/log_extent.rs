@@ -15,6 +15,8 @@ pub struct LogExtent {
     pub epochs: Vec<EpochStart>,
     /// The batches that survived a power loss behind a lost page, beyond `end`; oldest first.
     pub pending: Vec<EpochRange>,
+    /// Whether the lost pages may have held abort markers, because no journal was kept.
+    pub may_lack_aborts: bool,
 }
 
 /// Offsets that the leader of one epoch wrote.

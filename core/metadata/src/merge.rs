@@ -34,6 +34,8 @@ pub struct PendingMerge {
     /// Whether `min.insync.replicas` replicas may have lost records, as it takes to lose every copy
     /// of a committed one.
     pub may_lack_committed: bool,
+    /// Whether the offsets that no replica has may have held abort markers.
+    pub may_lack_aborts: bool,
 }
 
 impl MetadataImage {
@@ -48,6 +50,11 @@ impl MetadataImage {
             sources: it.merge_sources().collect(),
             is_unclean: it.replicas.iter().any(|id| it.report_of(*id).is_none()),
             may_lack_committed: it.may_lack_committed(),
+            may_lack_aborts: it
+                .replicas
+                .iter()
+                .filter_map(|id| it.report_of(*id))
+                .any(|log| log.may_lack_aborts),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }

@@ -297,6 +297,8 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
 
 /// The tag of a replica report's pending batches.
 const PENDING_TAG: u32 = 0;
+/// The tag of an empty field that sets a replica report's `may_lack_aborts`.
+const LACKS_ABORTS_TAG: u32 = 1;
 
 fn log_extent(w: &mut Writer, log: &LogExtent) {
     w.i64(log.start.0);
@@ -315,17 +317,20 @@ fn read_log_extent(r: &mut Reader<'_>) -> Result<LogExtent, CodecError> {
         high_watermark: Offset(r.i64()?),
         epochs: r
             .list(|r| Ok(EpochStart { epoch: LeaderEpoch(r.i32()?), start: Offset(r.i64()?) }))?,
-        pending: Vec::new(),
+        ..LogExtent::default()
     })
 }
 
-fn pending_field(log: &LogExtent) -> Option<(u32, Writer)> {
+fn pending_fields(log: &LogExtent) -> Vec<(u32, Writer)> {
     let range = |w: &mut Writer, range: &EpochRange| {
         w.i32(range.epoch.0);
         w.i64(range.start.0);
         w.i64(range.end.0);
     };
-    (!log.pending.is_empty()).then(|| (PENDING_TAG, field(|w| w.list(&log.pending, range))))
+    let pending =
+        (!log.pending.is_empty()).then(|| (PENDING_TAG, field(|w| w.list(&log.pending, range))));
+    let lacks_aborts = log.may_lack_aborts.then(|| (LACKS_ABORTS_TAG, Writer::default()));
+    pending.into_iter().chain(lacks_aborts).collect()
 }
 
 fn read_pending(r: &mut Reader<'_>) -> Result<Vec<EpochRange>, CodecError> {
@@ -345,7 +350,7 @@ fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
         if let Some(log) = log {
             log_extent(w, log);
         }
-        w.tagged(log.iter().filter_map(pending_field).collect());
+        w.tagged(log.as_ref().map(pending_fields).unwrap_or_default());
     });
     w.no_tagged();
     (RECOVERY_TAG, w)
@@ -357,8 +362,10 @@ fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
         let replica = BrokerId(r.i32()?);
         let mut log = if r.bool()? { Some(read_log_extent(r)?) } else { None };
         r.tagged(|tag, r| {
-            if let Some(log) = log.as_mut().filter(|_| tag == PENDING_TAG) {
-                log.pending = read_pending(r)?;
+            match (tag, &mut log) {
+                (PENDING_TAG, Some(log)) => log.pending = read_pending(r)?,
+                (LACKS_ABORTS_TAG, Some(log)) => log.may_lack_aborts = true,
+                _ => {}
             }
             Ok(())
         })?;

@@ -160,7 +160,7 @@ pub fn recover_replicas(
         if let Some(log) =
             log.as_mut().filter(|_| image.metadata_level() < MetadataLevel::LOG_MERGE)
         {
-            log.pending.clear();
+            (log.pending, log.may_lack_aborts) = (Vec::new(), false);
         }
         recovery.reports.push(ReplicaReport { replica: broker, log });
         let mut record = partition.change();

@@ -105,7 +105,7 @@ fn extent(start: i64, epoch: i32, end: i64) -> LogExtent {
         end,
         high_watermark: end,
         epochs: epochs.into_iter().collect(),
-        pending: Vec::new(),
+        ..LogExtent::default()
     }
 }
 
@@ -223,6 +223,15 @@ fn fewer_power_losses_than_min_insync_replicas_take_no_committed_record() {
     cluster.report_log(1, with_hole(50, 0, 60..300));
     [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 200));
     assert!(!cluster.merge().may_lack_committed && merging().merge().may_lack_committed);
+}
+
+#[test]
+fn a_merge_may_lack_abort_markers_if_any_replica_kept_no_journal() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    [1, 2, 3].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+    cluster.report_log(1, LogExtent { may_lack_aborts: true, ..with_hole(50, 0, 260..300) });
+    [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 200));
+    assert!(cluster.merge().may_lack_aborts && !merging().merge().may_lack_aborts);
 }
 
 #[test]

@@ -146,7 +146,8 @@ impl Merger {
                 };
                 next = last.header.next_offset();
                 records.truncate(last.position + last.bytes.len());
-                self.apply(merge, FollowerAction::AddPending(records)).await?;
+                let may_lack_aborts = merge.may_lack_aborts;
+                self.apply(merge, FollowerAction::AddPending { records, may_lack_aborts }).await?;
             }
         }
         Ok(())

@@ -40,7 +40,7 @@ pub(crate) struct FollowLog {
 
 impl FollowLog {
     fn is_merge(&self) -> bool {
-        matches!(self.action, FollowerAction::AddPending(_) | FollowerAction::Merge(_))
+        matches!(self.action, FollowerAction::AddPending { .. } | FollowerAction::Merge(_))
     }
 }
 
@@ -201,7 +201,7 @@ impl Slot {
         let truncates = match &message.action {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
-            | FollowerAction::AddPending(_)
+            | FollowerAction::AddPending { .. }
             | FollowerAction::Merge(_) => true,
             FollowerAction::Append(records) => {
                 self.log.ends_inside(records).is_some()
@@ -270,7 +270,9 @@ impl Slot {
             FollowerAction::TruncateFullyAndStartAt(at) => {
                 self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
-            FollowerAction::AddPending(records) => self.log.add_pending(records),
+            FollowerAction::AddPending { records, may_lack_aborts } => {
+                self.log.add_pending(records, *may_lack_aborts)
+            }
             FollowerAction::Merge(merge) => {
                 // The flush that follows a roll also advances the recovery point.
                 rolled = true;

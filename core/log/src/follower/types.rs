@@ -85,7 +85,12 @@ pub enum FollowerAction {
     /// Discard the whole log and restart at this offset, where the leader's log starts.
     TruncateFullyAndStartAt(Offset),
     /// Keep these pending batches of another replica for a merge.
-    AddPending(Bytes),
+    AddPending {
+        /// The batches.
+        records: Bytes,
+        /// Whether an abort marker before them may be lost.
+        may_lack_aborts: bool,
+    },
     /// Append the pending batches that belong to this merge.
     Merge(Box<PendingMerge>),
 }

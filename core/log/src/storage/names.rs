@@ -1,5 +1,7 @@
 //! File and directory names, as built by Kafka's `LogFileUtils`, `LocalLog` and `UnifiedLog`.
 
+use std::path::Path;
+
 use ottla_wire::base::{Offset, TopicPartition};
 
 /// Suffix of a file that holds batches.
@@ -28,6 +30,8 @@ pub(crate) const SWAP: &str = ".swap";
 pub(crate) const ASIDE: &str = ".aside";
 /// Added to a file with batches from behind a lost page, which a merge may put back in the log.
 pub(crate) const PENDING: &str = ".aside.pending";
+/// [`PENDING`], if the process that wrote the log kept no abort journal.
+const PENDING_UNJOURNALED: &str = ".aside.pending.unjournaled";
 /// The file with a log's unsynced abort markers. In a log directory, an empty file of this name
 /// says that its logs keep one.
 pub(crate) const ABORT_JOURNAL: &str = "ottla.aborts";
@@ -56,6 +60,17 @@ const MAX_NAME: usize = 255;
 #[must_use]
 pub(crate) fn segment_file(base_offset: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base_offset.0)
+}
+
+/// The ending of a pending file. `may_lack_aborts` says whether an abort marker before its batches
+/// may be lost.
+pub(crate) const fn pending_ending(may_lack_aborts: bool) -> &'static str {
+    if may_lack_aborts { PENDING_UNJOURNALED } else { PENDING }
+}
+
+/// The inverse of [`pending_ending`].
+pub(crate) fn may_lack_aborts(pending: &Path) -> bool {
+    pending.file_name().is_some_and(|name| name.to_string_lossy().contains(PENDING_UNJOURNALED))
 }
 
 /// The kind of a file in a partition directory.

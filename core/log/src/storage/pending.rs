@@ -75,6 +75,11 @@ impl PendingBatches {
         &self.files
     }
 
+    /// Whether an abort marker may be lost with the offsets before some of the batches.
+    pub(super) fn may_lack_aborts(&self) -> bool {
+        self.files.iter().any(|(_, path)| names::may_lack_aborts(path))
+    }
+
     /// The pending offsets that continue `log`. Where the files of several power losses contradict
     /// each other, the later leader epoch counts; where they contradict the log, the log does.
     pub(super) fn ranges(&self, log: &LogExtent) -> Vec<EpochRange> {

@@ -72,7 +72,7 @@ fn a_quarantined_tail_is_dumped_like_a_segment() {
     let mut batch = BatchBuilder::new();
     batch.push(990, None, Some(b"kept"), &[]);
     let batch = batch.build(Offset(5), LeaderEpoch(2), Compression::None);
-    for suffix in ["aside", "aside.1", "aside.12", "aside.pending", "aside.pending.1"] {
+    for suffix in ["aside", "aside.1", "aside.12", "aside.pending", "aside.pending.unjournaled.1"] {
         let path = dir.path().join(format!("00000000000000000005.log.{suffix}"));
         std::fs::write(&path, &batch).expect("written");
         let [out, err] = dumped(&[path], &Options { print: true, deep: true, ..options() });

@@ -196,11 +196,13 @@ fn dump(
     Ok(())
 }
 
-/// Whether a file holds batches that a broker took from a log: `.log.aside[.pending][.N]`.
+/// Whether a file holds batches that a broker took from a log:
+/// `.log.aside[.pending[.unjournaled]][.N]`.
 fn is_quarantined(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.split_once(".log.aside").is_some_and(|(_, rest)| {
         let rest = rest.strip_prefix(".pending").unwrap_or(rest);
+        let rest = rest.strip_prefix(".unjournaled").unwrap_or(rest);
         rest.is_empty() || rest.strip_prefix('.').is_some_and(|it| it.parse::<u64>().is_ok())
     })
 }

@@ -91,8 +91,8 @@ pub struct LogState {
     /// Whether the machine has rebooted since the directory was last used, so that any unsynced
     /// data may be missing. A process crash alone loses nothing.
     pub lost_power: bool,
-    /// Whether the process that wrote the log kept an abort journal. Without one, transactions
-    /// behind a lost page cannot be merged.
+    /// Whether the process that wrote the log kept an abort journal. Without one, a lost page
+    /// may hold the only copy of an abort marker.
     pub has_abort_journal: bool,
     /// The highest offset that the log is known to have reached.
     pub end: Offset,

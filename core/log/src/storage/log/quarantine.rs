@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use ottla_wire::base::Offset;
 
-use super::{Log, OpenLog};
+use super::{Log, LogState};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{Part, ScanStart, Segment, SegmentScanner, unused_quarantine_path};
+use crate::storage::segment::{Segment, unused_quarantine_path};
 use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError};
 
 /// The buffer size for copying.
@@ -72,12 +72,14 @@ impl Log {
     pub(crate) fn copy_quarantined_to(&self, future: &Self) -> Result<(), StorageError> {
         let listed = self.env.disk.list(&self.dir);
         for entry in listed.map_err(|error| StorageError::io("list", &self.dir, error))? {
+            let path = self.dir.join(&entry.name);
             let (first_offset, ending) = match names::classify(&entry.name) {
                 FileKind::Aside(offset) => (offset, names::ASIDE),
-                FileKind::Pending(offset) => (offset, names::PENDING),
+                FileKind::Pending(offset) => {
+                    (offset, names::pending_ending(names::may_lack_aborts(&path)))
+                }
                 _ => continue,
             };
-            let path = self.dir.join(&entry.name);
             let file = self.env.disk.open(&path, OpenMode::Read);
             let file = file.map_err(|error| StorageError::io("open", &path, error))?;
             let source = Source { file: &*file, path: &path, bytes: 0..entry.len };
@@ -92,10 +94,11 @@ impl Log {
         &self,
         first: Offset,
         records: &[u8],
+        may_lack_aborts: bool,
     ) -> Result<PathBuf, StorageError> {
         self.env.health.check()?;
         let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
-        let path = unused_quarantine_path(location, first, names::PENDING)?;
+        let path = unused_quarantine_path(location, first, names::pending_ending(may_lack_aborts))?;
         let file = location.disk.open(&path, OpenMode::Truncate);
         let written = file.and_then(|file| file.write_at(&[IoSlice::new(records)], 0));
         // Each retry would leave another partial file.
@@ -140,33 +143,9 @@ fn open_if_present(
     }
 }
 
-/// The file name ending for `bytes` of the segment at `base`, which follow lost records.
-///
-/// Without an abort journal, the lost records may include an abort marker, and a later marker would
-/// commit its transaction. Such a file is therefore only merged if it has no transactional batch.
-pub(super) fn ending_behind_hole(
-    open: &OpenLog<'_>,
-    base: Offset,
-    bytes: std::ops::Range<u32>,
-) -> Result<&'static str, StorageError> {
-    let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
-    let has_transaction = || -> io::Result<bool> {
-        let file = location.disk.open(&location.path(base, names::LOG), OpenMode::Read)?;
-        let start = ScanStart::of_segment(base);
-        let mut scanner = SegmentScanner::new(file, base, start, bytes.end, None);
-        while let Some(part) = scanner.next()? {
-            let Part::Batch(batch) = part else { continue };
-            if bytes.contains(&batch.position) && batch.header.is_transactional() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    };
-    let failed = |error| StorageError::io("read", &location.path(base, names::LOG), error);
-    let state = open.state;
-    let merges =
-        state.lost_power && (state.has_abort_journal || !has_transaction().map_err(failed)?);
-    Ok(if merges { names::PENDING } else { names::ASIDE })
+/// The file name ending for batches that follow lost records.
+pub(super) fn ending_behind_hole(state: LogState) -> &'static str {
+    if state.lost_power { names::pending_ending(!state.has_abort_journal) } else { names::ASIDE }
 }
 
 /// Copies a segment from the batch that contains `from`; `None` if there is no such batch.

@@ -358,9 +358,7 @@ impl<'a> Opening<'a> {
                 old_end = Some(segment.readable_end(location));
             }
             let ending = match reason {
-                TruncationReason::RecordsLost => {
-                    ending_behind_hole(self.open, first_offset, 0..segment.size())?
-                }
+                TruncationReason::RecordsLost => ending_behind_hole(self.open.state),
                 _ => names::ASIDE,
             };
             kept.push(KeptFile { first_offset, path: segment.quarantine(location, ending)? });
@@ -476,7 +474,7 @@ fn keep_after(
 ) -> Result<(), StorageError> {
     let Some(next) = hole.next else { return Ok(()) };
     let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
-    let ending = ending_behind_hole(open, base, hole.end..size)?;
+    let ending = ending_behind_hole(open.state);
     if let Some(kept) = copy_range(&open.env, location, base, hole.end..size, next, ending)? {
         tracing::warn!(
             partition = %open.partition,

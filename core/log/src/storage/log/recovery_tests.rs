@@ -276,7 +276,7 @@ fn assert_rest_is_set_aside(compact: bool) {
     append(&mut log, 5000);
     let recovery_point = log.recovery_point();
     drop(log);
-    let aside = names::segment_file(bases[2], names::LOG) + names::PENDING;
+    let aside = names::segment_file(bases[2], names::LOG) + names::pending_ending(true);
     assert_eq!(fixture.read(&fixture.path.join(&aside)), content);
     // The quarantined segment is not loaded again.
     let (mut log, _) = fixture.open_as(LogState { recovery_point, ..state });
@@ -303,7 +303,7 @@ fn a_lost_page_ends_the_log_only_above_the_recovery_point() {
         fixture.write(&path, 1024, &[0; 512]);
         let recovery_point = Offset(recovery_point);
         let state = LogState { lost_power: true, recovery_point, ..LogState::default() };
-        let (mut log, _) = fixture.open_as(state);
+        let (mut log, _) = fixture.open_as(LogState { has_abort_journal: true, ..state });
         if base < recovery_point {
             assert_eq!(readable(&mut log).last(), Some(&198));
             continue;

@@ -225,8 +225,11 @@ impl PartitionLog {
             newest.map(|it| EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
         epochs.reverse();
         let high_watermark = high_watermark.min(end);
-        let mut extent = LogExtent { start, end, high_watermark, epochs, pending: Vec::new() };
-        extent.pending = self.pending.as_ref().map(|it| it.ranges(&extent)).unwrap_or_default();
+        let mut extent = LogExtent { start, end, high_watermark, epochs, ..LogExtent::default() };
+        if let Some(pending) = &self.pending {
+            extent.pending = pending.ranges(&extent);
+            extent.may_lack_aborts = pending.may_lack_aborts() && !extent.pending.is_empty();
+        }
         extent
     }
 

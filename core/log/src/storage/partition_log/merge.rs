@@ -1,9 +1,7 @@
 //! Merges [pending batches](PendingBatches) into the log of a replica that is about to lead.
 //!
-//! An empty batch takes the offsets that no replica has. They hold no abort marker, because the
-//! abort journal has those, so a transaction that ended among them was committed.
+//! An empty batch takes the offsets that no replica has, but for those of [`LostMarkers`].
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,12 +12,10 @@ use ottla_wire::record::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
 };
 
+use super::lost_markers::{LostMarkers, Markers};
 use super::{PartitionLog, StorageError};
-use crate::partition::{ProducerBatch, ProducerStates, SequenceVerdict};
+use crate::partition::{ProducerBatch, SequenceVerdict};
 use crate::storage::{Disk, LogDir, PendingBatches, Truncation, TruncationReason};
-
-/// The commit markers to write again, by offset.
-type Commits = BTreeMap<Offset, Marker>;
 
 /// The batches of a lineage, in order.
 struct Reader {
@@ -51,39 +47,6 @@ impl Reader {
     }
 }
 
-/// A dry run of a merge, which follows the producers through it.
-struct Review {
-    producers: ProducerStates,
-    /// The lost offsets that are still free.
-    gaps: Vec<Range<Offset>>,
-    commits: Commits,
-}
-
-impl Review {
-    /// Commits the open transaction of the producer of `batch`, if `batch` is of a later one.
-    fn restore_commit(&mut self, batch: &ProducerBatch) -> Option<()> {
-        let state = self.producers.get(batch.producer_id)?;
-        state.current_txn_first_offset?;
-        // A transaction's own marker may have the next epoch.
-        if batch.producer_epoch.0 <= state.epoch().0.saturating_add(batch.control.into()) {
-            return None;
-        }
-        let last = state.last_batch()?.last_offset;
-        let gap = self.gaps.iter_mut().find(|gap| last < gap.start && !gap.is_empty())?;
-        let base_offset = gap.start;
-        gap.start = base_offset.plus(1);
-        let marker = Marker {
-            producer_id: batch.producer_id,
-            producer_epoch: state.epoch(),
-            coordinator_epoch: state.coordinator_epoch.max(0),
-            commit: true,
-        };
-        self.producers.apply_marker(&ProducerBatch { base_offset, ..*batch }, &marker);
-        self.commits.insert(base_offset, marker);
-        Some(())
-    }
-}
-
 impl PartitionLog {
     /// The batches behind a lost page, if there are any.
     #[must_use]
@@ -95,9 +58,13 @@ impl PartitionLog {
     ///
     /// # Errors
     /// Fails on a log directory error.
-    pub fn add_pending(&mut self, records: &[u8]) -> Result<(), StorageError> {
+    pub fn add_pending(
+        &mut self,
+        records: &[u8],
+        may_lack_aborts: bool,
+    ) -> Result<(), StorageError> {
         let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
-        let path = self.log.write_pending(first.base_offset, records)?;
+        let path = self.log.write_pending(first.base_offset, records, may_lack_aborts)?;
         let pending = Arc::make_mut(self.pending.get_or_insert_default());
         pending.add(&**self.log.disk(), &path, first.base_offset)
     }
@@ -175,9 +142,11 @@ impl PartitionLog {
             next: log.log.log_end_offset(),
             gaps_below,
         };
-        let commits = loop {
-            match self.review(dir, reader(self, &lineage), cause.high_watermark)? {
-                Ok(commits) => break commits,
+        let may_lack_aborts = merge.may_lack_aborts || pending.may_lack_aborts();
+        let markers = loop {
+            let lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
+            match self.review(dir, reader(self, &lineage), lost, cause.high_watermark)? {
+                Ok(markers) => break markers,
                 Err(stale) => {
                     lineage.discard_from(stale);
                     self.truncate_in(dir, now, stale, cause)?;
@@ -186,30 +155,37 @@ impl PartitionLog {
         };
         let (from, mut lost) = (self.log.log_end_offset(), 0);
         let mut reader = reader(self, &lineage);
-        while let Some((first, mut records)) = reader.read(dir)? {
+        while let Some((first, records)) = reader.read(dir)? {
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
                 self.truncate_fully_and_start_at(dir, now, base, cause)?;
             }
             // A gap has the epoch of what follows, so that a follower truncates a stale tail.
             let epoch = new_epoch.unwrap_or(first.partition_leader_epoch);
-            lost += self.skip_to(now, first.base_offset, epoch, &commits)?;
-            if new_epoch.is_some() && self.last_epoch() == new_epoch {
-                records = in_epoch(&records, epoch);
-            }
+            lost += self.skip_to(now, first.base_offset, epoch, &markers)?;
+            let epoch = new_epoch.filter(|_| self.last_epoch() == new_epoch);
+            let records =
+                rewrite(now, &records, epoch.unwrap_or(first.partition_leader_epoch), &markers);
             if let Some(damage) = self.append_as_follower(now, &records)?.corruption {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
             }
         }
         if let Some(epoch) = lost_tail.and(new_epoch.or(self.last_epoch())) {
-            lost += self.skip_to(now, reached, epoch, &commits)?;
+            lost += self.skip_to(now, reached, epoch, &markers)?;
         }
         self.advance_log_start(start.min(self.log.log_end_offset()))?;
         self.log.sync_records()?;
         self.retire_pending(&pending)?;
         let (partition, restored) =
             (self.log.partition(), self.log.log_end_offset().0 - from.0 - lost);
+        for (offset, marker) in markers.iter().filter(|(_, marker)| !marker.commit) {
+            tracing::warn!(
+                %partition, %offset, producer_id = marker.producer_id.0,
+                "aborted a transaction whose marker may have been lost under Kafka or version \
+                 0.1.0; only read_uncommitted consumers get its records before this offset"
+            );
+        }
         match lost {
             0 => {
                 tracing::info!(%partition, restored, "merged the replicas' logs after a power loss")
@@ -239,28 +215,27 @@ impl PartitionLog {
         let epoch = self.epochs.epoch_for_offset(start).unwrap_or(epoch);
         self.check_free_space()?;
         let truncated = self.truncate_in(dir, now, start, TruncationReason::LostTail);
-        let filled = truncated.and_then(|_| self.skip_to(now, end, epoch, &Commits::new()));
+        let filled = truncated.and_then(|_| self.skip_to(now, end, epoch, &Markers::new()));
         filled
             .and_then(|_| self.advance_log_start(log_start))
             .map_err(|it| self.log.health().fail(it))?;
         self.log.sync_records()
     }
 
-    /// Finds the commit markers that are lost. The inner error is the offset of a batch that a
-    /// later leader has written again, so that it and the rest of its epoch were not committed.
+    /// Finds the markers that are lost. The inner error is the offset of a batch that a later
+    /// leader has written again, so that it and the rest of its epoch were not committed.
     fn review(
         &self,
         dir: &LogDir,
         mut reader: Reader,
+        mut review: LostMarkers,
         committed: Offset,
-    ) -> Result<Result<Commits, Offset>, StorageError> {
-        let producers = self.producers.clone();
-        let mut review = Review { producers, gaps: Vec::new(), commits: Commits::new() };
+    ) -> Result<Result<Markers, Offset>, StorageError> {
         let mut end = reader.next;
         // A coordinator gives all its batches the same sequence.
         let has_sequences = !is_internal_topic(&self.log.partition().topic);
         while let Some((first, records)) = reader.read(dir)? {
-            review.gaps.push(std::mem::replace(&mut end, reader.next)..first.base_offset);
+            review.on_gap(std::mem::replace(&mut end, reader.next)..first.base_offset);
             let is_stale = |offset: Offset| {
                 let mut older = reader
                     .lineage
@@ -273,8 +248,9 @@ impl PartitionLog {
             };
             for stored in BatchIter::new(&records).map_while(Result::ok) {
                 let batch = ProducerBatch::from(&stored.header);
-                review.restore_commit(&batch);
-                if let Some(marker) = Marker::parse(&stored) {
+                let marker = Marker::parse(&stored);
+                review.before(&batch, marker.as_ref());
+                if let Some(marker) = marker {
                     review.producers.apply_marker(&batch, &marker);
                 } else if let Ok(SequenceVerdict::Duplicate(seen)) =
                     review.producers.check(&[batch])
@@ -286,49 +262,71 @@ impl PartitionLog {
                 }
             }
         }
-        Ok(Ok(review.commits))
+        Ok(Ok(review.markers))
     }
 
-    /// Fills the offsets up to `end` with `commits` and empty batches, and returns their number.
+    /// Fills the offsets up to `end` with `markers` and empty batches, and returns their number.
     fn skip_to(
         &mut self,
         now: Tick,
         end: Offset,
-        partition_leader_epoch: LeaderEpoch,
-        commits: &Commits,
+        epoch: LeaderEpoch,
+        markers: &Markers,
     ) -> Result<i64, StorageError> {
         let start = self.log.log_end_offset();
-        let (mut batches, mut base_offset) = (Vec::new(), start);
-        while base_offset < end {
-            let (batch, count) = match commits.get(&base_offset) {
-                Some(marker) => (marker.to_batch(now.wall_ms), 1),
-                None => {
-                    let empty = BatchBuilder::new().into_bytes(Compression::None);
-                    (empty, i32::try_from(end.0 - base_offset.0).unwrap_or(i32::MAX))
-                }
-            };
-            let header = BatchHeader::parse(&batch).expect("the batch was just built");
-            let last_offset_delta = count - 1;
-            let header =
-                BatchHeader { base_offset, partition_leader_epoch, last_offset_delta, ..header };
-            match batch.get(BatchHeader::SIZE..).filter(|records| !records.is_empty()) {
-                // The checksum covers neither the base offset nor the leader epoch.
-                Some(records) => batches.extend([&header.encode(), records].concat()),
-                None => _ = write_empty_batch(&header, &mut batches),
-            }
-            base_offset = header.next_offset();
-        }
-        self.append_as_follower(now, &batches)?;
-        Ok(base_offset.0 - start.0)
+        self.append_as_follower(now, &filler(now, start..end, epoch, markers))?;
+        Ok((end.0 - start.0).max(0))
     }
 }
 
-/// Copies `records` with another leader epoch, which their checksums do not cover.
-fn in_epoch(records: &[u8], partition_leader_epoch: LeaderEpoch) -> Vec<u8> {
+/// The batches for lost `offsets`: the `markers` among them, and empty batches for the rest.
+fn filler(
+    now: Tick,
+    offsets: Range<Offset>,
+    partition_leader_epoch: LeaderEpoch,
+    markers: &Markers,
+) -> Vec<u8> {
+    let (mut batches, mut base_offset) = (Vec::new(), offsets.start);
+    while base_offset < offsets.end {
+        let (batch, count) = match markers.range(base_offset..offsets.end).next() {
+            Some((offset, marker)) if *offset == base_offset => (marker.to_batch(now.wall_ms), 1),
+            next => {
+                let end = next.map_or(offsets.end, |(offset, _)| *offset);
+                let empty = BatchBuilder::new().into_bytes(Compression::None);
+                (empty, i32::try_from(end.0 - base_offset.0).unwrap_or(i32::MAX))
+            }
+        };
+        let header = BatchHeader::parse(&batch).expect("the batch was just built");
+        let last_offset_delta = count - 1;
+        let header =
+            BatchHeader { base_offset, partition_leader_epoch, last_offset_delta, ..header };
+        match batch.get(BatchHeader::SIZE..).filter(|records| !records.is_empty()) {
+            // The checksum covers neither the base offset nor the leader epoch.
+            Some(records) => batches.extend([&header.encode(), records].concat()),
+            None => _ = write_empty_batch(&header, &mut batches),
+        }
+        base_offset = header.next_offset();
+    }
+    batches
+}
+
+/// Copies `records` with this leader epoch, which their checksums do not cover. One of `markers`
+/// replaces the batch at its offset.
+fn rewrite(
+    now: Tick,
+    records: &[u8],
+    partition_leader_epoch: LeaderEpoch,
+    markers: &Markers,
+) -> Vec<u8> {
     let mut copy = Vec::with_capacity(records.len());
     for batch in BatchIter::new(records).map_while(Result::ok) {
-        copy.extend(BatchHeader { partition_leader_epoch, ..batch.header }.encode());
-        copy.extend(batch.payload());
+        let offsets = batch.header.base_offset..batch.header.next_offset();
+        if markers.contains_key(&offsets.start) {
+            copy.extend(filler(now, offsets, partition_leader_epoch, markers));
+        } else {
+            copy.extend(BatchHeader { partition_leader_epoch, ..batch.header }.encode());
+            copy.extend(batch.payload());
+        }
     }
     copy
 }

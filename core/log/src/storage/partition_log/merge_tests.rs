@@ -28,7 +28,11 @@ fn plain() -> Bytes {
 }
 
 fn transactional(epoch: i16, sequence: i32) -> Bytes {
-    let builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(epoch), sequence);
+    of_producer(7, epoch, sequence)
+}
+
+fn of_producer(id: i64, epoch: i16, sequence: i32) -> Bytes {
+    let builder = BatchBuilder::new().producer(ProducerId(id), ProducerEpoch(epoch), sequence);
     let mut builder = builder.transactional();
     builder.push(1000, None, Some(b"value"), &[]);
     builder.into_bytes(Compression::None)
@@ -48,6 +52,7 @@ fn merge_of(lineage: Lineage) -> PendingMerge {
         sources: Vec::new(),
         is_unclean: false,
         may_lack_committed: true,
+        may_lack_aborts: false,
     }
 }
 
@@ -115,7 +120,7 @@ impl Replica {
             while let Some(slice) = theirs.find(&source.disk, gap).unwrap() {
                 let records = slice.read_to_vec().unwrap();
                 gap.start = BatchIter::new(&records).flatten().last().unwrap().header.next_offset();
-                self.log.add_pending(&records).unwrap();
+                self.log.add_pending(&records, theirs.may_lack_aborts()).unwrap();
             }
         }
     }
@@ -250,16 +255,55 @@ fn what_recovery_rebuilds_below_a_lost_tail_survives_the_next_power_loss() {
     assert_eq!((replica.log.last_epoch(), replica.aborted()), (Some(LeaderEpoch(1)), vec![(1, 2)]));
 }
 
-#[test]
-fn without_a_journal_only_a_log_with_transactions_ends_at_the_lost_page() {
-    let state = LogState { has_abort_journal: false, ..after_power_loss() };
-    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
-    let mut replica = Replica::with(&[&batches]).lose(&[1], state).merged();
-    assert_eq!(replica.content(), "0");
-    assert_eq!(replica.quarantined(), ["aside"]);
+fn without_journal() -> LogState {
+    LogState { has_abort_journal: false, ..after_power_loss() }
+}
 
-    let mut replica = Replica::with(&[&vec![plain(); 3]]).lose(&[1], state).merged();
-    assert_eq!(replica.content(), "0-0");
+fn merged_without_journal(batches: &[Bytes], lost: &[i64]) -> String {
+    Replica::with(&[batches]).lose(lost, without_journal()).merged().content()
+}
+
+#[test]
+fn without_a_journal_a_transaction_that_may_have_ended_in_a_gap_is_aborted() {
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
+    let mut replica = Replica::with(&[&batches]).lose(&[1], without_journal()).merged();
+    assert_eq!((replica.content(), replica.aborted()), ("0a0c".to_owned(), vec![(0, 1)]));
+    assert!(replica.quarantined().is_empty());
+
+    let later_epoch = [transactional(0, 0), marker(1, false), transactional(1, 0), marker(2, true)];
+    assert_eq!(merged_without_journal(&later_epoch, &[1]), "0a0c");
+    assert_eq!(merged_without_journal(&later_epoch, &[1, 2]), "0a-c");
+    assert_eq!(merged_without_journal(&vec![plain(); 3], &[1]), "0-0");
+}
+
+#[test]
+fn without_a_journal_a_transaction_that_provably_spans_a_gap_keeps_its_outcome() {
+    let [first, second, third] = [0, 1, 2].map(|sequence| transactional(0, sequence));
+    let version_1 = [first.clone(), second.clone(), third, marker(0, true)];
+    assert_eq!(merged_without_journal(&version_1, &[1]), "0-0c");
+    let version_2 = [first, plain(), second, marker(1, true)];
+    assert_eq!(merged_without_journal(&version_2, &[1]), "0-0c");
+}
+
+#[test]
+fn an_abort_marker_replaces_the_next_batch_if_the_gap_is_full() {
+    let other = |sequence| of_producer(8, 0, sequence);
+    let batches = [other(0), transactional(0, 0), marker(0, false), other(1), transactional(0, 1)];
+    let mut replica = Replica::with(&[&batches]).lose(&[2], without_journal()).merged();
+    assert_eq!((replica.content(), replica.aborted()), ("00a0a".to_owned(), vec![(0, 2), (1, 4)]));
+    assert_eq!(replica.quarantined(), ["aside"]);
+}
+
+#[test]
+fn a_replica_with_a_journal_aborts_for_a_source_without_one() {
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
+    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
+    assert!(source.log.extent(Offset::ZERO).may_lack_aborts);
+    let (mut base, lineage) = (Replica::with(&[&batches[..1]]), source.lineage());
+    base.copy_from(&source, &lineage);
+    let mut restarted = Replica::on(base.disk.restart(Survival::Written), after_power_loss());
+    restarted.try_merge(&lineage).unwrap();
+    assert_eq!(restarted.content(), "0a0c");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod append;
 mod expired;
 mod follow;
 mod gather;
+mod lost_markers;
 mod merge;
 mod open;
 mod queries;
