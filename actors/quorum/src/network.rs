@@ -115,9 +115,9 @@ impl Client {
         Request::Append(Append { request, token, has_majority, chunk }).encode(now().wall_ms)
     }
 
-    /// The vote to adopt from a follower that has a `higher` one. If that names this node, another
-    /// process with its id was elected, and openraft would lead that term with this node's log.
-    /// A vote for the follower elects nobody, since the follower has voted in that term.
+    /// The vote to adopt from a target that has a `higher` one. If that names this node, it was
+    /// for another process with this id, and openraft would go on to lead with this node's log.
+    /// A vote for the target elects nobody, since the target has voted in that term.
     fn deposing_vote(&self, higher: Vote) -> Vote {
         match candidate_of(&higher) == self.view.me {
             true => Vote::new(term_of(&higher), node_id(self.target)),
@@ -243,7 +243,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     async fn vote(&mut self, request: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
         let voters = Some(self.view.metrics(voters_of));
-        let request = Request::Vote { request, voters };
-        self.view.call(self.target, &request).await.map_err(unreachable)
+        let (term, request) = (term_of(&request.vote), Request::Vote { request, voters });
+        let mut response: VoteResponse =
+            self.view.call(self.target, &request).await.map_err(unreachable)?;
+        if term_of(&response.vote) > term {
+            response.vote = self.deposing_vote(response.vote);
+        }
+        Ok(response)
     }
 }
