@@ -168,7 +168,7 @@ fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -
         field.i16(value.previous_epoch.0);
         tagged.push((PREVIOUS_EPOCH_TAG, field));
     }
-    if value.outcomes != Outcomes::default() {
+    if value.outcomes != Outcomes::default() || may_follow_abort(value) {
         tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
     }
     if !bounds.is_empty() {
@@ -218,6 +218,7 @@ fn decode_value(
         started_ms: input.i64()?,
         outcomes: Outcomes::default(),
     };
+    let mut outcomes = None;
     input.tagged(|tag, field| {
         match tag {
             PREVIOUS_ID_TAG => value.previous_id = ProducerId(field.i64()?),
@@ -225,7 +226,7 @@ fn decode_value(
             VERSION_TAG if field.i16()? >= 2 => value.version = TransactionVersion::V2,
             RENEWED_TAG => value.is_renewed = true,
             PREVIOUS_EPOCH_TAG => value.previous_epoch = ProducerEpoch(field.i16()?),
-            OUTCOMES_TAG => value.outcomes = Outcomes::decode(field.rest())?,
+            OUTCOMES_TAG => outcomes = Some(Outcomes::decode(field.rest())?),
             BOUNDS_TAG => {
                 while field.remaining() > 0 {
                     let topic = TopicName::from(field.text()?.ok_or(FieldError::UnexpectedNull)?);
@@ -239,7 +240,15 @@ fn decode_value(
         }
         Ok(())
     })?;
+    // Kafka and version 0.1.0 do not record whether an abort came first.
+    value.outcomes.has_abort_in_epoch = may_follow_abort(&value);
+    value.outcomes = outcomes.unwrap_or(value.outcomes);
     Ok(Some(value))
+}
+
+/// Whether `value` is of an undecided transaction that may share its epoch with an aborted one.
+fn may_follow_abort(value: &Transaction) -> bool {
+    (value.state, value.version) == (TransactionState::Ongoing, TransactionVersion::V1)
 }
 
 fn decode_partitions(

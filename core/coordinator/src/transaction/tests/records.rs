@@ -40,7 +40,11 @@ fn version_0_is_read() {
     let value = |state, topics| [&b"\0\0"[..], HEAD, &[state], topics, TIME, TIME].concat();
     let topics = b"\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x03\0\0\0\x01";
     let partitions = partitions(&[1, 3]).into();
-    let ongoing = Transaction { partitions, ..stored(Producer::new(7, 5), Ongoing) };
+    let mut ongoing = Transaction { partitions, ..stored(Producer::new(7, 5), Ongoing) };
+    let own = TransactionRecord::new(ID.into(), Some(ongoing.clone())).encode().unwrap();
+    assert_eq!(decode(&own.value.unwrap()), Ok(Some(ongoing.clone())));
+    // Kafka's record does not rule out an earlier abort.
+    ongoing.outcomes.has_abort_in_epoch = true;
     assert_eq!(decode(&value(1, topics)), Ok(Some(ongoing)));
     let null = b"\xff\xff\xff\xff";
     assert_eq!(decode(&value(0, null)), Ok(Some(stored(Producer::new(7, 5), Empty))));
