@@ -1,13 +1,13 @@
 //! Decides which transaction markers a [merge](super::merge) writes at offsets that no replica has.
 //!
 //! The abort journal has every abort marker, so a transaction that ended among those offsets was
-//! committed. Kafka and version 0.1.0 keep no journal: there its outcome is unknown, and it is
-//! aborted, because the producer's next commit marker would otherwise commit it.
+//! committed. Kafka and version 0.1.0 keep no journal: there a transaction that may have ended
+//! among them is aborted, because the producer's next commit marker would otherwise commit it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Offset, ProducerId};
 use ottla_wire::record::Marker;
 
 use crate::partition::{ProducerBatch, ProducerState, ProducerStates};
@@ -15,23 +15,33 @@ use crate::partition::{ProducerBatch, ProducerState, ProducerStates};
 /// The markers to write, by offset.
 pub(super) type Markers = BTreeMap<Offset, Marker>;
 
+/// Adjacent offsets that no replica has.
+struct Gap {
+    offsets: Range<Offset>,
+    /// How many of them may have held a marker. Sequence numbers show that the others did not.
+    unexplained: i64,
+    /// The offset of the next marker to write.
+    free: Offset,
+}
+
 /// Follows the producers through the batches of a merge.
 pub(super) struct LostMarkers {
     pub(super) producers: ProducerStates,
-    pub(super) markers: Markers,
-    /// The lost offsets so far.
-    gaps: Vec<Range<i64>>,
     may_lack_aborts: bool,
+    gaps: Vec<Gap>,
+    /// Each missing marker, with the indexes of the gaps that may have held it.
+    missing: Vec<(Marker, Range<usize>)>,
 }
 
 impl LostMarkers {
     pub(super) fn new(producers: ProducerStates, may_lack_aborts: bool) -> Self {
-        Self { producers, markers: Markers::new(), gaps: Vec::new(), may_lack_aborts }
+        Self { producers, may_lack_aborts, gaps: Vec::new(), missing: Vec::new() }
     }
 
-    pub(super) fn on_gap(&mut self, gap: Range<Offset>) {
-        if !gap.is_empty() {
-            self.gaps.push(gap.start.0..gap.end.0);
+    pub(super) fn on_gap(&mut self, offsets: Range<Offset>) {
+        if !offsets.is_empty() {
+            let (unexplained, free) = (offsets.end.0 - offsets.start.0, offsets.start);
+            self.gaps.push(Gap { offsets, unexplained, free });
         }
     }
 
@@ -39,44 +49,74 @@ impl LostMarkers {
     /// before `batch`. `own` is the marker in `batch`.
     pub(super) fn before(&mut self, batch: &ProducerBatch, own: Option<&Marker>) -> Option<()> {
         let state = self.producers.get(batch.producer_id)?;
-        state.current_txn_first_offset?;
-        let (producer_id, producer_epoch) = (batch.producer_id, state.epoch());
-        let last = state.last_batch()?.last_offset;
-        let gaps = self.gaps.get(self.gaps.partition_point(|gap| gap.start <= last.0)..)?;
-        if gaps.is_empty() {
-            // Only transaction version 2 commits in the next epoch, and it has one transaction per
-            // epoch. So that transaction has not ended in an earlier gap.
-            if own.is_some_and(|own| own.commit && own.producer_epoch > producer_epoch) {
-                let transaction = (producer_id, producer_epoch);
-                self.markers.retain(|_, it| (it.producer_id, it.producer_epoch) != transaction);
-            }
-            return None;
+        let (epoch, spanned) = (state.epoch(), self.gaps_since(state)?);
+        if own.is_none() && batch.producer_epoch == epoch {
+            let skipped = i64::from(batch.base_sequence) - i64::from(state.last_sequence()) - 1;
+            explain(self.gaps.get_mut(spanned.clone())?, skipped);
         }
-        let mut lost = gaps.iter().cloned().flatten().map(Offset);
-        let free = lost.find(|offset| !self.markers.contains_key(offset));
-        let base_offset = match self.may_lack_aborts {
-            true if lost_only_records(state, batch, gaps) => return None,
-            // If more transactions are open than offsets are lost, the marker replaces `batch`.
-            true => free.unwrap_or(batch.base_offset),
-            false => free.filter(|_| is_of_later_transaction(state, batch))?,
-        };
-        let (coordinator_epoch, commit) = (state.coordinator_epoch.max(0), !self.may_lack_aborts);
-        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, commit };
-        self.producers.apply_marker(&ProducerBatch { base_offset, ..*batch }, &marker);
-        self.markers.insert(base_offset, marker);
+        state.current_txn_first_offset?;
+        // A transaction's own marker may have the next epoch.
+        let is_of_later = batch.producer_epoch.0 > epoch.0.saturating_add(batch.control.into());
+        if !spanned.is_empty() && (self.may_lack_aborts || is_of_later) {
+            let marker = self.marker_for(batch.producer_id, state);
+            self.producers.apply_marker(batch, &marker);
+            self.missing.push((marker, spanned));
+        } else if own.is_some_and(|own| own.commit && own.producer_epoch > epoch) {
+            // Only transaction version 2 commits in the next epoch, and it has one transaction per
+            // epoch. So this one has not ended in an earlier gap.
+            let transaction = (batch.producer_id, epoch);
+            self.missing.retain(|(it, _)| (it.producer_id, it.producer_epoch) != transaction);
+        }
         Some(())
+    }
+
+    /// Assigns offsets to the markers. The error lists the gaps that are too small for their abort
+    /// markers, each with the offsets that it needs.
+    pub(super) fn finish(mut self) -> Result<Markers, Vec<Range<Offset>>> {
+        let open = self.producers.iter().filter(|(_, it)| it.current_txn_first_offset.is_some());
+        let mut doubtful: Vec<_> = open
+            .filter(|_| self.may_lack_aborts)
+            .filter_map(|(id, state)| Some((self.marker_for(id, state), self.gaps_since(state)?)))
+            .collect();
+        doubtful.sort_by_key(|(marker, _)| marker.producer_id);
+        let mut markers = Markers::new();
+        for (marker, spanned) in self.missing.into_iter().chain(doubtful) {
+            let may_hold = |gap: &&mut Gap| match marker.commit {
+                true => gap.free < gap.offsets.end,
+                false => gap.unexplained > 0,
+            };
+            if let Some(gap) = self.gaps.get_mut(spanned).into_iter().flatten().find(may_hold) {
+                markers.insert(gap.free, marker);
+                gap.free = gap.free.plus(1);
+            }
+        }
+        let too_small = self.gaps.iter().filter(|gap| gap.free > gap.offsets.end);
+        let needed: Vec<_> = too_small.map(|gap| gap.offsets.start..gap.free).collect();
+        if needed.is_empty() { Ok(markers) } else { Err(needed) }
+    }
+
+    /// The indexes of the gaps after a producer's last batch.
+    fn gaps_since(&self, state: &ProducerState) -> Option<Range<usize>> {
+        let last = state.last_batch()?.last_offset;
+        Some(self.gaps.partition_point(|gap| gap.offsets.start <= last)..self.gaps.len())
+    }
+
+    fn marker_for(&self, producer_id: ProducerId, state: &ProducerState) -> Marker {
+        Marker {
+            producer_id,
+            producer_epoch: state.epoch(),
+            coordinator_epoch: state.coordinator_epoch.max(0),
+            commit: !self.may_lack_aborts,
+        }
     }
 }
 
-/// Whether the epoch of `batch` shows that the producer's open transaction has ended.
-fn is_of_later_transaction(state: &ProducerState, batch: &ProducerBatch) -> bool {
-    // A transaction's own marker may have the next epoch.
-    batch.producer_epoch.0 > state.epoch().0.saturating_add(batch.control.into())
-}
-
-/// Whether the sequence of `batch` shows that this producer's records took all offsets of `gaps`.
-fn lost_only_records(state: &ProducerState, batch: &ProducerBatch, gaps: &[Range<i64>]) -> bool {
-    let skipped = i64::from(batch.base_sequence) - i64::from(state.last_sequence()) - 1;
-    let lost: i64 = gaps.iter().map(|gap| gap.end - gap.start).sum();
-    batch.producer_epoch == state.epoch() && skipped == lost
+/// Accounts for `skipped` records of one producer in `gaps`: each gap has held at least those that
+/// do not fit in the others.
+fn explain(gaps: &mut [Gap], skipped: i64) {
+    let size = |gap: &Gap| gap.offsets.end.0 - gap.offsets.start.0;
+    let total: i64 = gaps.iter().map(size).sum();
+    if skipped <= total {
+        gaps.iter_mut().for_each(|gap| gap.unexplained -= (skipped - (total - size(gap))).max(0));
+    }
 }

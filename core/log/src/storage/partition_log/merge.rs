@@ -2,6 +2,7 @@
 //!
 //! An empty batch takes the offsets that no replica has, but for those of [`LostMarkers`].
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::partition::{ProducerBatch, SequenceVerdict};
 use crate::storage::{Disk, LogDir, PendingBatches, Truncation, TruncationReason};
 
 /// The batches of a lineage, in order.
+#[derive(Clone)]
 struct Reader {
     disk: Arc<dyn Disk>,
     pending: Arc<PendingBatches>,
@@ -25,13 +27,26 @@ struct Reader {
     next: Offset,
     /// The batches end at the first gap that does not start below this offset.
     gaps_below: Offset,
+    /// For the gap that starts at each offset, the end up to which it takes the place of batches.
+    widened: BTreeMap<Offset, Offset>,
+}
+
+/// The result of a dry run of a merge.
+enum Review {
+    Passed(Markers),
+    /// A later leader has written the batch at this offset again, so that it and the rest of its
+    /// epoch were not committed.
+    Stale(Offset),
+    /// Gaps need these offsets for their markers.
+    Overfull(Vec<Range<Offset>>),
 }
 
 impl Reader {
     /// Returns the next adjacent batches, with the header of the first.
     fn read(&mut self, dir: &LogDir) -> Result<Option<(BatchHeader, Vec<u8>)>, StorageError> {
+        let from = self.widened.get(&self.next).copied().unwrap_or(self.next);
         for range in self.lineage.ranges() {
-            let wanted = EpochRange { start: range.start.max(self.next), ..*range };
+            let wanted = EpochRange { start: range.start.max(from), ..*range };
             let Some(slice) = self.pending.find(&*self.disk, wanted)? else { continue };
             let bytes =
                 slice.read_to_vec().map_err(|it| StorageError::io("read", dir.path(), it))?;
@@ -39,6 +54,10 @@ impl Reader {
             let Some(first) = headers.next() else { continue };
             if (self.gaps_below..first.base_offset).contains(&self.next) {
                 break;
+            }
+            if self.next < from && first.base_offset < from {
+                self.widened.insert(self.next, first.next_offset());
+                return self.read(dir);
             }
             self.next = headers.last().unwrap_or(first).next_offset();
             return Ok(Some((first, bytes)));
@@ -130,32 +149,35 @@ impl PartitionLog {
         let (start, reached) = (self.log.log_start_offset(), self.log.log_end_offset());
         let lost_tail = self.log.lost_tail_start();
         self.truncate_in(dir, now, lost_tail.unwrap_or(reached), TruncationReason::LostTail)?;
-        let (mut lineage, new_epoch) =
-            (merge.lineage.clone(), merge.is_unclean.then_some(merge.leader_epoch));
+        let new_epoch = merge.is_unclean.then_some(merge.leader_epoch);
         // What follows an uncommitted gap is uncommitted too, and its producers retry it in order.
         let may_lack_committed = merge.may_lack_committed && self.log.config().flush_messages > 1;
         let gaps_below = if may_lack_committed { Offset(i64::MAX) } else { reached };
-        let reader = |log: &Self, lineage: &Lineage| Reader {
-            disk: Arc::clone(log.log.disk()),
+        let mut reader = Reader {
+            disk: Arc::clone(self.log.disk()),
             pending: Arc::clone(&pending),
-            lineage: lineage.clone(),
-            next: log.log.log_end_offset(),
+            lineage: merge.lineage.clone(),
+            next: self.log.log_end_offset(),
             gaps_below,
+            widened: BTreeMap::new(),
         };
         let may_lack_aborts = merge.may_lack_aborts || pending.may_lack_aborts();
         let markers = loop {
             let lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
-            match self.review(dir, reader(self, &lineage), lost, cause.high_watermark)? {
-                Ok(markers) => break markers,
-                Err(stale) => {
-                    lineage.discard_from(stale);
-                    self.truncate_in(dir, now, stale, cause)?;
+            match self.review(dir, reader.clone(), lost, cause.high_watermark)? {
+                Review::Passed(markers) => break markers,
+                Review::Stale(offset) => {
+                    reader.lineage.discard_from(offset);
+                    self.truncate_in(dir, now, offset, cause)?;
+                    reader.next = self.log.log_end_offset();
+                }
+                Review::Overfull(gaps) => {
+                    reader.widened.extend(gaps.iter().map(|gap| (gap.start, gap.end)));
                 }
             }
         };
         let (from, mut lost) = (self.log.log_end_offset(), 0);
-        let mut reader = reader(self, &lineage);
-        while let Some((first, records)) = reader.read(dir)? {
+        while let Some((first, mut records)) = reader.read(dir)? {
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
                 self.truncate_fully_and_start_at(dir, now, base, cause)?;
@@ -163,9 +185,9 @@ impl PartitionLog {
             // A gap has the epoch of what follows, so that a follower truncates a stale tail.
             let epoch = new_epoch.unwrap_or(first.partition_leader_epoch);
             lost += self.skip_to(now, first.base_offset, epoch, &markers)?;
-            let epoch = new_epoch.filter(|_| self.last_epoch() == new_epoch);
-            let records =
-                rewrite(now, &records, epoch.unwrap_or(first.partition_leader_epoch), &markers);
+            if new_epoch.is_some() && self.last_epoch() == new_epoch {
+                records = in_epoch(&records, epoch);
+            }
             if let Some(damage) = self.append_as_follower(now, &records)?.corruption {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
@@ -222,15 +244,14 @@ impl PartitionLog {
         self.log.sync_records()
     }
 
-    /// Finds the markers that are lost. The inner error is the offset of a batch that a later
-    /// leader has written again, so that it and the rest of its epoch were not committed.
+    /// Follows the producers through the batches of `reader`, to find the markers that are lost.
     fn review(
         &self,
         dir: &LogDir,
         mut reader: Reader,
         mut review: LostMarkers,
         committed: Offset,
-    ) -> Result<Result<Markers, Offset>, StorageError> {
+    ) -> Result<Review, StorageError> {
         let mut end = reader.next;
         // A coordinator gives all its batches the same sequence.
         let has_sequences = !is_internal_topic(&self.log.partition().topic);
@@ -256,13 +277,13 @@ impl PartitionLog {
                     review.producers.check(&[batch])
                     && is_stale(seen.first_offset())
                 {
-                    return Ok(Err(seen.first_offset()));
+                    return Ok(Review::Stale(seen.first_offset()));
                 } else {
                     review.producers.apply(&batch);
                 }
             }
         }
-        Ok(Ok(review.markers))
+        Ok(review.finish().map_or_else(Review::Overfull, Review::Passed))
     }
 
     /// Fills the offsets up to `end` with `markers` and empty batches, and returns their number.
@@ -270,63 +291,41 @@ impl PartitionLog {
         &mut self,
         now: Tick,
         end: Offset,
-        epoch: LeaderEpoch,
+        partition_leader_epoch: LeaderEpoch,
         markers: &Markers,
     ) -> Result<i64, StorageError> {
         let start = self.log.log_end_offset();
-        self.append_as_follower(now, &filler(now, start..end, epoch, markers))?;
-        Ok((end.0 - start.0).max(0))
-    }
-}
-
-/// The batches for lost `offsets`: the `markers` among them, and empty batches for the rest.
-fn filler(
-    now: Tick,
-    offsets: Range<Offset>,
-    partition_leader_epoch: LeaderEpoch,
-    markers: &Markers,
-) -> Vec<u8> {
-    let (mut batches, mut base_offset) = (Vec::new(), offsets.start);
-    while base_offset < offsets.end {
-        let (batch, count) = match markers.range(base_offset..offsets.end).next() {
-            Some((offset, marker)) if *offset == base_offset => (marker.to_batch(now.wall_ms), 1),
-            next => {
-                let end = next.map_or(offsets.end, |(offset, _)| *offset);
-                let empty = BatchBuilder::new().into_bytes(Compression::None);
-                (empty, i32::try_from(end.0 - base_offset.0).unwrap_or(i32::MAX))
+        let (mut batches, mut base_offset) = (Vec::new(), start);
+        while base_offset < end {
+            let (batch, count) = match markers.get(&base_offset) {
+                Some(marker) => (marker.to_batch(now.wall_ms), 1),
+                None => {
+                    let empty = BatchBuilder::new().into_bytes(Compression::None);
+                    (empty, i32::try_from(end.0 - base_offset.0).unwrap_or(i32::MAX))
+                }
+            };
+            let header = BatchHeader::parse(&batch).expect("the batch was just built");
+            let last_offset_delta = count - 1;
+            let header =
+                BatchHeader { base_offset, partition_leader_epoch, last_offset_delta, ..header };
+            match batch.get(BatchHeader::SIZE..).filter(|records| !records.is_empty()) {
+                // The checksum covers neither the base offset nor the leader epoch.
+                Some(records) => batches.extend([&header.encode(), records].concat()),
+                None => _ = write_empty_batch(&header, &mut batches),
             }
-        };
-        let header = BatchHeader::parse(&batch).expect("the batch was just built");
-        let last_offset_delta = count - 1;
-        let header =
-            BatchHeader { base_offset, partition_leader_epoch, last_offset_delta, ..header };
-        match batch.get(BatchHeader::SIZE..).filter(|records| !records.is_empty()) {
-            // The checksum covers neither the base offset nor the leader epoch.
-            Some(records) => batches.extend([&header.encode(), records].concat()),
-            None => _ = write_empty_batch(&header, &mut batches),
+            base_offset = header.next_offset();
         }
-        base_offset = header.next_offset();
+        self.append_as_follower(now, &batches)?;
+        Ok(base_offset.0 - start.0)
     }
-    batches
 }
 
-/// Copies `records` with this leader epoch, which their checksums do not cover. One of `markers`
-/// replaces the batch at its offset.
-fn rewrite(
-    now: Tick,
-    records: &[u8],
-    partition_leader_epoch: LeaderEpoch,
-    markers: &Markers,
-) -> Vec<u8> {
+/// Copies `records` with another leader epoch, which their checksums do not cover.
+fn in_epoch(records: &[u8], partition_leader_epoch: LeaderEpoch) -> Vec<u8> {
     let mut copy = Vec::with_capacity(records.len());
     for batch in BatchIter::new(records).map_while(Result::ok) {
-        let offsets = batch.header.base_offset..batch.header.next_offset();
-        if markers.contains_key(&offsets.start) {
-            copy.extend(filler(now, offsets, partition_leader_epoch, markers));
-        } else {
-            copy.extend(BatchHeader { partition_leader_epoch, ..batch.header }.encode());
-            copy.extend(batch.payload());
-        }
+        copy.extend(BatchHeader { partition_leader_epoch, ..batch.header }.encode());
+        copy.extend(batch.payload());
     }
     copy
 }

@@ -273,11 +273,13 @@ fn without_a_journal_a_transaction_that_may_have_ended_in_a_gap_is_aborted() {
     let later_epoch = [transactional(0, 0), marker(1, false), transactional(1, 0), marker(2, true)];
     assert_eq!(merged_without_journal(&later_epoch, &[1]), "0a0c");
     assert_eq!(merged_without_journal(&later_epoch, &[1, 2]), "0a-c");
+    let idle = [transactional(0, 0), marker(0, false), plain()];
+    assert_eq!(merged_without_journal(&idle, &[1]), "0a0");
     assert_eq!(merged_without_journal(&vec![plain(); 3], &[1]), "0-0");
 }
 
 #[test]
-fn without_a_journal_a_transaction_that_provably_spans_a_gap_keeps_its_outcome() {
+fn without_a_journal_a_transaction_that_evidently_spans_a_gap_keeps_its_outcome() {
     let [first, second, third] = [0, 1, 2].map(|sequence| transactional(0, sequence));
     let version_1 = [first.clone(), second.clone(), third, marker(0, true)];
     assert_eq!(merged_without_journal(&version_1, &[1]), "0-0c");
@@ -286,12 +288,63 @@ fn without_a_journal_a_transaction_that_provably_spans_a_gap_keeps_its_outcome()
 }
 
 #[test]
-fn an_abort_marker_replaces_the_next_batch_if_the_gap_is_full() {
-    let other = |sequence| of_producer(8, 0, sequence);
-    let batches = [other(0), transactional(0, 0), marker(0, false), other(1), transactional(0, 1)];
-    let mut replica = Replica::with(&[&batches]).lose(&[2], without_journal()).merged();
-    assert_eq!((replica.content(), replica.aborted()), ("00a0a".to_owned(), vec![(0, 2), (1, 4)]));
+fn without_a_journal_no_transaction_is_aborted_if_sequences_account_for_the_gap() {
+    let ours = |sequence| transactional(0, sequence);
+    let theirs = |sequence| of_producer(8, 0, sequence);
+    let batches = [ours(0), theirs(0), theirs(1), ours(1), ours(2), theirs(2), marker(0, true)];
+    assert_eq!(merged_without_journal(&batches, &[2, 3]), "00--00c");
+}
+
+#[test]
+fn a_gap_takes_the_place_of_the_next_batches_if_its_abort_markers_need_more_offsets() {
+    let (open, wide) = ([7, 8, 9].map(|id| of_producer(id, 0, 0)), batch(-1, -1, -1, 3));
+    let batches = [&open[..], &[marker(0, false), plain(), wide, plain()]].concat();
+    let mut replica = Replica::with(&[&batches]).lose(&[3], without_journal()).merged();
+    assert_eq!(replica.content(), "000aaa--0");
     assert_eq!(replica.quarantined(), ["aside"]);
+}
+
+/// A batch of transaction version 1, or its marker, for each step of one of three producers.
+fn interleaved(steps: &[(usize, Option<bool>)]) -> Vec<Bytes> {
+    let mut sequences = [0; 3];
+    let batch = |&(producer, commit): &(usize, Option<bool>)| {
+        let id = 7 + i64::try_from(producer).unwrap();
+        let Some(commit) = commit else {
+            sequences[producer] += 1;
+            return of_producer(id, 0, sequences[producer] - 1);
+        };
+        let (producer_id, producer_epoch) = (ProducerId(id), ProducerEpoch(0));
+        Marker { producer_id, producer_epoch, coordinator_epoch: 3, commit }.to_batch(1000)
+    };
+    steps.iter().map(batch).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn without_a_journal_no_aborted_record_is_committed(
+        steps in prop::collection::vec((0..3_usize, prop::option::weighted(0.3, any::<bool>())), 24),
+        lost in prop::collection::vec(1..24_i64, 1..6),
+    ) {
+        // The last markers commit whatever is open; the plain batches keep them out of any gap.
+        let ends = interleaved(&[0, 1, 2].map(|producer| (producer, Some(true))));
+        let batches = [interleaved(&steps), vec![plain(); 8], ends].concat();
+        let mut replica = Replica::with(&[&batches]).lose(&lost, without_journal()).merged();
+        let content = replica.content().into_bytes();
+        let end = replica.log.log().log_end_offset();
+        prop_assert_eq!(content.len(), batches.len());
+        let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
+        let aborted = index.collect(Offset::ZERO, end).unwrap();
+        for ((at, (producer, _)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
+            let outcome = steps[at..].iter().filter(|it| it.0 == *producer).find_map(|it| it.1);
+            let id = ProducerId(7 + i64::try_from(*producer).unwrap());
+            let is_hidden = aborted.iter().any(|it| {
+                it.producer_id == id && (it.first_offset..it.last_offset).contains(&offset)
+            });
+            prop_assert!(content[at] != b'0' || outcome != Some(false) || is_hidden, "{offset}");
+        }
+    }
 }
 
 #[test]
