@@ -104,7 +104,7 @@ pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
     OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated, has_abort_marker,
 };
-pub use pending::PendingBatches;
+pub use pending::{PendingBatches, intact_batches};
 pub use real_disk::RealDisk;
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor};

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -162,6 +163,22 @@ impl Run {
         }
         Ok((!slice.is_empty()).then_some(slice))
     }
+}
+
+/// The bytes and the offsets of the intact batches in a quarantined file, in which later pages may
+/// be lost too. `base` is the offset in its name. Blocks while it reads the file.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn intact_batches(
+    disk: &dyn Disk,
+    path: &Path,
+    base: Offset,
+) -> io::Result<Vec<(Range<u64>, Range<Offset>)>> {
+    let extent = |Run { position, bytes, range, .. }| {
+        (position.into()..u64::from(position + bytes), range.start..range.end)
+    };
+    Ok(runs_of(disk, &Arc::from(path), base)?.into_iter().map(extent).collect())
 }
 
 fn runs_of(disk: &dyn Disk, path: &Arc<Path>, base: Offset) -> io::Result<Vec<Run>> {

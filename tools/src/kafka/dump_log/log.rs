@@ -10,6 +10,8 @@ use ottla_inspect::internal::schema::{Schema, to_json};
 use ottla_inspect::internal::schemas::{
     KRAFT_VERSION, KRAFT_VOTERS, LEADER_CHANGE, SNAPSHOT_FOOTER, SNAPSHOT_HEADER,
 };
+use ottla_log::storage::{RealDisk, intact_batches};
+use ottla_wire::base::Offset;
 use ottla_wire::record::{BatchHeader, Record, TimestampType, verify_crc};
 
 use super::error::DumpError;
@@ -37,11 +39,22 @@ pub(super) fn dump(
     // mid-log. Expect its first record at the offset in the file name, so that no gap is reported.
     let first_offset = if is_quarantined(path) { base_offset(path)? } else { 0 };
     let (mut position, mut last_offset) = (0, first_offset.saturating_sub(1));
+    // Such a file may also have lost pages, and the only copy of the batches behind them.
+    let intact =
+        is_quarantined(path).then(|| intact_batches(&RealDisk, path, Offset(first_offset)));
+    let intact = intact.transpose().map_err(DumpError::read(path))?.unwrap_or_default();
     // Show a progress bar only if stdout is redirected: on a terminal, the scrolling dump already
     // shows the progress.
     let total = (!io::stdout().is_terminal()).then(|| segment.end());
     let mut progress = Progress::of_bytes(total);
     let outcome = loop {
+        let next = intact.get(intact.partition_point(|(bytes, _)| bytes.end <= position));
+        if let Some(start) = next.map(|(bytes, _)| bytes.start).filter(|start| position < *start) {
+            let skipped = start - position;
+            let text = format!("Skipped {skipped} invalid bytes at position {position}");
+            out.sentence(&text, "invalid", &[("bytes", skipped.into())])?;
+            position = start;
+        }
         match segment.batch_at(position, u64::MAX) {
             Ok(Some(batch)) => {
                 write_batch(&batch, position, out)?;

@@ -82,6 +82,20 @@ fn a_quarantined_tail_is_dumped_like_a_segment() {
 }
 
 #[test]
+fn the_batches_behind_a_lost_page_of_a_quarantined_file_are_dumped() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let batch = |offset| {
+        let mut batch = BatchBuilder::new();
+        batch.push(990, None, Some(b"kept"), &[]);
+        batch.build(Offset(offset), LeaderEpoch(2), Compression::None).to_vec()
+    };
+    let path = dir.path().join("00000000000000000005.log.aside");
+    std::fs::write(&path, [batch(5), vec![0; 4096], batch(60)].concat()).expect("written");
+    let [out, _] = dumped(&[path], &Options { print: true, deep: true, ..options() });
+    assert!(out.contains("Skipped 4096 invalid bytes") && out.contains("| offset: 60 "), "{out}");
+}
+
+#[test]
 fn records_are_printed_and_gaps_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = write_segment(dir.path());

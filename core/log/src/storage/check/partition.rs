@@ -9,8 +9,7 @@ use super::segment::{self, Indexes, Segment};
 use super::{CheckReport, Context, FindingKind, Severity};
 use crate::partition::decode_snapshot;
 use crate::storage::names::{self, FileKind, LEADER_EPOCH_CHECKPOINT};
-use crate::storage::segment::Walk;
-use crate::storage::{OpenMode, StorageError, read_leader_epochs, read_partition_metadata};
+use crate::storage::{StorageError, intact_batches, read_leader_epochs, read_partition_metadata};
 
 /// The largest snapshot that is read.
 const MAX_SNAPSHOT: usize = 256 << 20;
@@ -22,7 +21,7 @@ struct Files {
     indexes: BTreeSet<Offset>,
     time_indexes: BTreeSet<Offset>,
     snapshots: BTreeSet<Offset>,
-    aside: Vec<(String, u64)>,
+    aside: Vec<(String, Offset, u64)>,
 }
 
 /// Checks a partition's files. Returns the start and end offsets of its log, if it has one.
@@ -43,8 +42,8 @@ pub(super) fn check(
         let path = dir.join(names::segment_file(*base, names::INDEX));
         checked.add(Severity::Warning, &path, FindingKind::Orphan);
     }
-    for (name, bytes) in &files.aside {
-        quarantined(context, &dir.join(name), *bytes, checked);
+    for (name, base, bytes) in &files.aside {
+        quarantined(context, &dir.join(name), *base, *bytes, checked);
     }
     if let Some((_, end)) = range {
         snapshots(context, dir, &files, end, checked);
@@ -56,11 +55,17 @@ pub(super) fn check(
     range
 }
 
-fn quarantined(context: &Context<'_>, path: &Path, bytes: u64, checked: &mut CheckReport) {
-    let offsets = match context.disk.open(path, OpenMode::Read) {
-        Ok(file) => Walk::new(&*file, 0, u32::try_from(bytes).unwrap_or(u32::MAX)).offsets(),
+fn quarantined(
+    context: &Context<'_>,
+    path: &Path,
+    base: Offset,
+    bytes: u64,
+    checked: &mut CheckReport,
+) {
+    let offsets = match intact_batches(context.disk, path, base) {
+        Ok(runs) => runs.first().zip(runs.last()).map(|((_, a), (_, z))| a.start..=z.end.plus(-1)),
         Err(error) => {
-            let error = StorageError::io("open", path, error);
+            let error = StorageError::io("read", path, error);
             checked.add(Severity::Warning, path, FindingKind::Storage(error));
             None
         }
@@ -78,8 +83,8 @@ fn list(context: &Context<'_>, dir: &Path) -> Result<Files, StorageError> {
             FileKind::Index(base) => drop(files.indexes.insert(base)),
             FileKind::TimeIndex(base) => drop(files.time_indexes.insert(base)),
             FileKind::Snapshot(base) => drop(files.snapshots.insert(base)),
-            FileKind::Aside(_) | FileKind::Pending(_) => {
-                files.aside.push((entry.name.clone(), entry.len))
+            FileKind::Aside(base) | FileKind::Pending(base) => {
+                files.aside.push((entry.name.clone(), base, entry.len));
             }
             // The broker removes leftovers of an interrupted deletion or cleaning.
             FileKind::TxnIndex(_)
