@@ -63,7 +63,8 @@ impl LostMarkers {
             self.missing.push((marker, spanned));
         } else if own.is_some_and(|own| own.commit && own.producer_epoch > epoch) {
             // Only transaction version 2 commits in the next epoch, and it has one transaction per
-            // epoch. So this one has not ended in an earlier gap.
+            // epoch. So this one has not ended in an earlier gap. Only the epoch in which franz-go
+            // switches to version 2 can have more, and nothing in the log shows that.
             let transaction = (batch.producer_id, epoch);
             self.missing.retain(|(it, _)| (it.producer_id, it.producer_epoch) != transaction);
         }
