@@ -35,7 +35,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::StaleSync => 64,
         Bug::AckBeforeFsync => 2,
         Bug::MarkerCountedAtAppend => 1_160,
-        Bug::AddedPartitionsNotSynced => 49,
+        Bug::AddedPartitionsNotSynced => 101,
         Bug::CommitMarkerNotSynced => 1,
         Bug::MarkerBeforeCommit => 182,
         Bug::ZombieCoordinator => 33,
