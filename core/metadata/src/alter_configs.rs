@@ -9,8 +9,9 @@ use ottla_wire::codec::LONGEST_TEXT;
 
 use super::ApiError;
 use super::decision::{Decision, DecisionContext, Draft};
-use super::elr::{MIN_ISR, clear_outdated_elrs};
+use super::elr::{MIN_ISR, clear_outdated_elrs, suspect_incomplete_replicas};
 use super::image::{ConfigResource, ResourceType};
+use super::level::MetadataLevel;
 use super::names::validate_topic_name;
 use super::record::{ConfigRecord, MetadataRecord};
 
@@ -78,6 +79,9 @@ pub fn alter_configs(
         records.clear();
     } else if !records.is_empty() && !Bug::StaleElr.is_planted() {
         records.extend(clear_outdated_elrs(context.image, &image));
+        if image.metadata_level() >= MetadataLevel::LOG_MERGE {
+            records.extend(suspect_incomplete_replicas(context.image, &image));
+        }
     }
     Decision { records, response }
 }

@@ -5,7 +5,7 @@ use ottla_wire::base::{BrokerId, TopicId};
 
 use super::image::{ConfigResource, MetadataImage, PartitionKey};
 use super::partition_ref::PartitionRef;
-use super::record::{MetadataRecord, PartitionChangeRecord};
+use super::record::{IsrExit, MetadataRecord, PartitionChangeRecord, Suspect};
 
 /// The key of the setting on which the ELR depends.
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
@@ -30,6 +30,32 @@ pub(super) fn clear_outdated_elrs(
         })
     };
     after.elr.keys().filter_map(clear).collect()
+}
+
+/// Returns the records that make each incomplete replica [`Suspect`] where the effective
+/// `min.insync.replicas` has risen. A merge after a power loss would otherwise count on more copies
+/// than the records that the replica lacks were committed with.
+pub(super) fn suspect_incomplete_replicas(
+    before: &MetadataImage,
+    after: &MetadataImage,
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for old in before.partition_refs().filter(|it| !it.isr_exits.is_empty()) {
+        let Some(new) = after.partition_ref(old.topic.id, old.index) else { continue };
+        if old.min_isr(&old.replicas) >= new.min_isr(&new.replicas) {
+            continue;
+        }
+        let is_unmarked = |exit: &&IsrExit| exit.suspect_after.is_none();
+        for exit in old.isr_exits.iter().filter(is_unmarked) {
+            // This date is later than any exit, so the ranking of the logs stays the same.
+            let suspect = Suspect { replica: exit.replica, after: old.partition_epoch };
+            let record = PartitionChangeRecord { suspect: Some(suspect), ..new.change() };
+            if !old.elr().contains(&exit.replica) {
+                records.push(MetadataRecord::PartitionChange(record));
+            }
+        }
+    }
+    records
 }
 
 impl MetadataImage {

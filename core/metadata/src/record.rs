@@ -183,7 +183,8 @@ pub struct IsrExit {
     pub partition_epoch: i32,
     /// The log directory that held the replica then.
     pub directory: Uuid,
-    /// Set if the log may have been replaced with an older copy: [`Suspect::after`].
+    /// Set if the log may have been replaced with an older copy, or may lack records that were
+    /// committed under a lower `min.insync.replicas`: [`Suspect::after`].
     pub suspect_after: Option<i32>,
 }
 

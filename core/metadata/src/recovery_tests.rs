@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
-use super::super::testing::{broker, cluster, ids, placed};
+use super::super::testing::{FixedRng, broker, cluster, context, ids, placed};
 use super::super::*;
 use super::*;
 
@@ -223,6 +223,24 @@ fn fewer_power_losses_than_min_insync_replicas_take_no_committed_record() {
     cluster.report_log(1, with_hole(50, 0, 60..300));
     [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 200));
     assert!(!cluster.merge().may_lack_committed && merging().merge().may_lack_committed);
+}
+
+#[test]
+fn raising_min_insync_replicas_after_a_power_loss_adds_no_copies() {
+    let mut cluster = Cluster::new(2);
+    cluster.fence(&[3]);
+    let before = cluster.clone();
+    cluster.restart(3, LogCondition::Intact, &before);
+    [2, 1].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+    let raised = vec![("min.insync.replicas".to_owned(), ConfigOperation::Set("3".to_owned()))];
+    let (kind, alteration) =
+        (ResourceType::Topic.code(), Ok(ConfigAlteration::Incremental(raised)));
+    let request = ResourceAlteration { kind, name: "t".to_owned(), alteration };
+    let decision = alter_configs(&context(&cluster.0, &mut FixedRng::default()), &[request], false);
+    cluster.decide(decision.records);
+    cluster.report_log(1, with_hole(50, 0, 60..300));
+    [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 50));
+    assert!(cluster.merge().may_lack_committed);
 }
 
 #[test]

@@ -46,6 +46,7 @@ impl Log {
         self.env.health.check()?;
         let size = parts.iter().map(|part| part.len()).sum();
         let (first, last) = self.check(size, batches)?;
+        self.update_fsync_mark()?;
         let largest = batches.iter().map(|batch| batch.max_timestamp).max().unwrap_or(-1);
         // An offset gap, as a follower of a compacted log meets, goes inside the new segment if it
         // fits. Between two segments, recovery after a power loss would take it for lost records.

@@ -93,6 +93,11 @@ impl FlushState {
         self.new_files = true;
     }
 
+    /// Records that an empty file was created in the partition directory.
+    pub(super) fn created(&mut self) {
+        self.new_files = true;
+    }
+
     /// Records that a segment got its final index entries, which need a sync even if its records
     /// have had one.
     pub(super) fn sealed(&mut self) {

@@ -22,6 +22,7 @@ mod close;
 mod cold;
 mod corruption_scan;
 mod flush;
+mod fsync_mark;
 mod generation;
 mod leftovers;
 mod manifest;
@@ -134,6 +135,7 @@ pub struct Log {
     /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
     flush: flush::FlushState,
+    has_fsync_mark: bool,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
     damage: repair::DamageState,
@@ -186,6 +188,7 @@ impl Log {
             is_manifest_behind: false,
             appended_ms: None,
             flush: flush::FlushState::new(next_offset, now),
+            has_fsync_mark: false,
             write_back,
             deletions: retention::Deletions::default(),
             damage: repair::DamageState::default(),

@@ -97,7 +97,8 @@ impl Log {
             opening.recover(visitor)?;
         }
         let recovery = opening.recovery;
-        let log = opening.finish()?;
+        let mut log = opening.finish()?;
+        log.has_fsync_mark = files.iter().any(|file| file.name == names::FSYNC_MARK);
         if recovery.truncated_bytes > 0 || recovery.rebuilt_indexes > 0 {
             tracing::info!(
                 partition = %open.partition,

@@ -151,7 +151,7 @@ impl PartitionLog {
         self.truncate_in(dir, now, lost_tail.unwrap_or(reached), TruncationReason::LostTail)?;
         let new_epoch = merge.is_unclean.then_some(merge.leader_epoch);
         // What follows an uncommitted gap is uncommitted too, and its producers retry it in order.
-        let may_lack_committed = merge.may_lack_committed && self.log.config().flush_messages > 1;
+        let may_lack_committed = merge.may_lack_committed && !self.log.fsyncs_every_write();
         let gaps_below = if may_lack_committed { Offset(i64::MAX) } else { reached };
         let mut reader = Reader {
             disk: Arc::clone(self.log.disk()),

@@ -188,13 +188,28 @@ fn an_unclean_merge_begins_a_new_epoch_at_the_first_gap() {
 
 #[test]
 fn a_merge_ends_at_a_gap_that_cannot_have_been_committed() {
-    for (flush_messages, may_lack_committed) in [(u64::MAX, false), (1, true)] {
-        let (mut replica, source) = (plain_log(&[1, 4]), plain_log(&[0, 4]));
+    let (mut replica, source) = (plain_log(&[1, 4]), plain_log(&[0, 4]));
+    let lineage = replica.lineage();
+    replica.copy_from(&source, &lineage);
+    replica.run(&PendingMerge { may_lack_committed: false, ..merge_of(lineage) }).unwrap();
+    assert_eq!(replica.content(), "0000");
+}
+
+#[test]
+fn a_merge_relies_on_fsyncs_only_if_they_were_configured_before_the_power_loss() {
+    let configure = |replica: &mut Replica, flush_messages| {
         replica.log.log.set_config(Arc::new(LogConfig { flush_messages, ..LogConfig::default() }));
-        let lineage = replica.lineage();
-        replica.copy_from(&source, &lineage);
-        replica.run(&PendingMerge { may_lack_committed, ..merge_of(lineage) }).unwrap();
-        assert_eq!(replica.content(), "0000");
+    };
+    for (settings, merged) in [([1, 1, 1], "0"), ([9, 9, 9], "0-0"), ([1, 9, 9], "0-0")] {
+        let mut replica = Replica::with(&[]);
+        for flush_messages in settings {
+            configure(&mut replica, flush_messages);
+            let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
+            replica.log.append_as_leader(NOW, plain(), context).unwrap();
+        }
+        let mut replica = replica.lose(&[1], after_power_loss());
+        configure(&mut replica, 1);
+        assert_eq!(replica.merged().content(), merged);
     }
 }
 
