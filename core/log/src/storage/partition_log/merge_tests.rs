@@ -319,14 +319,13 @@ fn a_gap_takes_the_place_of_the_next_batches_if_its_abort_markers_need_more_offs
     assert_eq!(replica.quarantined(), ["aside"]);
 }
 
-/// A batch of transaction version 1, or its marker, for each step of one of three producers.
-fn interleaved(steps: &[(usize, Option<bool>)]) -> Vec<Bytes> {
-    let mut sequences = [0; 3];
-    let batch = |&(producer, commit): &(usize, Option<bool>)| {
-        let id = 7 + i64::try_from(producer).unwrap();
+/// A batch of transaction version 1, or its marker, for each step of a producer.
+fn interleaved(steps: &[(i64, Option<bool>)]) -> Vec<Bytes> {
+    let mut sequences = BTreeMap::new();
+    let batch = |&(id, commit): &(i64, Option<bool>)| {
         let Some(commit) = commit else {
-            sequences[producer] += 1;
-            return of_producer(id, 0, sequences[producer] - 1);
+            let sequence = sequences.entry(id).and_modify(|it| *it += 1).or_insert(0);
+            return of_producer(id, 0, *sequence);
         };
         let (producer_id, producer_epoch) = (ProducerId(id), ProducerEpoch(0));
         Marker { producer_id, producer_epoch, coordinator_epoch: 3, commit }.to_batch(1000)
@@ -339,11 +338,11 @@ proptest! {
 
     #[test]
     fn without_a_journal_no_aborted_record_is_committed(
-        steps in prop::collection::vec((0..3_usize, prop::option::weighted(0.3, any::<bool>())), 24),
+        steps in prop::collection::vec((7..10_i64, prop::option::weighted(0.3, any::<bool>())), 24),
         lost in prop::collection::vec(1..24_i64, 1..6),
     ) {
         // The last markers commit whatever is open; the plain batches keep them out of any gap.
-        let ends = interleaved(&[0, 1, 2].map(|producer| (producer, Some(true))));
+        let ends = interleaved(&[7, 8, 9].map(|producer| (producer, Some(true))));
         let batches = [interleaved(&steps), vec![plain(); 8], ends].concat();
         let mut replica = Replica::with(&[&batches]).lose(&lost, without_journal()).merged();
         let content = replica.content().into_bytes();
@@ -351,13 +350,13 @@ proptest! {
         prop_assert_eq!(content.len(), batches.len());
         let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
         let aborted = index.collect(Offset::ZERO, end).unwrap();
-        for ((at, (producer, _)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
-            let outcome = steps[at..].iter().filter(|it| it.0 == *producer).find_map(|it| it.1);
-            let id = ProducerId(7 + i64::try_from(*producer).unwrap());
+        for ((at, &(id, _)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
+            let outcome = steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
             let is_hidden = aborted.iter().any(|it| {
-                it.producer_id == id && (it.first_offset..it.last_offset).contains(&offset)
+                it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
             });
-            prop_assert!(content[at] != b'0' || outcome != Some(false) || is_hidden, "{offset}");
+            let is_data = content.get(at) == Some(&b'0');
+            prop_assert!(!is_data || outcome != Some(false) || is_hidden, "{offset}");
         }
     }
 }
