@@ -81,6 +81,16 @@ impl PendingBatches {
         self.files.iter().any(|(_, path)| names::may_lack_aborts(path))
     }
 
+    /// The offsets at which batches follow one that these files lack.
+    pub(super) fn gap_ends(&self) -> impl Iterator<Item = Offset> {
+        let mut end = Offset::NONE;
+        self.runs.iter().map(|it| it.range).filter_map(move |run| {
+            let follows_gap = end < run.start;
+            end = end.max(run.end);
+            follows_gap.then_some(run.start)
+        })
+    }
+
     /// The pending offsets that continue `log`. Where the files of several power losses contradict
     /// each other, the later leader epoch counts; where they contradict the log, the log does.
     pub(super) fn ranges(&self, log: &LogExtent) -> Vec<EpochRange> {

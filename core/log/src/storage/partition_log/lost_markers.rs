@@ -24,13 +24,21 @@ struct Gap {
     free: Offset,
 }
 
+/// A marker that is or may be lost.
+struct Missing {
+    marker: Marker,
+    /// The indexes of the gaps that may have held it; none if that gap is already in the log.
+    gaps: Range<usize>,
+    /// The producer's next marker that is not lost, with its offset.
+    next: Option<(Offset, Marker)>,
+}
+
 /// Follows the producers through the batches of a merge.
 pub(super) struct LostMarkers {
     pub(super) producers: ProducerStates,
     may_lack_aborts: bool,
     gaps: Vec<Gap>,
-    /// Each missing marker, with the indexes of the gaps that may have held it.
-    missing: Vec<(Marker, Range<usize>)>,
+    missing: Vec<Missing>,
 }
 
 impl LostMarkers {
@@ -43,6 +51,19 @@ impl LostMarkers {
             let (unexplained, free) = (offsets.end.0 - offsets.start.0, offsets.start);
             self.gaps.push(Gap { offsets, unexplained, free });
         }
+    }
+
+    /// An interrupted merge has filled the gap below `end` with abort markers. The transactions
+    /// that are still open there may have found no room in it.
+    pub(super) fn on_full_gap(&mut self, end: Offset) {
+        let open = self.open_below(end).into_iter();
+        self.missing.extend(open.map(|it| Missing { gaps: 0..0, ..it }));
+    }
+
+    pub(super) fn on_marker(&mut self, batch: &ProducerBatch, marker: &Marker) {
+        self.producers.apply_marker(batch, marker);
+        let own = self.missing.iter_mut().filter(|it| it.marker.producer_id == marker.producer_id);
+        own.for_each(|it| it.next = it.next.or(Some((batch.base_offset, *marker))));
     }
 
     /// Ends the open transaction of the producer of `batch`, if it has or may have ended in a gap
@@ -60,40 +81,56 @@ impl LostMarkers {
         if !spanned.is_empty() && (self.may_lack_aborts || is_of_later) {
             let marker = self.marker_for(batch.producer_id, state);
             self.producers.apply_marker(batch, &marker);
-            self.missing.push((marker, spanned));
+            self.missing.push(Missing { marker, gaps: spanned, next: None });
         } else if own.is_some_and(|own| own.commit && own.producer_epoch > epoch) {
             // Only transaction version 2 commits in the next epoch, and it has one transaction per
             // epoch. So this one has not ended in an earlier gap. Only the epoch in which franz-go
             // switches to version 2 can have more, and nothing in the log shows that.
-            let transaction = (batch.producer_id, epoch);
-            self.missing.retain(|(it, _)| (it.producer_id, it.producer_epoch) != transaction);
+            let own = (batch.producer_id, epoch);
+            self.missing.retain(|it| (it.marker.producer_id, it.marker.producer_epoch) != own);
         }
         Some(())
     }
 
-    /// Assigns offsets to the markers. The error lists the gaps that are too small for their abort
-    /// markers, each with the offsets that it needs.
-    pub(super) fn finish(mut self) -> Result<Markers, Vec<Range<Offset>>> {
-        let open = self.producers.iter().filter(|(_, it)| it.current_txn_first_offset.is_some());
-        let mut doubtful: Vec<_> = open
-            .filter(|_| self.may_lack_aborts)
-            .filter_map(|(id, state)| Some((self.marker_for(id, state), self.gaps_since(state)?)))
-            .collect();
-        doubtful.sort_by_key(|(marker, _)| marker.producer_id);
+    /// Assigns offsets to the markers. If a gap has no room for an abort marker, that takes the
+    /// place of the producer's next commit marker, or else follows `end`, where the batches end.
+    pub(super) fn finish(mut self, mut end: Offset) -> Markers {
+        let open = if self.may_lack_aborts { self.open_below(end) } else { Vec::new() };
+        let open = open.into_iter().filter(|it| !it.gaps.is_empty());
         let mut markers = Markers::new();
-        for (marker, spanned) in self.missing.into_iter().chain(doubtful) {
+        for Missing { marker, gaps, next } in self.missing.into_iter().chain(open) {
+            if !marker.commit && next.is_some_and(|(_, next)| !next.commit) {
+                continue;
+            }
             let may_hold = |gap: &&mut Gap| match marker.commit {
                 true => gap.free < gap.offsets.end,
                 false => gap.unexplained > 0,
             };
-            if let Some(gap) = self.gaps.get_mut(spanned).into_iter().flatten().find(may_hold) {
-                markers.insert(gap.free, marker);
-                gap.free = gap.free.plus(1);
-            }
+            let is_in_log = gaps.is_empty();
+            let (offset, marker) =
+                match self.gaps.get_mut(gaps).into_iter().flatten().find(may_hold) {
+                    None if !is_in_log => continue,
+                    Some(gap) if gap.free < gap.offsets.end => (take(&mut gap.free), marker),
+                    _ => match next {
+                        Some((offset, next)) => (offset, Marker { commit: false, ..next }),
+                        None => (take(&mut end), marker),
+                    },
+                };
+            markers.insert(offset, marker);
         }
-        let too_small = self.gaps.iter().filter(|gap| gap.free > gap.offsets.end);
-        let needed: Vec<_> = too_small.map(|gap| gap.offsets.start..gap.free).collect();
-        if needed.is_empty() { Ok(markers) } else { Err(needed) }
+        markers
+    }
+
+    /// The markers of the open transactions that began below `offset`, by producer id.
+    fn open_below(&self, offset: Offset) -> Vec<Missing> {
+        let missing = |(id, state): (ProducerId, &ProducerState)| {
+            state.current_txn_first_offset.filter(|first| *first < offset)?;
+            let (marker, gaps) = (self.marker_for(id, state), self.gaps_since(state)?);
+            Some(Missing { marker, gaps, next: None })
+        };
+        let mut open: Vec<_> = self.producers.iter().filter_map(missing).collect();
+        open.sort_by_key(|it| it.marker.producer_id);
+        open
     }
 
     /// The indexes of the gaps after a producer's last batch.
@@ -110,6 +147,11 @@ impl LostMarkers {
             commit: !self.may_lack_aborts,
         }
     }
+}
+
+/// Returns the offset `next`, and advances it.
+fn take(next: &mut Offset) -> Offset {
+    std::mem::replace(next, next.plus(1))
 }
 
 /// Accounts for `skipped` records of one producer in `gaps`: each gap has held at least those that

@@ -2,9 +2,7 @@
 //!
 //! An empty batch takes the offsets that no replica has, but for those of [`LostMarkers`].
 
-use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_metadata::{EpochRange, Lineage, PendingMerge, is_internal_topic};
@@ -27,26 +25,13 @@ struct Reader {
     next: Offset,
     /// The batches end at the first gap that does not start below this offset.
     gaps_below: Offset,
-    /// For the gap that starts at each offset, the end up to which it takes the place of batches.
-    widened: BTreeMap<Offset, Offset>,
-}
-
-/// The result of a dry run of a merge.
-enum Review {
-    Passed(Markers),
-    /// A later leader has written the batch at this offset again, so that it and the rest of its
-    /// epoch were not committed.
-    Stale(Offset),
-    /// Gaps need these offsets for their markers.
-    Overfull(Vec<Range<Offset>>),
 }
 
 impl Reader {
     /// Returns the next adjacent batches, with the header of the first.
     fn read(&mut self, dir: &LogDir) -> Result<Option<(BatchHeader, Vec<u8>)>, StorageError> {
-        let from = self.widened.get(&self.next).copied().unwrap_or(self.next);
         for range in self.lineage.ranges() {
-            let wanted = EpochRange { start: range.start.max(from), ..*range };
+            let wanted = EpochRange { start: range.start.max(self.next), ..*range };
             let Some(slice) = self.pending.find(&*self.disk, wanted)? else { continue };
             let bytes =
                 slice.read_to_vec().map_err(|it| StorageError::io("read", dir.path(), it))?;
@@ -54,10 +39,6 @@ impl Reader {
             let Some(first) = headers.next() else { continue };
             if (self.gaps_below..first.base_offset).contains(&self.next) {
                 break;
-            }
-            if self.next < from && first.base_offset < from {
-                self.widened.insert(self.next, first.next_offset());
-                return self.read(dir);
             }
             self.next = headers.last().unwrap_or(first).next_offset();
             return Ok(Some((first, bytes)));
@@ -159,20 +140,20 @@ impl PartitionLog {
             lineage: merge.lineage.clone(),
             next: self.log.log_end_offset(),
             gaps_below,
-            widened: BTreeMap::new(),
         };
         let may_lack_aborts = merge.may_lack_aborts || pending.may_lack_aborts();
         let markers = loop {
-            let lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
+            let mut lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
+            let filled = pending.gap_ends().filter(|end| may_lack_aborts && *end <= reader.next);
+            if let Some(end) = filled.filter(|end| self.is_abort_at(end.plus(-1))).last() {
+                lost.on_full_gap(end);
+            }
             match self.review(dir, reader.clone(), lost, cause.high_watermark)? {
-                Review::Passed(markers) => break markers,
-                Review::Stale(offset) => {
+                Ok(markers) => break markers,
+                Err(offset) => {
                     reader.lineage.discard_from(offset);
                     self.truncate_in(dir, now, offset, cause)?;
                     reader.next = self.log.log_end_offset();
-                }
-                Review::Overfull(gaps) => {
-                    reader.widened.extend(gaps.iter().map(|gap| (gap.start, gap.end)));
                 }
             }
         };
@@ -185,6 +166,14 @@ impl PartitionLog {
             // A gap has the epoch of what follows, so that a follower truncates a stale tail.
             let epoch = new_epoch.unwrap_or(first.partition_leader_epoch);
             lost += self.skip_to(now, first.base_offset, epoch, &markers)?;
+            let mut batches = BatchIter::new(&records).map_while(Result::ok);
+            let replaced = batches.find(|it| markers.contains_key(&it.header.base_offset));
+            if let Some((position, next)) =
+                replaced.map(|it| (it.position, it.header.next_offset()))
+            {
+                records.truncate(position);
+                reader.next = next;
+            }
             if new_epoch.is_some() && self.last_epoch() == new_epoch {
                 records = in_epoch(&records, epoch);
             }
@@ -192,9 +181,11 @@ impl PartitionLog {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
             }
+            self.skip_to(now, reader.next, epoch, &markers)?;
         }
-        if let Some(epoch) = lost_tail.and(new_epoch.or(self.last_epoch())) {
-            lost += self.skip_to(now, reached, epoch, &markers)?;
+        let end = lost_tail.map(|_| reached).max(markers.keys().last().map(|last| last.plus(1)));
+        if let Some((end, epoch)) = end.zip(new_epoch.or(self.last_epoch())) {
+            lost += self.skip_to(now, end, epoch, &markers)?;
         }
         self.advance_log_start(start.min(self.log.log_end_offset()))?;
         self.log.sync_records()?;
@@ -244,14 +235,21 @@ impl PartitionLog {
         self.log.sync_records()
     }
 
-    /// Follows the producers through the batches of `reader`, to find the markers that are lost.
+    fn is_abort_at(&mut self, offset: Offset) -> bool {
+        let read = self.read(offset, 1, offset.plus(1)).ok().and_then(|it| it.read_to_vec().ok());
+        let marker = read.and_then(|bytes| Marker::parse(&BatchIter::new(&bytes).next()?.ok()?));
+        marker.is_some_and(|marker| !marker.commit)
+    }
+
+    /// Finds the markers that are lost. The inner error is the offset of a batch that a later
+    /// leader has written again, so that it and the rest of its epoch were not committed.
     fn review(
         &self,
         dir: &LogDir,
         mut reader: Reader,
         mut review: LostMarkers,
         committed: Offset,
-    ) -> Result<Review, StorageError> {
+    ) -> Result<Result<Markers, Offset>, StorageError> {
         let mut end = reader.next;
         // A coordinator gives all its batches the same sequence.
         let has_sequences = !is_internal_topic(&self.log.partition().topic);
@@ -272,18 +270,18 @@ impl PartitionLog {
                 let marker = Marker::parse(&stored);
                 review.before(&batch, marker.as_ref());
                 if let Some(marker) = marker {
-                    review.producers.apply_marker(&batch, &marker);
+                    review.on_marker(&batch, &marker);
                 } else if let Ok(SequenceVerdict::Duplicate(seen)) =
                     review.producers.check(&[batch])
                     && is_stale(seen.first_offset())
                 {
-                    return Ok(Review::Stale(seen.first_offset()));
+                    return Ok(Err(seen.first_offset()));
                 } else {
                     review.producers.apply(&batch);
                 }
             }
         }
-        Ok(review.finish().map_or_else(Review::Overfull, Review::Passed))
+        Ok(Ok(review.finish(end)))
     }
 
     /// Fills the offsets up to `end` with `markers` and empty batches, and returns their number.

@@ -1,5 +1,6 @@
 //! Tests that a merge restores every batch that survived a power loss, and no aborted record.
 
+use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::path::Path;
 
@@ -311,12 +312,22 @@ fn without_a_journal_no_transaction_is_aborted_if_sequences_account_for_the_gap(
 }
 
 #[test]
-fn a_gap_takes_the_place_of_the_next_batches_if_its_abort_markers_need_more_offsets() {
-    let (open, wide) = ([7, 8, 9].map(|id| of_producer(id, 0, 0)), batch(-1, -1, -1, 3));
-    let batches = [&open[..], &[marker(0, false), plain(), wide, plain()]].concat();
-    let mut replica = Replica::with(&[&batches]).lose(&[3], without_journal()).merged();
-    assert_eq!(replica.content(), "000aaa--0");
-    assert_eq!(replica.quarantined(), ["aside"]);
+fn an_abort_marker_that_does_not_fit_in_its_gap_displaces_no_record() {
+    let open = [7, 8, 9, 10].map(|id| (id, None));
+    let rest = [(11, Some(false)), (7, Some(false)), (9, None), (8, Some(true)), (9, Some(true))];
+    let batches = [interleaved(&[&open[..], &rest].concat()), vec![plain()]].concat();
+    for call in 0.. {
+        let mut replica = Replica::with(&[&batches]).lose(&[4], without_journal());
+        let lineage = replica.lineage();
+        replica.disk.fault_at(replica.disk.calls() + call, Fault::NoSpace);
+        let is_done = replica.try_merge(&lineage).is_ok();
+        let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
+        replica.try_merge(&lineage).unwrap();
+        assert_eq!(replica.content(), "0000aa0ac0a", "a failure at call {call}");
+        if is_done {
+            break;
+        }
+    }
 }
 
 /// A batch of transaction version 1, or its marker, for each step of a producer.
@@ -341,21 +352,22 @@ proptest! {
         steps in prop::collection::vec((7..10_i64, prop::option::weighted(0.3, any::<bool>())), 24),
         lost in prop::collection::vec(1..24_i64, 1..6),
     ) {
-        // The last markers commit whatever is open; the plain batches keep them out of any gap.
+        // The last markers commit whatever is open.
         let ends = interleaved(&[7, 8, 9].map(|producer| (producer, Some(true))));
-        let batches = [interleaved(&steps), vec![plain(); 8], ends].concat();
+        let batches = [interleaved(&steps), ends].concat();
         let mut replica = Replica::with(&[&batches]).lose(&lost, without_journal()).merged();
         let content = replica.content().into_bytes();
         let end = replica.log.log().log_end_offset();
         prop_assert_eq!(content.len(), batches.len());
         let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
         let aborted = index.collect(Offset::ZERO, end).unwrap();
-        for ((at, &(id, _)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
+        for ((at, &(id, step)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
             let outcome = steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
             let is_hidden = aborted.iter().any(|it| {
                 it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
             });
             let is_data = content.get(at) == Some(&b'0');
+            prop_assert_eq!(is_data, step.is_none() && !lost.contains(&offset.0));
             prop_assert!(!is_data || outcome != Some(false) || is_hidden, "{offset}");
         }
     }
