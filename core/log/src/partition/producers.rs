@@ -506,7 +506,11 @@ impl ProducerStates {
         }
         let state = self.state_of(marker.producer_id);
         state.set_epoch(state.epoch.max(marker.producer_epoch));
-        state.coordinator_epoch = marker.coordinator_epoch;
+        state.coordinator_epoch = match marker.coordinator_epoch {
+            // A marker without a coordinator lifts no fence, and counts for `has_markers`.
+            ..0 => state.coordinator_epoch.max(0),
+            epoch => epoch,
+        };
         state.last_timestamp = batch.max_timestamp;
         let first_offset = state.current_txn_first_offset.take()?;
         self.open.remove(&first_offset);

@@ -15,6 +15,9 @@ use crate::partition::{ProducerBatch, ProducerState, ProducerStates};
 /// The markers to write, by offset.
 pub(super) type Markers = BTreeMap<Offset, Marker>;
 
+/// The coordinator epoch of an abort marker in a gap, by which a repeated merge recognises it.
+pub(super) const NO_COORDINATOR: i32 = -1;
+
 /// Adjacent offsets that no replica has.
 struct Gap {
     offsets: Range<Offset>,
@@ -140,12 +143,10 @@ impl LostMarkers {
     }
 
     fn marker_for(&self, producer_id: ProducerId, state: &ProducerState) -> Marker {
-        Marker {
-            producer_id,
-            producer_epoch: state.epoch(),
-            coordinator_epoch: state.coordinator_epoch.max(0),
-            commit: !self.may_lack_aborts,
-        }
+        let commit = !self.may_lack_aborts;
+        let coordinator_epoch =
+            if commit { state.coordinator_epoch.max(0) } else { NO_COORDINATOR };
+        Marker { producer_id, producer_epoch: state.epoch(), coordinator_epoch, commit }
     }
 }
 

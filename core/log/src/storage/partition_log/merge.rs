@@ -11,7 +11,7 @@ use ottla_wire::record::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
 };
 
-use super::lost_markers::{LostMarkers, Markers};
+use super::lost_markers::{LostMarkers, Markers, NO_COORDINATOR};
 use super::{PartitionLog, StorageError};
 use crate::partition::{ProducerBatch, SequenceVerdict};
 use crate::storage::{Disk, LogDir, PendingBatches, Truncation, TruncationReason};
@@ -145,7 +145,7 @@ impl PartitionLog {
         let markers = loop {
             let mut lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
             let filled = pending.gap_ends().filter(|end| may_lack_aborts && *end <= reader.next);
-            if let Some(end) = filled.filter(|end| self.is_abort_at(end.plus(-1))).last() {
+            if let Some(end) = filled.filter(|end| self.is_merged_abort(end.plus(-1))).last() {
                 lost.on_full_gap(end);
             }
             match self.review(dir, reader.clone(), lost, cause.high_watermark)? {
@@ -235,10 +235,11 @@ impl PartitionLog {
         self.log.sync_records()
     }
 
-    fn is_abort_at(&mut self, offset: Offset) -> bool {
+    /// Whether a merge has written an abort marker at `offset`.
+    fn is_merged_abort(&mut self, offset: Offset) -> bool {
         let read = self.read(offset, 1, offset.plus(1)).ok().and_then(|it| it.read_to_vec().ok());
         let marker = read.and_then(|bytes| Marker::parse(&BatchIter::new(&bytes).next()?.ok()?));
-        marker.is_some_and(|marker| !marker.commit)
+        marker.is_some_and(|marker| marker.coordinator_epoch == NO_COORDINATOR)
     }
 
     /// Finds the markers that are lost. The inner error is the offset of a batch that a later

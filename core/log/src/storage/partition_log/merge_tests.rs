@@ -290,7 +290,9 @@ fn without_a_journal_a_transaction_that_may_have_ended_in_a_gap_is_aborted() {
     assert_eq!(merged_without_journal(&later_epoch, &[1]), "0a0c");
     assert_eq!(merged_without_journal(&later_epoch, &[1, 2]), "0a-c");
     let idle = [transactional(0, 0), marker(0, false), plain()];
-    assert_eq!(merged_without_journal(&idle, &[1]), "0a0");
+    let mut replica = Replica::with(&[&idle]).lose(&[1], without_journal()).merged();
+    assert_eq!(replica.content(), "0a0");
+    assert!(replica.log.producers.has_markers());
     assert_eq!(merged_without_journal(&vec![plain(); 3], &[1]), "0-0");
 }
 
@@ -328,6 +330,17 @@ fn an_abort_marker_that_does_not_fit_in_its_gap_displaces_no_record() {
             break;
         }
     }
+}
+
+#[test]
+fn an_abort_marker_at_the_end_of_the_intact_log_casts_no_doubt() {
+    let batches = interleaved(&[(7, None), (8, None), (8, Some(false)), (7, Some(true))]);
+    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
+    let (mut base, lineage) =
+        (Replica::with(&[&batches]).lose(&[3], without_journal()), source.lineage());
+    base.copy_from(&source, &lineage);
+    base.try_merge(&lineage).unwrap();
+    assert_eq!(base.content(), "00ac");
 }
 
 /// A batch of transaction version 1, or its marker, for each step of a producer.
