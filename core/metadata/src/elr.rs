@@ -45,14 +45,13 @@ pub(super) fn suspect_incomplete_replicas(
         if old.min_isr(&old.replicas) >= new.min_isr(&new.replicas) {
             continue;
         }
-        let is_unmarked = |exit: &&IsrExit| exit.suspect_after.is_none();
-        for exit in old.isr_exits.iter().filter(is_unmarked) {
+        let is_incomplete =
+            |exit: &&IsrExit| exit.suspect_after.is_none() && !old.elr().contains(&exit.replica);
+        for exit in old.isr_exits.iter().filter(is_incomplete) {
             // This date is later than any exit, so the ranking of the logs stays the same.
             let suspect = Suspect { replica: exit.replica, after: old.partition_epoch };
             let record = PartitionChangeRecord { suspect: Some(suspect), ..new.change() };
-            if !old.elr().contains(&exit.replica) {
-                records.push(MetadataRecord::PartitionChange(record));
-            }
+            records.push(MetadataRecord::PartitionChange(record));
         }
     }
     records
