@@ -54,6 +54,11 @@ impl KafkaProcess {
         self.child = launch(&self.java, self.dir.path(), self.port);
     }
 
+    /// Kills Kafka with SIGKILL.
+    pub fn kill(&mut self) {
+        self.child.kill();
+    }
+
     /// The bootstrap address, `127.0.0.1:port`.
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)

@@ -50,11 +50,7 @@ impl MetadataImage {
             sources: it.merge_sources().collect(),
             is_unclean: it.replicas.iter().any(|id| it.report_of(*id).is_none()),
             may_lack_committed: it.may_lack_committed(),
-            may_lack_aborts: it
-                .replicas
-                .iter()
-                .filter_map(|id| it.report_of(*id))
-                .any(|log| log.may_lack_aborts),
+            may_lack_aborts: it.may_lack_aborts(),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }
@@ -115,6 +111,10 @@ impl PartitionRef<'_> {
         self.replicas.iter().filter(|id| self.may_have_lost(**id)).count() >= min_isr
     }
 
+    fn may_lack_aborts(&self) -> bool {
+        self.replicas.iter().filter_map(|id| self.report_of(*id)).any(|log| log.may_lack_aborts)
+    }
+
     fn may_have_lost(&self, replica: BrokerId) -> bool {
         self.report_of(replica).is_none_or(|log| !log.pending.is_empty())
             || self.isr_exit(replica).is_some_and(|exit| exit.suspect_after.is_some())
@@ -162,11 +162,11 @@ impl PartitionRef<'_> {
         Some(recovery)
     }
 
-    /// Lets the elected replica merge what it has, without waiting for the others. If it was not
-    /// waiting for any, ends the merge.
+    /// Lets the elected replica merge what it has, without waiting for the others or for
+    /// transaction coordinators. If it cannot have been waiting for any, ends the merge.
     pub(super) fn force_merge(&self) -> PartitionChangeRecord {
         let mut record = self.end_merge();
-        if self.merge_sources().next().is_some() {
+        if self.merge_sources().next().is_some() || self.may_lack_aborts() {
             let pending = self.lineage(self.replicas.clone()).ranges().to_vec();
             let log = Some(LogExtent { pending, ..LogExtent::default() });
             let reports = vec![ReplicaReport { replica: self.leader, log }];

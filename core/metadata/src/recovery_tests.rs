@@ -253,6 +253,19 @@ fn a_merge_may_lack_abort_markers_if_any_replica_kept_no_journal() {
 }
 
 #[test]
+fn an_unclean_election_ends_the_wait_for_coordinators_but_not_the_merge() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    [1, 2, 3].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+    cluster.report_log(1, LogExtent { may_lack_aborts: true, ..with_hole(250, 0, 260..300) });
+    [2, 3].into_iter().for_each(|id| cluster.report(id, 0, 200));
+    assert!(cluster.merge().sources.is_empty());
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[election]).records);
+    assert!(!cluster.merge().may_lack_aborts);
+}
+
+#[test]
 fn replicas_that_are_being_added_do_not_count_as_copies_of_committed_records() {
     let mut cluster = Cluster::new(2);
     for target in [&[1][..], &[1, 2, 3]] {

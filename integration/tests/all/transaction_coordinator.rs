@@ -450,7 +450,7 @@ fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
 }
 
 /// Removes the last batch of partition 0 of `topic`.
-fn cut_last_batch(data: &Path, topic: &str) {
+pub(crate) fn cut_last_batch(data: &Path, topic: &str) {
     let path = data.join(format!("{topic}-0/{SEGMENT}"));
     let bytes = std::fs::read(&path).expect("a segment");
     let last = BatchIter::new(&bytes).flatten().last().expect("a batch").bytes.len();

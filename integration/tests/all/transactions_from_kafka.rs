@@ -1,20 +1,33 @@
 //! A log directory that Apache Kafka wrote keeps its committed, aborted and open transactions.
 
-use ottla_integration::tools::{Java, or_skip};
-use ottla_integration::{KafkaProcess, OttlaOptions};
+use ottla_integration::tools::{Java, Python, or_skip};
+use ottla_integration::{KafkaProcess, OttlaOptions, OttlaProcess};
 
+use crate::replica_recovery::lose_pages;
+use crate::transaction_coordinator::cut_last_batch;
 use crate::transactions::Client;
+
+const SETTINGS: [(&str, &str); 4] = [
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+    ("transaction.state.log.min.isr", "1"),
+];
+
+/// The clients keep running, so Ottla takes Kafka's address too.
+fn take_over(kafka: &KafkaProcess) -> OttlaProcess {
+    OttlaOptions::default()
+        .data_dir(kafka.data_dir())
+        .set("listeners", format!("PLAINTEXT://{}", kafka.bootstrap()))
+        .set("group.initial.rebalance.delay.ms", 0)
+        .set("ottla.unknown.logs", "take-in")
+        .start()
+}
 
 #[test]
 fn records_offsets_and_producers_carry_over() {
     let Some(java) = or_skip(Java::fetch()) else { return };
-    let settings = [
-        ("group.initial.rebalance.delay.ms", "0"),
-        ("offsets.topic.num.partitions", "3"),
-        ("transaction.state.log.num.partitions", "3"),
-        ("transaction.state.log.min.isr", "1"),
-    ];
-    let mut kafka = KafkaProcess::start(java, &settings);
+    let mut kafka = KafkaProcess::start(java, &SETTINGS);
     let client = &mut Client::start(java.program("Client"), &kafka.bootstrap(), &["in", "out"]);
     client.init("main", "main");
     client.write("main", &["in"], "x");
@@ -29,13 +42,7 @@ fn records_offsets_and_producers_carry_over() {
     client.step("aborted", "abort");
     kafka.stop();
 
-    // The producers keep running, so Ottla takes Kafka's address too.
-    let mut ottla = OttlaOptions::default()
-        .data_dir(kafka.data_dir())
-        .set("listeners", format!("PLAINTEXT://{}", kafka.bootstrap()))
-        .set("group.initial.rebalance.delay.ms", 0)
-        .set("ottla.unknown.logs", "take-in")
-        .start();
+    let mut ottla = take_over(&kafka);
     client.assert_reads("read_committed", "out", &["committed"]);
     ottla.crash();
     client.assert_reads("read_committed", "out", &["committed"]);
@@ -50,5 +57,43 @@ fn records_offsets_and_producers_carry_over() {
     {
         client.step(group, "close");
         assert_eq!(client.consume(group), next, "the offset of {group}");
+    }
+}
+
+#[test]
+fn transactions_whose_markers_kafka_lost_keep_their_outcomes() {
+    let Some((java, python)) = or_skip(Java::fetch()).zip(or_skip(Python::fetch())) else { return };
+    let mut kafka = KafkaProcess::start(java, &SETTINGS);
+    let programs = [("v2", java.program("Client")), ("v1", python.program("confluent.py"))];
+    let clients = programs.map(|(version, program)| {
+        let [holes, tail, busy] = ["holes", "tail", "busy"].map(|it| format!("{it}-{version}"));
+        let mut client = Client::start(program, &kafka.bootstrap(), &[&holes, &tail, &busy]);
+        client.init("main", version);
+        for (value, end) in ["a", "b", "c", "d", "e"].iter().zip(["commit", "abort"].iter().cycle())
+        {
+            client.write("main", &[&holes, &tail], value);
+            client.step("main", end);
+        }
+        client.write("main", &[&busy], "x");
+        client.step("main", "commit");
+        client.write("main", &[&busy], "open");
+        (client, version, [holes, tail, busy])
+    });
+    kafka.kill();
+    for (_, _, [holes, tail, busy]) in &clients {
+        // The markers of a, c and d, and the index, so that only the coordinator can tell.
+        lose_pages(&kafka.data_dir(), holes, &[1, 5, 7]);
+        let index = kafka.data_dir().join(format!("{holes}-0/00000000000000000000.txnindex"));
+        std::fs::remove_file(index).expect("an index");
+        [tail, busy, busy].iter().for_each(|topic| cut_last_batch(&kafka.data_dir(), topic));
+    }
+
+    let _ottla = take_over(&kafka);
+    for (mut client, version, [holes, tail, busy]) in clients {
+        // The new instance aborts the open transaction, but not the one before it.
+        client.init("successor", version);
+        client.assert_reads("read_committed", &busy, &["x"]);
+        client.assert_reads("read_committed", &holes, &["a", "c", "e"]);
+        client.assert_reads("read_committed", &tail, &["a", "c", "e"]);
     }
 }

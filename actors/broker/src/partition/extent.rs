@@ -1,15 +1,15 @@
-//! What an election needs from a replica, whatever its role: the extent of its log, and its
-//! pending batches.
+//! What an election needs from a replica, whatever its role: the extent of its log, its pending
+//! batches, and the transactions in doubt.
 
 use actix::{Context, Handler, Message};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::LogSlice;
-use ottla_metadata::{EpochRange, LogExtent};
+use ottla_metadata::{EpochRange, LogExtent, PendingMerge};
 use ottla_runtime::{ReplyPort, blocking};
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
 
 use super::{PartitionActor, Partitions, Refusable};
-use crate::storage::{ExtentReply, FindExtent};
+use crate::storage::{ExtentReply, FindExtent, FindInDoubt, InDoubtReply};
 
 /// The replica id of a fetch for pending batches.
 pub(crate) const SALVAGE_REPLICA_ID: i32 = -4;
@@ -45,7 +45,48 @@ impl Handler<ReadExtent> for PartitionActor {
     }
 }
 
+/// Sent by the merger, the transaction sweeper or the marker sender to the partition actor: see [`FindInDoubt`].
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReadInDoubt {
+    merge: Option<Box<PendingMerge>>,
+    reply: ReplyPort<InDoubtReply>,
+}
+
+impl Refusable for ReadInDoubt {
+    fn refuse(self, refusal: PartitionError) {
+        self.reply.send(Err(refusal));
+    }
+}
+
+impl Handler<ReadInDoubt> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, ReadInDoubt { merge, reply }: ReadInDoubt, _: &mut Context<Self>) {
+        // Before the partition has a leader, a merge may yet end its open transactions.
+        let checked = match merge {
+            Some(_) => Ok(()),
+            None => self.machine.check_leader(LeaderEpoch::NONE),
+        };
+        match checked.and_then(|()| self.log()) {
+            Ok(_) => self.tell_log(move |log| FindInDoubt { log, merge, reply }),
+            Err(refusal) => reply.send(Err(refusal)),
+        }
+    }
+}
+
 impl Partitions {
+    /// Finds the transactions that `merge` has to decide, or else the open ones.
+    pub(crate) async fn in_doubt(
+        &self,
+        partition: &TopicPartition,
+        merge: Option<&PendingMerge>,
+    ) -> InDoubtReply {
+        let (reply, response) = ReplyPort::oneshot();
+        self.send(partition, ReadInDoubt { merge: merge.cloned().map(Box::new), reply });
+        response.await
+    }
+
     /// Reads the extent of a partition's log in leader epoch `epoch` or later.
     pub(crate) async fn extent(
         &self,

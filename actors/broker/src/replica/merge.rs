@@ -16,7 +16,8 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_log::follower::{FollowerAction, LogCommand};
-use ottla_metadata::{EpochRange, MetadataImage, PendingMerge};
+use ottla_log::storage::TransactionInDoubt;
+use ottla_metadata::{EpochRange, MetadataImage, PendingMerge, TRANSACTION_STATE};
 use ottla_runtime::{ReplyPort, monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId};
 use ottla_wire::record::BatchIter;
@@ -50,8 +51,21 @@ pub(super) struct Merger {
     silent_until_ms: RefCell<BTreeMap<BrokerId, u64>>,
 }
 
-/// A replica whose log or response is missing, so that the merge has to be tried again.
-struct Unavailable(BrokerId);
+/// What a merge lacks, so that it has to be tried again.
+#[derive(Clone, Copy)]
+enum Unavailable {
+    /// The log or the response of a replica.
+    Replica(BrokerId),
+    /// The response of a transaction coordinator.
+    Coordinator,
+}
+
+/// The state of a merge's transactions in doubt, which outlasts an attempt.
+struct Doubts {
+    /// `None` until they have been searched for, which may read two segments.
+    found: Option<Vec<TransactionInDoubt>>,
+    awaits_coordinators: bool,
+}
 
 impl Merger {
     pub(super) fn new(handles: Arc<ReplicaHandles>) -> Rc<Self> {
@@ -82,20 +96,22 @@ impl Merger {
     }
 
     /// Retries a merge until it is complete or no longer pending. Only
-    /// `unclean.leader.election.enable` limits the wait for a replica.
+    /// `unclean.leader.election.enable` limits the wait for a replica or a coordinator.
     async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
         let (mut deadline_ms, mut backoff) = (None, MIN_BACKOFF);
-        while let Err(Unavailable(source)) = self.merge(&merge).await {
+        let mut doubts = Doubts { found: None, awaits_coordinators: merge.may_lack_aborts };
+        while let Err(unavailable) = self.merge(&merge, &mut doubts).await {
             if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
                 deadline_ms = None;
-                match gives_up(&self.handles.image.load(), &merge, source) {
-                    true if source == self.handles.broker_id => break,
-                    true => {
+                match unavailable {
+                    _ if !gives_up(&self.handles.image.load(), &merge, unavailable) => {}
+                    Unavailable::Replica(own) if own == self.handles.broker_id => break,
+                    Unavailable::Replica(source) => {
                         merge.sources.retain(|id| *id != source);
                         (merge.is_unclean, merge.may_lack_committed) = (true, true);
                     }
-                    false => {}
+                    Unavailable::Coordinator => doubts.awaits_coordinators = false,
                 }
             }
             sleep(backoff).await;
@@ -106,13 +122,13 @@ impl Merger {
 
     /// Merges one log. A source that fails does not keep the others from being asked, so that an
     /// unclean election gives up only its records.
-    async fn merge(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
+    async fn merge(&self, merge: &PendingMerge, doubts: &mut Doubts) -> Result<(), Unavailable> {
         let _turn = self.turns.acquire().await;
         if !self.handles.image.load().is_pending(merge) || Bug::LogsNotMerged.is_planted() {
             return Ok(());
         }
         let log = self.handles.partitions.extent(&merge.partition, merge.leader_epoch).await;
-        let log = log.map_err(|_| Unavailable(self.handles.broker_id))?;
+        let log = log.map_err(|_| Unavailable::Replica(self.handles.broker_id))?;
         let common_end = merge.lineage.common_end(&log);
         // Only an earlier attempt has written in the epoch of the merge.
         let last = log.epochs.last().filter(|it| it.epoch < merge.leader_epoch);
@@ -124,13 +140,41 @@ impl Merger {
             result = result.and(self.fill_gaps(merge, *source).await);
         }
         result?;
-        self.apply(merge, FollowerAction::Merge(Box::new(merge.clone()))).await
+        let committed = match merge.may_lack_aborts || log.may_lack_aborts {
+            true => self.find_committed(merge, doubts).await?,
+            false => BTreeSet::new(),
+        };
+        // A failed attempt may leave the log longer.
+        doubts.found = None;
+        self.apply(merge, FollowerAction::Merge(Box::new(merge.clone()), committed)).await
+    }
+
+    /// The last offsets of the transactions in doubt that the partition or their coordinators show
+    /// to be committed.
+    async fn find_committed(
+        &self,
+        merge: &PendingMerge,
+        doubts: &mut Doubts,
+    ) -> Result<BTreeSet<Offset>, Unavailable> {
+        let ReplicaHandles { partitions, transactions, broker_id, .. } = &*self.handles;
+        if doubts.found.is_none() {
+            let found = partitions.in_doubt(&merge.partition, Some(merge)).await;
+            doubts.found = Some(found.map_err(|_| Unavailable::Replica(*broker_id))?);
+        }
+        let (known, unknown): (Vec<_>, _) =
+            doubts.found.iter().flatten().cloned().partition(|it| it.is_committed);
+        let mut committed = match transactions.committed_among(&merge.partition, &unknown).await {
+            None if doubts.awaits_coordinators => return Err(Unavailable::Coordinator),
+            committed => committed.unwrap_or_default(),
+        };
+        committed.extend(known.iter().map(|it| it.last_offset));
+        Ok(committed)
     }
 
     /// Copies the pending batches of `source` that this replica lacks.
     async fn fill_gaps(&self, merge: &PendingMerge, source: BrokerId) -> Result<(), Unavailable> {
         let own = self.handles.partitions.extent_and_pending(&merge.partition, merge.leader_epoch);
-        let (log, pending) = own.await.map_err(|_| Unavailable(self.handles.broker_id))?;
+        let (log, pending) = own.await.map_err(|_| Unavailable::Replica(self.handles.broker_id))?;
         let mut next = log.end;
         for gap in pending.unwrap_or_default().gaps(&merge.lineage, log.end) {
             next = next.max(gap.start);
@@ -138,7 +182,7 @@ impl Merger {
             let end = merge.lineage.end_of(gap.epoch).unwrap_or(gap.end);
             while next < gap.end {
                 let fetched = self.fetch(source, merge, EpochRange { start: next, ..gap }).await;
-                let mut records = fetched.ok_or(Unavailable(source))?;
+                let mut records = fetched.ok_or(Unavailable::Replica(source))?;
                 let batches = BatchIter::new(&records).map_while(Result::ok);
                 let batches = batches.take_while(|it| it.header.next_offset() <= end);
                 let Some(last) = batches.last().filter(|it| it.header.next_offset() > next) else {
@@ -165,7 +209,7 @@ impl Merger {
         };
         let (reply, applied) = ReplyPort::oneshot();
         self.handles.partitions.send(&merge.partition, Replicate { command, reply });
-        applied.await.map(drop).map_err(|_| Unavailable(self.handles.broker_id))
+        applied.await.map(drop).map_err(|_| Unavailable::Replica(self.handles.broker_id))
     }
 
     /// The first pending batches of `source` from the start of `wanted` on, in its epoch; `None` if
@@ -201,16 +245,31 @@ impl Merger {
     }
 }
 
-/// Logs an overdue merge, and returns whether it ends without `source`.
-fn gives_up(image: &MetadataImage, merge: &PendingMerge, source: BrokerId) -> bool {
-    let (partition, broker) = (&merge.partition, source.0);
+/// Logs an overdue merge, and returns whether it ends without what is `unavailable`.
+fn gives_up(image: &MetadataImage, merge: &PendingMerge, unavailable: Unavailable) -> bool {
+    const ELECTION: &str = "`ottla leader-election --election-type unclean`";
+    let partition = &merge.partition;
     let gives_up = image.allows_unclean(merge.topic_id, partition.partition);
-    let action = match gives_up {
-        true => "leading without the records that only it has",
-        false => {
-            "waiting for it; `ottla leader-election --election-type unclean` gives up its records"
+    match unavailable {
+        Unavailable::Replica(BrokerId(broker)) => {
+            let action = match gives_up {
+                true => "leading without the records that only it has".to_owned(),
+                false => format!("waiting for it; {ELECTION} gives up its records"),
+            };
+            tracing::warn!(
+                %partition, broker, "cannot merge a replica's log after a power loss; {action}"
+            );
         }
-    };
-    tracing::warn!(%partition, broker, "cannot merge a replica's log after a power loss; {action}");
+        Unavailable::Coordinator => {
+            let action = match gives_up {
+                true => "aborting them".to_owned(),
+                false => format!("waiting for {TRANSACTION_STATE}; {ELECTION} aborts them"),
+            };
+            tracing::warn!(
+                %partition,
+                "cannot ask the coordinators about transactions whose markers may be lost; {action}"
+            );
+        }
+    }
     gives_up
 }

@@ -40,7 +40,7 @@ pub(crate) struct FollowLog {
 
 impl FollowLog {
     fn is_merge(&self) -> bool {
-        matches!(self.action, FollowerAction::AddPending { .. } | FollowerAction::Merge(_))
+        matches!(self.action, FollowerAction::AddPending { .. } | FollowerAction::Merge(..))
     }
 }
 
@@ -202,7 +202,7 @@ impl Slot {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
             | FollowerAction::AddPending { .. }
-            | FollowerAction::Merge(_) => true,
+            | FollowerAction::Merge(..) => true,
             FollowerAction::Append(records) => {
                 self.log.ends_inside(records).is_some()
                     || !records.is_empty() && !self.log.matches_source(message.expired)
@@ -273,11 +273,11 @@ impl Slot {
             FollowerAction::AddPending { records, may_lack_aborts } => {
                 self.log.add_pending(records, *may_lack_aborts)
             }
-            FollowerAction::Merge(merge) => {
+            FollowerAction::Merge(merge, committed) => {
                 // The flush that follows a roll also advances the recovery point.
                 rolled = true;
                 let cause = self.truncation(TruncationReason::Diverged);
-                self.log.merge_pending(dir, now, merge, cause)?;
+                self.log.merge_pending(dir, now, merge, committed, cause)?;
                 self.commits.distrust_below(self.log.log().log_end_offset());
                 Ok(())
             }

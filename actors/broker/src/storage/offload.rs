@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use super::append::Written;
 use super::events::LogOwner;
 use super::follow::{FollowLog, Followed};
+use super::in_doubt::FindInDoubt;
 use super::messages::{HighWatermark, Job, LogId, LogSize};
 use super::repair::{Install, Installed};
 use super::slot::Slot;
@@ -91,6 +92,8 @@ pub(super) enum OffloadTask {
     /// Give up the pending batches of a log that leads without them. With a leader epoch, also
     /// fill its lost tail.
     FinishRecovery(Option<LeaderEpoch>),
+    /// Find the transactions in doubt.
+    FindInDoubt(FindInDoubt),
     /// Replace the log with its future replica in another directory.
     Swap(Box<PendingSwap>),
     /// Replace damaged segments with repaired ones.
@@ -106,6 +109,7 @@ pub(super) enum OffloadResult {
     Rolled(Result<bool, StorageError>),
     Followed(Box<Followed>),
     Recovered(Result<(), StorageError>),
+    Searched(Result<(), StorageError>),
     Swapped(Result<(), StorageError>),
     Installed(Installed),
 }
@@ -150,11 +154,11 @@ impl OffloadJob {
     /// Runs on the worker thread.
     pub(super) fn run(mut self, task: OffloadTask) -> (Self, OffloadResult) {
         let begun = now();
-        // Waiting for an fsync is no sign that the kernel throttles writes.
+        // Waiting for an fsync or a long read is no sign that the kernel throttles writes.
         let syncs = match &task {
             OffloadTask::Write => self.slot.has_queued_abort(),
             OffloadTask::Follow(message) => self.slot.may_sync(message),
-            OffloadTask::FinishRecovery(_) => true,
+            OffloadTask::FinishRecovery(_) | OffloadTask::FindInDoubt(_) => true,
             _ => false,
         };
         let work = (!syncs).then(|| self.claim.dir.slow_disk_detector().begin(begun));
@@ -170,6 +174,9 @@ impl OffloadJob {
                 let (log, dir) = (&mut self.slot.log, self.claim.dir.log_dir());
                 let filled = epoch.map_or(Ok(()), |epoch| log.fill_lost_tail(dir, begun, epoch));
                 OffloadResult::Recovered(filled.and_then(|()| log.settle_pending(true)))
+            }
+            OffloadTask::FindInDoubt(msg) => {
+                OffloadResult::Searched(self.slot.find_in_doubt(self.claim.dir.log_dir(), msg))
             }
             OffloadTask::Install(install) => {
                 OffloadResult::Installed(self.slot.install(self.claim.dir.log_dir(), install))
@@ -220,7 +227,10 @@ impl StorageActor {
                 self.followed(id, *followed);
             }
             OffloadResult::Recovered(Ok(())) => self.flush(id),
-            OffloadResult::Recovered(Err(error)) => _ = self.read_failed(id, error),
+            OffloadResult::Searched(Ok(())) => self.publish_damage(id),
+            OffloadResult::Recovered(Err(error)) | OffloadResult::Searched(Err(error)) => {
+                self.read_failed(id, error);
+            }
             OffloadResult::Installed(installed) => self.installed(id, installed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
         }

@@ -15,10 +15,12 @@ use super::StorageActor;
 use super::cleaning::{BacklogPort, PlanCleaning};
 use super::extent::FindExtent;
 use super::follow::{BeginEpoch, FollowLog};
+use super::in_doubt::FindInDoubt;
 use super::messages::{
     AppendLog, Attach, FindBoundaries, FindEpochEnd, FindOffset, ListProducers, LogId,
     MoveLogStart, ReadLog, Reconfigure,
 };
+use super::offload::OffloadTask;
 use super::repair::RepairStep;
 use super::replace::{ReplaceDone, ReplaceSegments};
 use super::slot::{Place, Slot};
@@ -48,6 +50,7 @@ pub(super) enum LogOp {
     FindOffset(FindOffset),
     FindBoundaries(FindBoundaries),
     FindEpochEnd(FindEpochEnd),
+    FindInDoubt(FindInDoubt),
     /// Report the backlog of compaction.
     Assess(BacklogPort),
     PlanCleaning(PlanCleaning),
@@ -98,6 +101,7 @@ impl LogOp {
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
+            | Self::FindInDoubt(_)
             | Self::Assess(_)
             | Self::PlanCleaning(_)
             | Self::Retain
@@ -126,6 +130,7 @@ impl LogOp {
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
+            | Self::FindInDoubt(_)
             | Self::Assess(_)
             | Self::PlanCleaning(_)
             | Self::Retain => true,
@@ -255,6 +260,7 @@ impl StorageActor {
             LogOp::FindOffset(msg) => self.find(msg),
             LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
+            LogOp::FindInDoubt(msg) => self.offload(id, OffloadTask::FindInDoubt(msg)),
             LogOp::Assess(reply) => self.assess(id, reply),
             LogOp::PlanCleaning(msg) => self.plan_cleaning(msg),
             LogOp::Retain => self.retain_log(id),

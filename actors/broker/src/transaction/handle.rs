@@ -87,7 +87,7 @@ impl TransactionsHandle {
         }
         if image.topic(TRANSACTION_STATE).is_some() {
             actors_started.call_once(|| {
-                markers::start(&self.0.host, &coordinators.service().sender);
+                markers::start(self, &coordinators.service().sender);
                 sweeper::start(self);
             });
         }

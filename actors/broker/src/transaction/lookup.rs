@@ -1,8 +1,9 @@
-//! The sweeper's requests to transaction coordinators, on this broker or on others.
+//! The requests of the sweeper and the merger to transaction coordinators, on this broker or on
+//! others.
 //!
-//! Each returns `None` if a coordinator gave no valid answer; the sweeper tries again later.
+//! Each returns `None` if a coordinator gave no valid answer; the caller tries again later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use ottla_coordinator::transaction::{
     CommitRange, Committed, InitProducer, ListFilter, Listing, MarkerBound, Producer, Request,
     Response, TransactionState, TransactionalId,
 };
+use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
@@ -29,6 +31,9 @@ const COORDINATORS_TAG: i32 = 1_000;
 /// The tagged field of DescribeTransactions that asks what a producer has [`Committed`] in a
 /// partition, and that holds it in the response: a range, or nothing for the whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
+
+/// The most producers that one request to the coordinators asks about.
+pub(super) const PRODUCERS_PER_LOOKUP: usize = 1_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -50,13 +55,18 @@ pub(crate) fn requested_commits(
     Some((producer, TopicPartition::new(field.text().ok()??, field.i32().ok()?)))
 }
 
-pub(crate) fn encode_committed(committed: Committed) -> Bytes {
+/// Returns `None` for periods, which mean nothing by the clock of another broker.
+pub(crate) fn encode_committed(committed: &Committed) -> Option<Bytes> {
     let mut field = Writer::default();
-    if let Committed::Range(range) = committed {
-        field.i64(range.start.0);
-        range.end.write(&mut field);
+    match committed {
+        Committed::Epoch => {}
+        Committed::Range(range) => {
+            field.i64(range.start.0);
+            range.end.write(&mut field);
+        }
+        Committed::Periods(_) => return None,
     }
-    field.into()
+    Some(field.into())
 }
 
 fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
@@ -161,10 +171,12 @@ impl TransactionsHandle {
         let host = &self.0.host;
         let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
         if broker == host.broker_id {
+            let is_usable =
+                |it: &_| !matches!(it, Committed::Periods(_)) || self.has_one_clock(partition);
             let (transactional_id, partition) = (Arc::clone(id), partition.clone());
             let request = Request::Committed { transactional_id, producer, partition };
             let Response::Committed(it) = self.ask(request.into()).await else { return None };
-            return Some(it);
+            return Some(it.filter(is_usable));
         }
         let mut field = Writer::default();
         field.i64(producer.id.0);
@@ -177,6 +189,46 @@ impl TransactionsHandle {
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
+    }
+
+    /// Whether no other broker can have led `partition` or a coordinator.
+    pub(super) fn has_one_clock(&self, partition: &TopicPartition) -> bool {
+        let (image, own) = (self.0.host.image.load(), [self.0.host.broker_id]);
+        let data = image.partition(&partition.topic, partition.partition);
+        data.zip(image.topic(TRANSACTION_STATE)).is_some_and(|(data, topic)| {
+            data.replicas == own && topic.partitions.iter().all(|it| it.replicas == own)
+        })
+    }
+
+    /// Returns the last offsets of those `transactions` of `partition` that the coordinators show
+    /// to be committed.
+    pub(crate) async fn committed_among(
+        &self,
+        partition: &TopicPartition,
+        transactions: &[TransactionInDoubt],
+    ) -> Option<BTreeSet<Offset>> {
+        let mut committed = BTreeSet::new();
+        if self.0.host.image.load().topic(TRANSACTION_STATE).is_none() {
+            return Some(committed);
+        }
+        for transactions in transactions.chunks(PRODUCERS_PER_LOOKUP) {
+            let producer_ids = Some(transactions.iter().map(|it| it.producer_id).collect());
+            let filter = ListFilter { producer_ids, includes_replaced: true, ..Default::default() };
+            let ids = self.list_everywhere(filter).await?;
+            for it in transactions {
+                let Some(id) = ids.get(&it.producer_id) else { continue };
+                let producer = Producer { id: it.producer_id, epoch: it.producer_epoch };
+                let is_committed = match self.committed_anywhere(id, producer, partition).await? {
+                    Some(Committed::Epoch) => true,
+                    Some(Committed::Periods(periods)) => {
+                        periods.is_committed(&it.follows) == Some(true)
+                    }
+                    Some(Committed::Range(_)) | None => false,
+                };
+                committed.extend(is_committed.then_some(it.last_offset));
+            }
+        }
+        Some(committed)
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.

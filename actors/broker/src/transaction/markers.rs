@@ -26,7 +26,8 @@ use ottla_wire::base::{BrokerId, Bug, HashMap, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
-use super::{TransactionHost, wire_topic};
+use super::predecessor::end_predecessor;
+use super::{TransactionHost, TransactionsHandle, wire_topic};
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
 use crate::partition::messages::{Append, AppendReply, SyncReplica};
@@ -65,12 +66,13 @@ const WARNING_INTERVAL_MS: u64 = 30_000;
 pub(super) type SenderAddr = Arc<ArcSwapOption<Addr<MarkerSender>>>;
 
 /// Starts the sender, which publishes its address in `addr`.
-pub(super) fn start(host: &Arc<TransactionHost>, addr: &SenderAddr) {
-    let (own, addr) = (Arc::clone(host), Arc::clone(addr));
+pub(super) fn start(transactions: &TransactionsHandle, addr: &SenderAddr) {
+    let (host, own, addr) = (&transactions.0.host, transactions.clone(), Arc::clone(addr));
     let core = host.supervisor.cores().count() - 1;
     let child = Child::new("marker sender", core, LastResort::KeepTrying, move |ctx, notice| {
         MarkerSender {
-            host: Arc::clone(&own),
+            host: Arc::clone(&own.0.host),
+            transactions: own.clone(),
             addr: Arc::new(ctx.address()),
             destinations: BTreeMap::new(),
             retries: TimerWheel::new(),
@@ -187,6 +189,7 @@ struct Destination {
 /// send their orders again.
 pub(super) struct MarkerSender {
     host: Arc<TransactionHost>,
+    transactions: TransactionsHandle,
     addr: Arc<Addr<Self>>,
     destinations: BTreeMap<Lane, Destination>,
     retries: TimerWheel<Delivery>,
@@ -262,11 +265,24 @@ impl MarkerSender {
 
     fn send_local(&self, delivery: Delivery) {
         let (addr, partition) = (Arc::clone(&self.addr), delivery.partition.clone());
-        let (marker, bumps_epoch) = (delivery.order.marker(), delivery.order.bumps_epoch());
-        let TransactionHost { partitions, groups, .. } = &*self.host;
-        write_local(partitions, groups, &partition, marker, bumps_epoch, move |result| {
+        let order = Arc::clone(&delivery.order);
+        let (marker, bumps_epoch) = (order.marker(), order.bumps_epoch());
+        let done = move |result| {
             if let Some(failed) = delivery.settle(result) {
                 tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
+            }
+        };
+        if !(order.markers.may_be_legacy && self.transactions.has_one_clock(&partition)) {
+            let TransactionHost { partitions, groups, .. } = &*self.host;
+            return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
+        }
+        let transactions = self.transactions.clone();
+        actix_rt::spawn(async move {
+            let TransactionHost { partitions, groups, .. } = &*transactions.0.host;
+            let id = &order.markers.transactional_id;
+            match end_predecessor(&transactions, id, &partition, marker).await {
+                Some(()) => write_local(partitions, groups, &partition, marker, bumps_epoch, done),
+                None => done(Err(ResponseError::NotLeaderOrFollower)),
             }
         });
     }

@@ -8,9 +8,10 @@
 //! | `writes.rs` | Asks a local or remote coordinator whether a producer may write to a partition |
 //! | `verifier.rs` | Lets a partition ask that question before a transactional append |
 //! | `markers.rs` | `MarkerSender`: delivers the markers of decided transactions |
+//! | `predecessor.rs` | Ends a transaction that lost its marker under Kafka before the next one |
 //! | `backlog.rs` | Tracks the markers of each transaction until all are written |
 //! | `sweeper.rs` | `TransactionSweeper`: ends open transactions that are owed no marker |
-//! | `lookup.rs` | The sweeper's requests to local and remote coordinators |
+//! | `lookup.rs` | Asks local and remote coordinators about the transactions in a partition |
 //!
 //! No actor runs before the first transactional producer has caused the topic to be created.
 
@@ -18,6 +19,7 @@ mod backlog;
 mod handle;
 mod lookup;
 mod markers;
+mod predecessor;
 mod service;
 mod sweeper;
 mod verifier;

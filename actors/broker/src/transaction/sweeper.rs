@@ -20,6 +20,7 @@ use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::Marker;
 
+use super::lookup::PRODUCERS_PER_LOOKUP;
 use super::markers::write_local;
 use super::{TransactionHost, TransactionsHandle};
 use crate::controller::CONTROL_CORE;
@@ -33,9 +34,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// How many extra sweeps a single broker makes in its first interval. It has no lease to wait for,
 /// and its transactions hang right after a start or not at all.
 const EARLY_SWEEPS: u32 = 20;
-
-/// The most producers that one request to the coordinators asks about.
-const PRODUCERS_PER_LOOKUP: usize = 1_000;
 
 pub(super) fn start(transactions: &TransactionsHandle) {
     let own = transactions.clone();
@@ -234,6 +232,11 @@ async fn was_committed(
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
         Some(Committed::Epoch) => return Some(true),
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
+        Some(Committed::Periods(periods)) => {
+            let open = partitions.in_doubt(partition, None).await.ok()?;
+            let own = open.iter().find(|it| it.last_offset == *last_offset)?;
+            return Some(periods.is_committed(&own.follows) == Some(true));
+        }
         _ => return Some(false),
     };
     // Records of a later leader epoch were written after the marker, whatever their offsets.

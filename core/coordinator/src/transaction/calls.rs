@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerId, TopicPartition};
 
 use super::{
-    CommitRange, MarkerBound, Producer, Transaction, TransactionState, TransactionVersion,
+    CommitRange, MarkerBound, Periods, Producer, Transaction, TransactionState, TransactionVersion,
     TransactionalId,
 };
 
@@ -188,6 +188,9 @@ pub struct Markers {
     pub version: TransactionVersion,
     /// The partitions that need a marker; may be empty.
     pub partitions: Arc<[TopicPartition]>,
+    /// Whether the transaction may have begun under Kafka or version 0.1.0, so that a partition may
+    /// have lost the marker of an earlier one.
+    pub may_be_legacy: bool,
 }
 
 /// The end of the work on one [`Markers`].
@@ -214,10 +217,12 @@ pub enum MarkerOutcome {
 pub struct MaxBatchBytes(pub usize);
 
 /// The records of one producer id and epoch that are committed in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committed {
     /// All of them: in version 2 they are one transaction.
     Epoch,
     /// Those in a range.
     Range(CommitRange),
+    /// Those of some periods. That is all that Kafka's records show before version 2.
+    Periods(Periods),
 }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{ProducerId, Tick, TimerId, TimerWheel};
+use ottla_wire::base::{Offset, ProducerId, Tick, TimerId, TimerWheel};
 
 use super::commit_ranges::CommitRanges;
+use super::legacy_commits::LegacyCommits;
 use super::outcomes::EarlierCommits;
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
@@ -98,6 +99,7 @@ pub struct TransactionCoordinator {
     pub(super) open: BTreeMap<TransactionalId, OpenTransaction>,
     pub(super) commit_ranges: CommitRanges,
     pub(super) earlier_commits: EarlierCommits,
+    pub(super) legacy_commits: LegacyCommits,
     pub(super) timers: TimerWheel<Timer>,
     pub(super) loaded_at: Tick,
     /// The number of parked requests.
@@ -120,6 +122,7 @@ impl TransactionCoordinator {
             open: BTreeMap::new(),
             commit_ranges: CommitRanges::default(),
             earlier_commits: EarlierCommits::default(),
+            legacy_commits: LegacyCommits::default(),
             timers: TimerWheel::new(),
             loaded_at: Tick::default(),
             parked: 0,
@@ -231,8 +234,12 @@ impl Coordinator for TransactionCoordinator {
         TransactionRecord::decode(key, value.map(|value| &**value))
     }
 
-    fn replay(&mut self, _: Origin, record: TransactionRecord) {
-        let TransactionRecord { transactional_id: id, transaction, bounds } = record;
+    fn replay(&mut self, origin: Origin, record: TransactionRecord) {
+        if origin.offset != Offset::NONE {
+            let old = self.entries.get(&record.transactional_id).map(|it| &it.transaction);
+            self.legacy_commits.replay(origin.offset, old, &record);
+        }
+        let TransactionRecord { transactional_id: id, transaction, bounds, .. } = record;
         if let Some(transaction) = &transaction {
             self.commit_ranges.replay(transaction, bounds);
         }
@@ -275,6 +282,9 @@ impl Coordinator for TransactionCoordinator {
 
     fn on_loaded(&mut self, now: Tick, out: &mut Outbox<Self>) {
         self.loaded_at = now;
+        for entry in self.open.keys().filter_map(|id| self.entries.get(id)) {
+            self.legacy_commits.on_commit(&entry.transaction);
+        }
         for id in self.open.keys().cloned().collect::<Vec<_>>() {
             if self.transaction(&id).is_some_and(|it| it.state.is_completing()) {
                 self.start_completing(now, &id, out);

@@ -170,6 +170,8 @@ impl TransactionCoordinator {
             commit: known.state == PrepareCommit,
             version: known.version,
             partitions: Arc::clone(&known.partitions),
+            may_be_legacy: known.started_ms < self.loaded_at.wall_ms
+                && self.legacy_commits.has_any(known.producer.id, &known.partitions),
         });
     }
 

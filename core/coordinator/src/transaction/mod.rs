@@ -23,6 +23,7 @@ mod end;
 mod expiry;
 mod init;
 mod late_requests;
+mod legacy_commits;
 mod outcomes;
 mod parking;
 mod queries;
@@ -41,6 +42,7 @@ pub use calls::{
 };
 pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
+pub use legacy_commits::Periods;
 pub use outcomes::Outcomes;
 pub use records::{RecordError, TransactionRecord, by_topic};
 pub use state::{Producer, Transaction, TransactionState, TransactionVersion};

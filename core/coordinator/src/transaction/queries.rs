@@ -28,7 +28,10 @@ impl TransactionCoordinator {
         let is_recent = self.transaction(id).is_some_and(|it| it.outcomes.is_committed(producer));
         Response::Committed(match is_recent || self.earlier_commits.contains(producer) {
             true => Some(Committed::Epoch),
-            false => self.commit_ranges.get(producer, at).map(Committed::Range),
+            false => {
+                let range = self.commit_ranges.get(producer, at).map(Committed::Range);
+                range.or_else(|| self.legacy_commits.get(producer, at))
+            }
         })
     }
 

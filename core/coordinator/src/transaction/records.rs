@@ -47,6 +47,9 @@ pub struct TransactionRecord {
     pub transaction: Option<Transaction>,
     /// In a completion before version 2: where its markers are, sorted by partition.
     pub bounds: Vec<(TopicPartition, MarkerBound)>,
+    /// Whether it was read without [`Outcomes`], as Kafka and version 0.1.0 write it. Later versions
+    /// add them to a commit, or to the record before it.
+    pub(super) may_be_legacy: bool,
 }
 
 /// Why a record cannot be read or written.
@@ -86,7 +89,7 @@ impl std::error::Error for RecordError {}
 
 impl TransactionRecord {
     pub(super) fn new(transactional_id: TransactionalId, transaction: Option<Transaction>) -> Self {
-        Self { transactional_id, transaction, bounds: Vec::new() }
+        Self { transactional_id, transaction, bounds: Vec::new(), may_be_legacy: false }
     }
 
     pub(super) fn encode(&self) -> Result<EncodedRecord, RecordError> {
@@ -108,9 +111,9 @@ impl TransactionRecord {
             return Err(RecordError::KeyVersion(version));
         }
         let transactional_id = key.text()?.ok_or(FieldError::UnexpectedNull)?.into();
-        let mut bounds = Vec::new();
-        let transaction = value.map(|it| decode_value(it, &mut bounds)).transpose()?.flatten();
-        Ok(Self { transactional_id, transaction, bounds })
+        let mut record = Self { may_be_legacy: true, ..Self::new(transactional_id, None) };
+        record.transaction = value.map(|it| decode_value(it, &mut record)).transpose()?.flatten();
+        Ok(record)
     }
 }
 
@@ -186,10 +189,11 @@ fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -
     out
 }
 
-/// Returns `None` for the state `Dead`, which is equivalent to a tombstone.
+/// Fills in the other fields of `record`. Returns `None` for the state `Dead`, which is equivalent
+/// to a tombstone.
 fn decode_value(
     bytes: &[u8],
-    bounds: &mut Vec<(TopicPartition, MarkerBound)>,
+    record: &mut TransactionRecord,
 ) -> Result<Option<Transaction>, RecordError> {
     let mut input = Reader::<RecordError>::classic(bytes);
     let version = input.i16()?;
@@ -232,7 +236,7 @@ fn decode_value(
                     let topic = TopicName::from(field.text()?.ok_or(FieldError::UnexpectedNull)?);
                     for _ in 0..field.count()? {
                         let partition = TopicPartition::new(topic.clone(), field.i32()?);
-                        bounds.push((partition, MarkerBound::read(field)?));
+                        record.bounds.push((partition, MarkerBound::read(field)?));
                     }
                 }
             }
@@ -242,6 +246,7 @@ fn decode_value(
     })?;
     // Kafka and version 0.1.0 do not record whether an abort came first.
     value.outcomes.has_abort_in_epoch = may_follow_abort(&value);
+    record.may_be_legacy = outcomes.is_none();
     value.outcomes = outcomes.unwrap_or(value.outcomes);
     Ok(Some(value))
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
@@ -91,8 +93,9 @@ pub enum FollowerAction {
         /// Whether an abort marker before them may be lost.
         may_lack_aborts: bool,
     },
-    /// Append the pending batches that belong to this merge.
-    Merge(Box<PendingMerge>),
+    /// Append the pending batches that belong to this merge. Also holds the last offsets of the
+    /// transactions in doubt that were committed.
+    Merge(Box<PendingMerge>, BTreeSet<Offset>),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

@@ -63,6 +63,8 @@ mod partition_log;
 mod pending;
 mod real_disk;
 pub mod relocation;
+mod runs;
+mod saved_aborts;
 mod scratch_disk;
 mod segment;
 mod shortage;
@@ -102,10 +104,12 @@ pub use metadata::{
 };
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
-    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated, has_abort_marker,
+    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated, TransactionInDoubt,
+    has_abort_marker,
 };
-pub use pending::{PendingBatches, intact_batches};
+pub use pending::PendingBatches;
 pub use real_disk::RealDisk;
+pub use runs::intact_batches;
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;

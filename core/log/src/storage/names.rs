@@ -12,6 +12,8 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 /// Suffix of an index of aborted transactions.
 pub(crate) const TXN_INDEX: &str = "txnindex";
+/// Suffix of a copy of that index from before the recovery of its segment.
+pub(crate) const SAVED_TXN_INDEX: &str = "txnindex.pending";
 /// Suffix of a snapshot of producer state.
 pub(crate) const SNAPSHOT: &str = "snapshot";
 /// Suffix of the empty file that marks a segment until its repair is complete.
@@ -86,6 +88,8 @@ pub(crate) enum FileKind {
     TimeIndex(Offset),
     /// Index of aborted transactions.
     TxnIndex(Offset),
+    /// A copy of that index, which a merge consults.
+    SavedTxnIndex(Offset),
     /// Producer state up to this offset.
     Snapshot(Offset),
     /// A file scheduled for deletion.
@@ -124,6 +128,7 @@ pub(crate) fn classify(name: &str) -> FileKind {
         INDEX => FileKind::Index(offset),
         TIME_INDEX => FileKind::TimeIndex(offset),
         TXN_INDEX => FileKind::TxnIndex(offset),
+        SAVED_TXN_INDEX => FileKind::SavedTxnIndex(offset),
         SNAPSHOT => FileKind::Snapshot(offset),
         _ if suffix.strip_prefix(LOG).is_some_and(|rest| rest.starts_with(PENDING)) => {
             FileKind::Pending(offset)

@@ -138,7 +138,7 @@ fn committed(before: &Harness, producer: Producer, index: i32) -> Option<std::op
     h.producer(init(ID, None));
     match ask_committed(&mut h, producer, index)? {
         Committed::Range(range) => Some(range.start.0..range.end.offset.0),
-        Committed::Epoch => panic!("an epoch of version 1 may include an abort"),
+        other => panic!("only a range excludes an abort of version 1, not {other:?}"),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the transaction coordinator, driven through the coordinator runtime.
 
 mod bounds;
+mod legacy_commits;
 mod losses;
 mod overflow;
 mod protocol;

@@ -91,6 +91,7 @@ fn list(context: &Context<'_>, dir: &Path) -> Result<Files, StorageError> {
             | FileKind::Deleted
             | FileKind::Cleaned
             | FileKind::Swap
+            | FileKind::SavedTxnIndex(_)
             | FileKind::Other => {}
         }
     }

@@ -4,7 +4,7 @@
 //! an operator may well have set it after the power loss.
 
 use super::Log;
-use crate::storage::names::{self, FSYNC_MARK, FileKind};
+use crate::storage::names::FSYNC_MARK;
 use crate::storage::{OpenMode, StorageError};
 
 impl Log {
@@ -27,15 +27,11 @@ impl Log {
             self.poison(removed)?;
             self.check_synced(disk.sync_dir(&self.dir))?;
             self.has_fsync_mark = false;
-        } else if self.flushed_offset() == self.next_offset {
+        } else if self.flushed_offset() == self.next_offset && !self.has_pending {
             // Pending batches were written under the former setting. After a failure the log counts
             // as one without fsyncs, which is safe.
-            let is_pending = |name: &str| matches!(names::classify(name), FileKind::Pending(_));
-            let files = disk.list(&self.dir);
-            if files.is_ok_and(|files| !files.iter().any(|file| is_pending(&file.name))) {
-                self.has_fsync_mark = disk.open(&path, OpenMode::Create).is_ok();
-                self.flush.created();
-            }
+            self.has_fsync_mark = disk.open(&path, OpenMode::Create).is_ok();
+            self.flush.created();
         }
         Ok(())
     }

@@ -136,6 +136,8 @@ pub struct Log {
     appended_ms: Option<u64>,
     flush: flush::FlushState,
     has_fsync_mark: bool,
+    /// Whether the directory has pending files.
+    has_pending: bool,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
     damage: repair::DamageState,
@@ -189,6 +191,7 @@ impl Log {
             appended_ms: None,
             flush: flush::FlushState::new(next_offset, now),
             has_fsync_mark: false,
+            has_pending: false,
             write_back,
             deletions: retention::Deletions::default(),
             damage: repair::DamageState::default(),
@@ -226,6 +229,11 @@ impl Log {
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
         &self.partition
+    }
+
+    /// The partition's directory.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The effective settings.

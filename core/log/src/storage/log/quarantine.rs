@@ -16,7 +16,7 @@ use super::{Log, LogState};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{Segment, unused_quarantine_path};
-use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError};
+use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError, saved_aborts};
 
 /// The buffer size for copying.
 const COPY_CHUNK: u64 = 1 << 20;
@@ -89,9 +89,14 @@ impl Log {
         Ok(())
     }
 
+    /// The directory has pending files, until [`Self::retire_pending`].
+    pub(crate) fn found_pending(&mut self) {
+        self.has_pending = true;
+    }
+
     /// Writes a pending file with `records` of another replica, without an fsync.
     pub(crate) fn write_pending(
-        &self,
+        &mut self,
         first: Offset,
         records: &[u8],
         may_lack_aborts: bool,
@@ -105,16 +110,21 @@ impl Log {
         let written = written.inspect_err(|_| drop(location.disk.remove_file(&path)));
         self.poison(written.map_err(|error| StorageError::io("write", &path, error)))?;
         self.env.health.record_written(records.len());
+        self.found_pending();
         Ok(path)
     }
 
     /// Deletes the files of `pending`, or `keeps` them as `.log.aside` files. Blocks on fsync.
     pub(crate) fn retire_pending(
-        &self,
+        &mut self,
         pending: &PendingBatches,
         keeps: bool,
     ) -> Result<(), StorageError> {
         let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
+        if pending.may_lack_aborts() {
+            let removed = saved_aborts::remove(location.disk, &self.dir);
+            self.poison(removed.map_err(|error| StorageError::io("delete", &self.dir, error)))?;
+        }
         for (base, path) in pending.files() {
             let retired = match keeps {
                 true => location
@@ -126,7 +136,9 @@ impl Log {
                 return self.poison(Err(StorageError::io("retire", path, error)));
             }
         }
-        self.check_synced(location.disk.sync_dir(&self.dir))
+        self.check_synced(location.disk.sync_dir(&self.dir))?;
+        self.has_pending = false;
+        Ok(())
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! The abort journal has every abort marker, so a transaction that ended among those offsets was
 //! committed. Kafka and version 0.1.0 keep no journal: there a transaction that may have ended
-//! among them is aborted, because the producer's next commit marker would otherwise commit it.
+//! among them is [in doubt](super::in_doubt). Unless it is shown to be committed it is aborted,
+//! because the producer's next commit marker would otherwise commit it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ottla_wire::base::{Offset, ProducerId};
@@ -15,7 +16,8 @@ use crate::partition::{ProducerBatch, ProducerState, ProducerStates};
 /// The markers to write, by offset.
 pub(super) type Markers = BTreeMap<Offset, Marker>;
 
-/// The coordinator epoch of an abort marker in a gap, by which a repeated merge recognises it.
+/// The coordinator epoch of the markers for transactions in doubt, by which a repeated merge
+/// recognises them.
 pub(super) const NO_COORDINATOR: i32 = -1;
 
 /// Adjacent offsets that no replica has.
@@ -28,12 +30,23 @@ struct Gap {
 }
 
 /// A marker that is or may be lost.
-struct Missing {
-    marker: Marker,
+pub(super) struct Missing {
+    pub(super) marker: Marker,
+    /// The offset of the last record that it ends; none if no evidence can decide its outcome.
+    pub(super) last_offset: Offset,
+    /// The producer's next marker that is not lost, with its offset.
+    pub(super) next: Option<(Offset, Marker)>,
+    /// Whether a commit marker of transaction version 2 ends the producer epoch of that record.
+    pub(super) epoch_ends_with_commit: bool,
     /// The indexes of the gaps that may have held it; none if that gap is already in the log.
     gaps: Range<usize>,
-    /// The producer's next marker that is not lost, with its offset.
-    next: Option<(Offset, Marker)>,
+}
+
+impl Missing {
+    /// The same for all that are missing between two surviving markers of a producer.
+    fn series(&self) -> (ProducerId, Option<Offset>) {
+        (self.marker.producer_id, self.next.map(|(offset, _)| offset))
+    }
 }
 
 /// Follows the producers through the batches of a merge.
@@ -42,11 +55,19 @@ pub(super) struct LostMarkers {
     may_lack_aborts: bool,
     gaps: Vec<Gap>,
     missing: Vec<Missing>,
+    /// The offset at which the batches end.
+    end: Offset,
 }
 
 impl LostMarkers {
     pub(super) fn new(producers: ProducerStates, may_lack_aborts: bool) -> Self {
-        Self { producers, may_lack_aborts, gaps: Vec::new(), missing: Vec::new() }
+        Self {
+            producers,
+            may_lack_aborts,
+            gaps: Vec::new(),
+            missing: Vec::new(),
+            end: Offset::ZERO,
+        }
     }
 
     pub(super) fn on_gap(&mut self, offsets: Range<Offset>) {
@@ -59,8 +80,11 @@ impl LostMarkers {
     /// An interrupted merge has filled the gap below `end` with abort markers. The transactions
     /// that are still open there may have found no room in it.
     pub(super) fn on_full_gap(&mut self, end: Offset) {
-        let open = self.open_below(end).into_iter();
-        self.missing.extend(open.map(|it| Missing { gaps: 0..0, ..it }));
+        for open in self.open_below(end) {
+            // The outcome of records after the gap says nothing about those before it.
+            let last_offset = if open.last_offset < end { open.last_offset } else { Offset::NONE };
+            self.missing.push(Missing { gaps: 0..0, last_offset, ..open });
+        }
     }
 
     pub(super) fn on_marker(&mut self, batch: &ProducerBatch, marker: &Marker) {
@@ -82,54 +106,89 @@ impl LostMarkers {
         // A transaction's own marker may have the next epoch.
         let is_of_later = batch.producer_epoch.0 > epoch.0.saturating_add(batch.control.into());
         if !spanned.is_empty() && (self.may_lack_aborts || is_of_later) {
-            let marker = self.marker_for(batch.producer_id, state);
-            self.producers.apply_marker(batch, &marker);
-            self.missing.push(Missing { marker, gaps: spanned, next: None });
-        } else if own.is_some_and(|own| own.commit && own.producer_epoch > epoch) {
-            // Only transaction version 2 commits in the next epoch, and it has one transaction per
-            // epoch. So this one has not ended in an earlier gap. Only the epoch in which franz-go
-            // switches to version 2 can have more, and nothing in the log shows that.
+            let missing = self.missing_for(batch.producer_id, state)?;
+            self.producers.apply_marker(batch, &missing.marker);
+            self.missing.push(missing);
+        }
+        // Only transaction version 2 commits in the next epoch.
+        if own.is_some_and(|own| own.commit && own.producer_epoch.0.checked_sub(1) == Some(epoch.0))
+        {
             let own = (batch.producer_id, epoch);
-            self.missing.retain(|it| (it.marker.producer_id, it.marker.producer_epoch) != own);
+            let all = self.missing.iter_mut();
+            all.filter(|it| (it.marker.producer_id, it.marker.producer_epoch) == own)
+                .for_each(|it| it.epoch_ends_with_commit = true);
         }
         Some(())
     }
 
-    /// Assigns offsets to the markers. If a gap has no room for an abort marker, that takes the
-    /// place of the producer's next commit marker, or else follows `end`, where the batches end.
-    pub(super) fn finish(mut self, mut end: Offset) -> Markers {
-        let open = if self.may_lack_aborts { self.open_below(end) } else { Vec::new() };
-        let open = open.into_iter().filter(|it| !it.gaps.is_empty());
-        let mut markers = Markers::new();
-        for Missing { marker, gaps, next } in self.missing.into_iter().chain(open) {
-            if !marker.commit && next.is_some_and(|(_, next)| !next.commit) {
+    /// The batches end at `end`.
+    pub(super) fn on_end(&mut self, end: Offset) {
+        self.end = end;
+        if self.may_lack_aborts {
+            let open = self.open_below(end).into_iter();
+            self.missing.extend(open.filter(|it| !it.gaps.is_empty()));
+        }
+        let is_explained = |it: &Missing| {
+            let gaps = self.gaps.get(it.gaps.clone()).unwrap_or_default();
+            !gaps.is_empty() && gaps.iter().all(|gap| gap.unexplained <= 0)
+        };
+        self.missing.retain(|it| it.marker.commit || !is_explained(it));
+    }
+
+    /// The markers whose outcome this log does not show.
+    pub(super) fn into_doubts(self) -> Vec<Missing> {
+        let is_in_doubt = |it: &Missing| !it.marker.commit && it.last_offset != Offset::NONE;
+        self.missing.into_iter().filter(is_in_doubt).collect()
+    }
+
+    /// Assigns offsets to the markers. `committed` has the last offsets of the transactions in
+    /// doubt that were committed.
+    ///
+    /// If the gaps have no room for an abort marker, it takes the place of the producer's next
+    /// marker, or else follows the batches.
+    pub(super) fn finish(mut self, committed: &BTreeSet<Offset>) -> Markers {
+        let mut missing = std::mem::take(&mut self.missing);
+        missing.iter_mut().for_each(|it| it.marker.commit |= committed.contains(&it.last_offset));
+        let (mut commits, aborts): (Vec<_>, _) =
+            missing.into_iter().partition(|it| it.marker.commit);
+        let last_commits: BTreeMap<_, _> =
+            commits.iter().map(|it| (it.series(), it.last_offset)).collect();
+        let (mut markers, mut postponed) = (Markers::new(), BTreeMap::new());
+        for it in aborts {
+            let precedes_commit = last_commits.get(&it.series()) > Some(&it.last_offset);
+            if !precedes_commit && it.next.is_some_and(|(_, next)| !next.commit) {
                 continue;
             }
-            let may_hold = |gap: &&mut Gap| match marker.commit {
-                true => gap.free < gap.offsets.end,
-                false => gap.unexplained > 0,
-            };
-            let is_in_log = gaps.is_empty();
-            let (offset, marker) =
-                match self.gaps.get_mut(gaps).into_iter().flatten().find(may_hold) {
-                    None if !is_in_log => continue,
-                    Some(gap) if gap.free < gap.offsets.end => (take(&mut gap.free), marker),
-                    _ => match next {
-                        Some((offset, next)) => (offset, Marker { commit: false, ..next }),
-                        None => (take(&mut end), marker),
-                    },
-                };
-            markers.insert(offset, marker);
+            if let Some(offset) = self.take_offset(&it) {
+                markers.insert(offset, it.marker);
+                continue;
+            }
+            postponed.entry(it.series()).or_insert(it.last_offset);
+            let (offset, next) = it.next.unwrap_or_else(|| (take(&mut self.end), it.marker));
+            markers.insert(offset, Marker { producer_epoch: next.producer_epoch, ..it.marker });
+        }
+        // A transaction that is followed by a commit marker can best do without its own.
+        commits.sort_by_key(|it| it.next.map(|(_, next)| next.commit) == Some(true));
+        for it in commits {
+            // The marker would also commit the records whose abort comes later.
+            if postponed.get(&it.series()).is_none_or(|aborted| it.last_offset < *aborted) {
+                markers.extend(self.take_offset(&it).map(|offset| (offset, it.marker)));
+            }
         }
         markers
     }
 
+    /// The first free offset in the gaps of `missing`.
+    fn take_offset(&mut self, missing: &Missing) -> Option<Offset> {
+        let mut gaps = self.gaps.get_mut(missing.gaps.clone())?.iter_mut();
+        gaps.find(|gap| gap.free < gap.offsets.end).map(|gap| take(&mut gap.free))
+    }
+
     /// The markers of the open transactions that began below `offset`, by producer id.
-    fn open_below(&self, offset: Offset) -> Vec<Missing> {
+    pub(super) fn open_below(&self, offset: Offset) -> Vec<Missing> {
         let missing = |(id, state): (ProducerId, &ProducerState)| {
             state.current_txn_first_offset.filter(|first| *first < offset)?;
-            let (marker, gaps) = (self.marker_for(id, state), self.gaps_since(state)?);
-            Some(Missing { marker, gaps, next: None })
+            self.missing_for(id, state)
         };
         let mut open: Vec<_> = self.producers.iter().filter_map(missing).collect();
         open.sort_by_key(|it| it.marker.producer_id);
@@ -142,11 +201,22 @@ impl LostMarkers {
         Some(self.gaps.partition_point(|gap| gap.offsets.start <= last)..self.gaps.len())
     }
 
-    fn marker_for(&self, producer_id: ProducerId, state: &ProducerState) -> Marker {
+    fn missing_for(&self, producer_id: ProducerId, state: &ProducerState) -> Option<Missing> {
         let commit = !self.may_lack_aborts;
         let coordinator_epoch =
             if commit { state.coordinator_epoch.max(0) } else { NO_COORDINATOR };
-        Marker { producer_id, producer_epoch: state.epoch(), coordinator_epoch, commit }
+        Some(Missing {
+            marker: Marker {
+                producer_id,
+                producer_epoch: state.epoch(),
+                coordinator_epoch,
+                commit,
+            },
+            last_offset: state.last_batch()?.last_offset,
+            next: None,
+            epoch_ends_with_commit: false,
+            gaps: self.gaps_since(state)?,
+        })
     }
 }
 

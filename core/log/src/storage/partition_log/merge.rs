@@ -2,19 +2,22 @@
 //!
 //! An empty batch takes the offsets that no replica has, but for those of [`LostMarkers`].
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use ottla_metadata::{EpochRange, Lineage, PendingMerge, is_internal_topic};
-use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
 use ottla_wire::record::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
 };
 
 use super::lost_markers::{LostMarkers, Markers, NO_COORDINATOR};
-use super::{PartitionLog, StorageError};
+use super::{PartitionLog, StorageError, TransactionInDoubt};
 use crate::partition::{ProducerBatch, SequenceVerdict};
-use crate::storage::{Disk, LogDir, PendingBatches, Truncation, TruncationReason};
+use crate::storage::{
+    BatchVisitor, Disk, LogDir, PendingBatches, Truncation, TruncationReason, saved_aborts,
+};
 
 /// The batches of a lineage, in order.
 #[derive(Clone)]
@@ -25,6 +28,7 @@ struct Reader {
     next: Offset,
     /// The batches end at the first gap that does not start below this offset.
     gaps_below: Offset,
+    may_lack_aborts: bool,
 }
 
 impl Reader {
@@ -111,8 +115,41 @@ impl PartitionLog {
         Some(())
     }
 
+    /// The transactions whose markers the merge cannot restore by itself. Blocks on reading the
+    /// pending batches and, if there are such transactions, the end of the log.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read.
+    pub fn merge_in_doubt(
+        &mut self,
+        dir: &LogDir,
+        merge: &PendingMerge,
+    ) -> Result<Vec<TransactionInDoubt>, StorageError> {
+        let Some(mut reader) = self.reader(merge) else { return Ok(Vec::new()) };
+        // With every offset committed, the review finds no batch to drop.
+        let lost = self.review(dir, reader.clone(), Offset(i64::MAX))?;
+        let doubts = lost.map(LostMarkers::into_doubts).unwrap_or_default();
+        if doubts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let path = self.log.dir();
+        let indexes = saved_aborts::read(&*reader.disk, path);
+        let indexes = indexes.map_err(|error| StorageError::io("read", path, error))?;
+        let mut evidence = self.gather_evidence(doubts, indexes)?;
+        while let Some((_, records)) = reader.read(dir)? {
+            for batch in BatchIter::new(&records).map_while(Result::ok) {
+                evidence.visit(&batch.header);
+                if let Some(marker) = Marker::parse(&batch) {
+                    evidence.marker(&batch.header, marker);
+                }
+            }
+        }
+        Ok(evidence.finish())
+    }
+
     /// Appends the pending batches of the merge's lineage, of which this log must be a prefix.
-    /// Blocks on reading them and on fsync. May be repeated after a failure.
+    /// `committed` has the last offsets of the [transactions in doubt](Self::merge_in_doubt) that
+    /// were committed. Blocks on reading the batches and on fsync. May be repeated after a failure.
     ///
     /// If a replica that takes no part may have the lost offsets, all batches from the first gap on
     /// get the merge's leader epoch, so that it truncates its log there when it returns.
@@ -124,40 +161,62 @@ impl PartitionLog {
         dir: &LogDir,
         now: Tick,
         merge: &PendingMerge,
+        committed: &BTreeSet<Offset>,
         cause: Truncation,
     ) -> Result<(), StorageError> {
-        let Some(pending) = self.pending.clone() else { return Ok(()) };
+        let Some(mut reader) = self.reader(merge) else { return Ok(()) };
         let (start, reached) = (self.log.log_start_offset(), self.log.log_end_offset());
         let lost_tail = self.log.lost_tail_start();
         self.truncate_in(dir, now, lost_tail.unwrap_or(reached), TruncationReason::LostTail)?;
-        let new_epoch = merge.is_unclean.then_some(merge.leader_epoch);
-        // What follows an uncommitted gap is uncommitted too, and its producers retry it in order.
-        let may_lack_committed = merge.may_lack_committed && !self.log.fsyncs_every_write();
-        let gaps_below = if may_lack_committed { Offset(i64::MAX) } else { reached };
-        let mut reader = Reader {
-            disk: Arc::clone(self.log.disk()),
-            pending: Arc::clone(&pending),
-            lineage: merge.lineage.clone(),
-            next: self.log.log_end_offset(),
-            gaps_below,
-        };
-        let may_lack_aborts = merge.may_lack_aborts || pending.may_lack_aborts();
         let markers = loop {
-            let mut lost = LostMarkers::new(self.producers.clone(), may_lack_aborts);
-            let filled = pending.gap_ends().filter(|end| may_lack_aborts && *end <= reader.next);
-            if let Some(end) = filled.filter(|end| self.is_merged_abort(end.plus(-1))).last() {
-                lost.on_full_gap(end);
-            }
-            match self.review(dir, reader.clone(), lost, cause.high_watermark)? {
-                Ok(markers) => break markers,
+            reader.next = self.log.log_end_offset();
+            match self.review(dir, reader.clone(), cause.high_watermark)? {
+                Ok(lost) => break lost.finish(committed),
                 Err(offset) => {
                     reader.lineage.discard_from(offset);
                     self.truncate_in(dir, now, offset, cause)?;
-                    reader.next = self.log.log_end_offset();
                 }
             }
         };
-        let (from, mut lost) = (self.log.log_end_offset(), 0);
+        let (from, new_epoch) = (reader.next, merge.is_unclean.then_some(merge.leader_epoch));
+        let mut lost = self.append_merged(dir, now, &mut reader, new_epoch, &markers)?;
+        let end = lost_tail.map(|_| reached).max(markers.keys().last().map(|last| last.plus(1)));
+        if let Some((end, epoch)) = end.zip(new_epoch.or(self.last_epoch())) {
+            lost += self.skip_to(now, end, epoch, &markers)?;
+        }
+        self.advance_log_start(start.min(self.log.log_end_offset()))?;
+        self.log.sync_records()?;
+        self.retire_pending(&reader.pending)?;
+        let restored = self.log.log_end_offset().0 - from.0 - lost;
+        log_merge(self.log.partition(), restored, lost, &markers);
+        Ok(())
+    }
+
+    /// The reader of the batches that `merge` appends; `None` if there are no pending batches.
+    fn reader(&self, merge: &PendingMerge) -> Option<Reader> {
+        let (pending, reached) = (self.pending.clone()?, self.log.log_end_offset());
+        // What follows an uncommitted gap is uncommitted too, and its producers retry it in order.
+        let may_lack_committed = merge.may_lack_committed && !self.log.fsyncs_every_write();
+        Some(Reader {
+            disk: Arc::clone(self.log.disk()),
+            lineage: merge.lineage.clone(),
+            next: self.log.lost_tail_start().unwrap_or(reached),
+            gaps_below: if may_lack_committed { Offset(i64::MAX) } else { reached },
+            may_lack_aborts: merge.may_lack_aborts || pending.may_lack_aborts(),
+            pending,
+        })
+    }
+
+    /// Appends the batches of `reader` with `markers`, and returns the number of lost offsets.
+    fn append_merged(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        reader: &mut Reader,
+        new_epoch: Option<LeaderEpoch>,
+        markers: &Markers,
+    ) -> Result<i64, StorageError> {
+        let mut lost = 0;
         while let Some((first, mut records)) = reader.read(dir)? {
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
@@ -165,7 +224,7 @@ impl PartitionLog {
             }
             // A gap has the epoch of what follows, so that a follower truncates a stale tail.
             let epoch = new_epoch.unwrap_or(first.partition_leader_epoch);
-            lost += self.skip_to(now, first.base_offset, epoch, &markers)?;
+            lost += self.skip_to(now, first.base_offset, epoch, markers)?;
             let mut batches = BatchIter::new(&records).map_while(Result::ok);
             let replaced = batches.find(|it| markers.contains_key(&it.header.base_offset));
             if let Some((position, next)) =
@@ -181,34 +240,9 @@ impl PartitionLog {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
             }
-            self.skip_to(now, reader.next, epoch, &markers)?;
+            self.skip_to(now, reader.next, epoch, markers)?;
         }
-        let end = lost_tail.map(|_| reached).max(markers.keys().last().map(|last| last.plus(1)));
-        if let Some((end, epoch)) = end.zip(new_epoch.or(self.last_epoch())) {
-            lost += self.skip_to(now, end, epoch, &markers)?;
-        }
-        self.advance_log_start(start.min(self.log.log_end_offset()))?;
-        self.log.sync_records()?;
-        self.retire_pending(&pending)?;
-        let (partition, restored) =
-            (self.log.partition(), self.log.log_end_offset().0 - from.0 - lost);
-        for (offset, marker) in markers.iter().filter(|(_, marker)| !marker.commit) {
-            tracing::warn!(
-                %partition, %offset, producer_id = marker.producer_id.0,
-                "aborted a transaction whose marker may have been lost under Kafka or version \
-                 0.1.0; only read_uncommitted consumers get its records before this offset"
-            );
-        }
-        match lost {
-            0 => {
-                tracing::info!(%partition, restored, "merged the replicas' logs after a power loss")
-            }
-            _ => tracing::warn!(
-                %partition, restored, lost,
-                "merged the replicas' logs after a power loss; consumers skip the lost offsets"
-            ),
-        }
-        Ok(())
+        Ok(lost)
     }
 
     /// Fills a lost tail with an empty batch, so that consumers reach the log end offset, which
@@ -235,22 +269,34 @@ impl PartitionLog {
         self.log.sync_records()
     }
 
-    /// Whether a merge has written an abort marker at `offset`.
-    fn is_merged_abort(&mut self, offset: Offset) -> bool {
-        let read = self.read(offset, 1, offset.plus(1)).ok().and_then(|it| it.read_to_vec().ok());
-        let marker = read.and_then(|bytes| Marker::parse(&BatchIter::new(&bytes).next()?.ok()?));
-        marker.is_some_and(|marker| marker.coordinator_epoch == NO_COORDINATOR)
+    /// The end of the last gap that an interrupted merge has filled with abort markers.
+    fn last_full_gap(&mut self, reader: &Reader) -> Result<Option<Offset>, StorageError> {
+        let (start, mut found) = (self.log.log_start_offset(), None);
+        for end in reader.pending.gap_ends().filter(|end| start < *end && *end <= reader.next) {
+            let bytes = self.read(end.plus(-1), 1, end)?.read_to_vec();
+            let bytes = bytes.map_err(|error| StorageError::io("read", self.log.dir(), error))?;
+            let marker = BatchIter::new(&bytes).next().and_then(|it| Marker::parse(&it.ok()?));
+            if marker.is_some_and(|it| !it.commit && it.coordinator_epoch == NO_COORDINATOR) {
+                found = Some(end);
+            }
+        }
+        Ok(found)
     }
 
     /// Finds the markers that are lost. The inner error is the offset of a batch that a later
     /// leader has written again, so that it and the rest of its epoch were not committed.
     fn review(
-        &self,
+        &mut self,
         dir: &LogDir,
         mut reader: Reader,
-        mut review: LostMarkers,
         committed: Offset,
-    ) -> Result<Result<Markers, Offset>, StorageError> {
+    ) -> Result<Result<LostMarkers, Offset>, StorageError> {
+        let mut review = LostMarkers::new(self.producers.clone(), reader.may_lack_aborts);
+        if reader.may_lack_aborts
+            && let Some(end) = self.last_full_gap(&reader)?
+        {
+            review.on_full_gap(end);
+        }
         let mut end = reader.next;
         // A coordinator gives all its batches the same sequence.
         let has_sequences = !is_internal_topic(&self.log.partition().topic);
@@ -282,7 +328,8 @@ impl PartitionLog {
                 }
             }
         }
-        Ok(Ok(review.finish(end)))
+        review.on_end(end);
+        Ok(Ok(review))
     }
 
     /// Fills the offsets up to `end` with `markers` and empty batches, and returns their number.
@@ -316,6 +363,24 @@ impl PartitionLog {
         }
         self.append_as_follower(now, &batches)?;
         Ok(base_offset.0 - start.0)
+    }
+}
+
+fn log_merge(partition: &TopicPartition, restored: i64, lost: i64, markers: &Markers) {
+    for (offset, marker) in markers.iter().filter(|(_, marker)| !marker.commit) {
+        tracing::warn!(
+            %partition, %offset, producer_id = marker.producer_id.0,
+            "aborted a transaction whose marker may have been lost under Kafka or version 0.1.0, \
+             because nothing shows that it was committed; read_uncommitted consumers still get its \
+             records"
+        );
+    }
+    match lost {
+        0 => tracing::info!(%partition, restored, "merged the replicas' logs after a power loss"),
+        _ => tracing::warn!(
+            %partition, restored, lost,
+            "merged the replicas' logs after a power loss; consumers skip the lost offsets"
+        ),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Tests that a merge restores every batch that survived a power loss, and no aborted record.
 
-use std::collections::BTreeMap;
+#[path = "in_doubt_tests.rs"]
+mod in_doubt;
+
 use std::io::IoSlice;
 use std::path::Path;
 
@@ -107,7 +109,19 @@ impl Replica {
     }
 
     fn run(&mut self, merge: &PendingMerge) -> Result<(), StorageError> {
-        self.log.merge_pending(&self.dir, NOW, merge, TruncationReason::Diverged.into())
+        self.run_with(merge, |_| false)
+    }
+
+    /// Merges like a broker whose coordinators answer with `is_committed`.
+    fn run_with(
+        &mut self,
+        merge: &PendingMerge,
+        is_committed: impl Fn(&TransactionInDoubt) -> bool,
+    ) -> Result<(), StorageError> {
+        let doubts = self.log.merge_in_doubt(&self.dir, merge)?.into_iter();
+        let committed = doubts.filter(|it| it.is_committed || is_committed(it));
+        let committed = committed.map(|it| it.last_offset).collect();
+        self.log.merge_pending(&self.dir, NOW, merge, &committed, TruncationReason::Diverged.into())
     }
 
     fn merged(mut self) -> Self {
@@ -269,133 +283,6 @@ fn what_recovery_rebuilds_below_a_lost_tail_survives_the_next_power_loss() {
     let state = LogState { recovery_point: replica.log.log().recovery_point(), ..state };
     let mut replica = Replica::on(replica.disk.restart(Survival::Synced), state);
     assert_eq!((replica.log.last_epoch(), replica.aborted()), (Some(LeaderEpoch(1)), vec![(1, 2)]));
-}
-
-fn without_journal() -> LogState {
-    LogState { has_abort_journal: false, ..after_power_loss() }
-}
-
-fn merged_without_journal(batches: &[Bytes], lost: &[i64]) -> String {
-    Replica::with(&[batches]).lose(lost, without_journal()).merged().content()
-}
-
-#[test]
-fn without_a_journal_a_transaction_that_may_have_ended_in_a_gap_is_aborted() {
-    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
-    let mut replica = Replica::with(&[&batches]).lose(&[1], without_journal()).merged();
-    assert_eq!((replica.content(), replica.aborted()), ("0a0c".to_owned(), vec![(0, 1)]));
-    assert!(replica.quarantined().is_empty());
-
-    let later_epoch = [transactional(0, 0), marker(1, false), transactional(1, 0), marker(2, true)];
-    assert_eq!(merged_without_journal(&later_epoch, &[1]), "0a0c");
-    assert_eq!(merged_without_journal(&later_epoch, &[1, 2]), "0a-c");
-    let idle = [transactional(0, 0), marker(0, false), plain()];
-    let mut replica = Replica::with(&[&idle]).lose(&[1], without_journal()).merged();
-    assert_eq!(replica.content(), "0a0");
-    assert!(replica.log.producers.has_markers());
-    assert_eq!(merged_without_journal(&vec![plain(); 3], &[1]), "0-0");
-}
-
-#[test]
-fn without_a_journal_a_transaction_that_evidently_spans_a_gap_keeps_its_outcome() {
-    let [first, second, third] = [0, 1, 2].map(|sequence| transactional(0, sequence));
-    let version_1 = [first.clone(), second.clone(), third, marker(0, true)];
-    assert_eq!(merged_without_journal(&version_1, &[1]), "0-0c");
-    let version_2 = [first, plain(), second, marker(1, true)];
-    assert_eq!(merged_without_journal(&version_2, &[1]), "0-0c");
-}
-
-#[test]
-fn without_a_journal_no_transaction_is_aborted_if_sequences_account_for_the_gap() {
-    let ours = |sequence| transactional(0, sequence);
-    let theirs = |sequence| of_producer(8, 0, sequence);
-    let batches = [ours(0), theirs(0), theirs(1), ours(1), ours(2), theirs(2), marker(0, true)];
-    assert_eq!(merged_without_journal(&batches, &[2, 3]), "00--00c");
-}
-
-#[test]
-fn an_abort_marker_that_does_not_fit_in_its_gap_displaces_no_record() {
-    let open = [7, 8, 9, 10].map(|id| (id, None));
-    let rest = [(11, Some(false)), (7, Some(false)), (9, None), (8, Some(true)), (9, Some(true))];
-    let batches = [interleaved(&[&open[..], &rest].concat()), vec![plain()]].concat();
-    for call in 0.. {
-        let mut replica = Replica::with(&[&batches]).lose(&[4], without_journal());
-        let lineage = replica.lineage();
-        replica.disk.fault_at(replica.disk.calls() + call, Fault::NoSpace);
-        let is_done = replica.try_merge(&lineage).is_ok();
-        let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
-        replica.try_merge(&lineage).unwrap();
-        assert_eq!(replica.content(), "0000aa0ac0a", "a failure at call {call}");
-        if is_done {
-            break;
-        }
-    }
-}
-
-#[test]
-fn an_abort_marker_at_the_end_of_the_intact_log_casts_no_doubt() {
-    let batches = interleaved(&[(7, None), (8, None), (8, Some(false)), (7, Some(true))]);
-    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
-    let (mut base, lineage) =
-        (Replica::with(&[&batches]).lose(&[3], without_journal()), source.lineage());
-    base.copy_from(&source, &lineage);
-    base.try_merge(&lineage).unwrap();
-    assert_eq!(base.content(), "00ac");
-}
-
-/// A batch of transaction version 1, or its marker, for each step of a producer.
-fn interleaved(steps: &[(i64, Option<bool>)]) -> Vec<Bytes> {
-    let mut sequences = BTreeMap::new();
-    let batch = |&(id, commit): &(i64, Option<bool>)| {
-        let Some(commit) = commit else {
-            let sequence = sequences.entry(id).and_modify(|it| *it += 1).or_insert(0);
-            return of_producer(id, 0, *sequence);
-        };
-        let (producer_id, producer_epoch) = (ProducerId(id), ProducerEpoch(0));
-        Marker { producer_id, producer_epoch, coordinator_epoch: 3, commit }.to_batch(1000)
-    };
-    steps.iter().map(batch).collect()
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
-
-    #[test]
-    fn without_a_journal_no_aborted_record_is_committed(
-        steps in prop::collection::vec((7..10_i64, prop::option::weighted(0.3, any::<bool>())), 24),
-        lost in prop::collection::vec(1..24_i64, 1..6),
-    ) {
-        // The last markers commit whatever is open.
-        let ends = interleaved(&[7, 8, 9].map(|producer| (producer, Some(true))));
-        let batches = [interleaved(&steps), ends].concat();
-        let mut replica = Replica::with(&[&batches]).lose(&lost, without_journal()).merged();
-        let content = replica.content().into_bytes();
-        let end = replica.log.log().log_end_offset();
-        prop_assert_eq!(content.len(), batches.len());
-        let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
-        let aborted = index.collect(Offset::ZERO, end).unwrap();
-        for ((at, &(id, step)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
-            let outcome = steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
-            let is_hidden = aborted.iter().any(|it| {
-                it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
-            });
-            let is_data = content.get(at) == Some(&b'0');
-            prop_assert_eq!(is_data, step.is_none() && !lost.contains(&offset.0));
-            prop_assert!(!is_data || outcome != Some(false) || is_hidden, "{offset}");
-        }
-    }
-}
-
-#[test]
-fn a_replica_with_a_journal_aborts_for_a_source_without_one() {
-    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
-    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
-    assert!(source.log.extent(Offset::ZERO).may_lack_aborts);
-    let (mut base, lineage) = (Replica::with(&[&batches[..1]]), source.lineage());
-    base.copy_from(&source, &lineage);
-    let mut restarted = Replica::on(base.disk.restart(Survival::Written), after_power_loss());
-    restarted.try_merge(&lineage).unwrap();
-    assert_eq!(restarted.content(), "0a0c");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::partition::{
 };
 use crate::storage::names::{self, FileKind};
 use crate::storage::{
-    BatchVisitor, DirEntry, Expired, Log, OpenLog, PendingBatches, read_leader_epochs,
+    BatchVisitor, DirEntry, Expired, Log, OpenLog, PendingBatches, read_leader_epochs, saved_aborts,
 };
 
 /// The largest snapshot that is read.
@@ -72,6 +72,8 @@ impl PartitionLog {
         rules: PartitionLogRules,
     ) -> Result<(Self, Recovery), StorageError> {
         let files = Log::files(open)?;
+        let indexes = saved_aborts::before_recovery(open, &files);
+        let indexes = indexes.map_err(|error| StorageError::io("read", open.dir, error))?;
         let on_disk = snapshots_of(&files);
         let written = load_epochs(open, &files)?;
         let epochs = written.clone().unwrap_or_default();
@@ -132,6 +134,11 @@ impl PartitionLog {
             has_old_epochs: false,
             pending: load_pending(open, &files)?,
         };
+        if this.pending.is_some() {
+            this.log.found_pending();
+            let saved = saved_aborts::write(&*open.env.disk, open.dir, &indexes);
+            saved.map_err(|error| StorageError::io("write", open.dir, error))?;
+        }
         this.load_expired(open, &files)?;
         this.drop_stray_snapshots(scanned_from)?;
         if rewrite {

@@ -1,0 +1,87 @@
+//! What the records of Kafka and version 0.1.0 show to be committed.
+
+use ottla_wire::base::Offset;
+
+use super::*;
+use crate::runtime::{Coordinator, Origin};
+
+const MIN: i64 = i64::MIN;
+const MAX: i64 = i64::MAX;
+
+/// The epoch, state, version and time of a record. Its transaction started 5 ms before.
+type Row = (i16, TransactionState, TransactionVersion, i64);
+
+/// What is committed in each of the first four epochs. `None` is a lost record.
+fn committed(rows: &[Option<Row>]) -> [Option<Committed>; 4] {
+    let mut coordinator = TransactionCoordinator::new(settings(), Arc::default());
+    for (row, offset) in rows.iter().zip((0..).map(Offset)) {
+        let Some((epoch, state, version, updated_ms)) = *row else { continue };
+        let partitions = partitions(if state.is_open() { &[0] } else { &[] }).into();
+        let (base, started_ms) = (stored(Producer::new(7, epoch), state), updated_ms - 5);
+        let transaction = Transaction { version, partitions, updated_ms, started_ms, ..base };
+        let record = TransactionRecord::new(ID.into(), Some(transaction));
+        let record = TransactionRecord { may_be_legacy: true, ..record };
+        coordinator.replay(Origin { offset, transaction: None }, record);
+    }
+    let get = |epoch, index| {
+        coordinator.legacy_commits.get(Producer::new(7, epoch), &TopicPartition::new("t", index))
+    };
+    assert_eq!(get(0, 1), None);
+    [0, 1, 2, 3].map(|epoch| get(epoch, 0))
+}
+
+#[test]
+fn an_epoch_of_version_2_is_committed_if_its_start_and_its_commit_are_recorded() {
+    let rows = [
+        Some((0, Empty, V1, 10)),
+        Some((1, PrepareCommit, V2, 20)),
+        Some((1, CompleteCommit, V2, 20)),
+        // The append of this one has timed out.
+        Some((2, PrepareCommit, V2, 25)),
+        Some((2, PrepareAbort, V2, 30)),
+        Some((3, PrepareCommit, V2, 40)),
+        Some((3, CompleteCommit, V2, 40)),
+        Some((3, Ongoing, V2, 50)),
+    ];
+    assert_eq!(committed(&rows), [Some(Committed::Epoch), None, Some(Committed::Epoch), None]);
+}
+
+#[test]
+fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
+    let rows = [
+        Some((0, Empty, V1, 10)),
+        Some((0, PrepareCommit, V1, 20)),
+        Some((0, CompleteCommit, V1, 20)),
+        Some((0, PrepareAbort, V1, 30)),
+        Some((0, PrepareCommit, V1, 40)),
+        Some((0, CompleteCommit, V1, 40)),
+        None,
+        Some((0, Ongoing, V1, 60)),
+        Some((1, PrepareCommit, V2, 70)),
+        Some((1, CompleteCommit, V2, 70)),
+    ];
+    let periods = Periods { committed: vec![MIN..=19, 26..=39, 61..=MAX], last_abort_ms: Some(25) };
+    let outcomes =
+        [19..=19, 20..=20, 19..=30, 30..=30, 40..=40].map(|it| periods.is_committed(&it));
+    assert_eq!(outcomes, [Some(true), Some(false), None, Some(true), None]);
+    assert_eq!(committed(&rows), [Some(Committed::Periods(periods)), None, None, None]);
+}
+
+#[test]
+fn the_records_of_this_version_show_no_periods() {
+    for version in [V1, V2] {
+        let (mut h, mut producer) = Harness::ongoing(version);
+        for _ in 0..2 {
+            h.jump(10);
+            let next = h.producer(end(producer, true, version));
+            h.jump(10);
+            h.fail_over();
+            assert!(!h.write_markers().may_be_legacy);
+            h.fail_over();
+            let partition = TopicPartition::new("t", 0);
+            assert_eq!(h.machine().legacy_commits.get(producer, &partition), None);
+            producer = next;
+            assert_eq!(h.ask(add(producer, &[0], AddMode::Add(version))), ADDED);
+        }
+    }
+}

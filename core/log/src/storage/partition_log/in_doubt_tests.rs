@@ -1,0 +1,205 @@
+//! Tests of merges after a power loss under Kafka or version 0.1.0, which keep no abort journal.
+
+use std::collections::BTreeMap;
+
+use super::*;
+
+const COMMIT: Option<bool> = Some(true);
+const ABORT: Option<bool> = Some(false);
+
+fn without_journal() -> LogState {
+    LogState { has_abort_journal: false, ..after_power_loss() }
+}
+
+fn merged_without_journal(batches: &[Bytes], lost: &[i64]) -> String {
+    Replica::with(&[batches]).lose(lost, without_journal()).merged().content()
+}
+
+/// A replica that has lost its transaction index.
+fn without_index(batches: &[Bytes]) -> Replica {
+    let replica = Replica::with(&[batches]);
+    replica.disk.remove_file(&Path::new(DIR).join("00000000000000000000.txnindex")).unwrap();
+    replica
+}
+
+#[test]
+fn a_transaction_that_may_have_ended_in_a_gap_is_aborted() {
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
+    let mut replica = Replica::with(&[&batches]).lose(&[1], without_journal()).merged();
+    assert_eq!((replica.content(), replica.aborted()), ("0a0c".to_owned(), vec![(0, 1)]));
+    assert!(replica.quarantined().is_empty());
+
+    let later_epoch = [transactional(0, 0), marker(1, false), transactional(1, 0), marker(2, true)];
+    assert_eq!(merged_without_journal(&later_epoch, &[1]), "0a0c");
+    assert_eq!(merged_without_journal(&later_epoch, &[1, 2]), "0a-c");
+    let idle = [transactional(0, 0), marker(0, false), plain()];
+    let mut replica = Replica::with(&[&idle]).lose(&[1], without_journal()).merged();
+    assert_eq!(replica.content(), "0a0");
+    assert!(replica.log.producers.has_markers());
+    assert_eq!(merged_without_journal(&vec![plain(); 3], &[1]), "0-0");
+}
+
+#[test]
+fn a_transaction_that_evidently_spans_a_gap_keeps_its_outcome() {
+    let version_1 = [0, 1, 2].map(|sequence| transactional(0, sequence));
+    assert_eq!(
+        merged_without_journal(&[&version_1[..], &[marker(0, true)]].concat(), &[1]),
+        "0-0c"
+    );
+
+    let first = [transactional(0, 0), marker(1, true)];
+    let second = [transactional(1, 0), plain(), transactional(1, 1), marker(2, true)];
+    assert_eq!(merged_without_journal(&[&first[..], &second].concat(), &[3]), "0c0c0c");
+}
+
+#[test]
+fn a_commit_of_version_2_does_not_cover_an_abort_of_version_1_in_its_epoch() {
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(1, true)];
+    assert_eq!(merged_without_journal(&batches, &[1]), "0a0c");
+}
+
+#[test]
+fn a_transaction_that_its_coordinator_has_committed_is_committed() {
+    let batches =
+        interleaved(&[(7, None), (8, None), (7, COMMIT), (8, ABORT), (7, None), (7, ABORT)]);
+    let mut replica = Replica::with(&[&batches]).lose(&[2, 3], without_journal());
+    replica.run_with(&merge_of(replica.lineage()), |it| it.producer_id.0 == 7).unwrap();
+    assert_eq!((replica.content(), replica.aborted()), ("00ac0a".to_owned(), vec![(1, 2), (4, 5)]));
+}
+
+#[test]
+fn a_later_entry_of_the_transaction_index_shows_a_commit_also_after_a_restart() {
+    let steps = [(7, None), (7, COMMIT), (8, None), (8, ABORT), (7, None), (7, COMMIT), (8, None)];
+    let replica = Replica::with(&[&interleaved(&steps)]).lose(&[1, 5], without_journal());
+    let mut replica =
+        Replica::on(replica.disk.restart(Survival::Written), LogState::default()).merged();
+    // The index ends before the second lost marker.
+    assert_eq!(replica.content(), "0c0a0a0");
+    let files = replica.disk.list(Path::new(DIR)).unwrap();
+    assert!(files.iter().all(|it| !it.name.contains("pending")), "{files:?}");
+}
+
+#[test]
+fn an_open_transaction_follows_the_last_marker_of_its_producer() {
+    let steps = [(7, None), (7, ABORT), (8, None), (7, None), (9, None), (9, COMMIT)];
+    let open = Replica::with(&[&interleaved(&steps)]).log.open_in_doubt().unwrap();
+    let open: Vec<_> = open.into_iter().map(|it| (it.last_offset.0, it.follows)).collect();
+    assert_eq!(open, [(2, i64::MIN..=1000), (3, 1001..=1001)]);
+
+    // The log may have lost any markers before a new leader epoch.
+    let batches = interleaved(&[(7, None), (7, COMMIT), (7, None), (7, None)]);
+    let open = Replica::with(&[&batches[..3], &batches[3..]]).log.open_in_doubt().unwrap();
+    assert_eq!(open.into_iter().map(|it| it.follows).collect::<Vec<_>>(), [1001..=i64::MAX]);
+}
+
+#[test]
+fn no_transaction_is_aborted_if_sequences_account_for_the_gap() {
+    let ours = |sequence| transactional(0, sequence);
+    let theirs = |sequence| of_producer(8, 0, sequence);
+    let batches = [ours(0), theirs(0), theirs(1), ours(1), ours(2), theirs(2), marker(0, true)];
+    assert_eq!(merged_without_journal(&batches, &[2, 3]), "00--00c");
+}
+
+#[test]
+fn an_abort_marker_that_does_not_fit_in_its_gap_displaces_no_record() {
+    let open = [7, 8, 9, 10].map(|id| (id, None));
+    let rest = [(11, ABORT), (7, ABORT), (9, None), (8, COMMIT), (9, COMMIT)];
+    let batches = [interleaved(&[&open[..], &rest].concat()), vec![plain()]].concat();
+    for call in 0.. {
+        let mut replica = without_index(&batches).lose(&[4], without_journal());
+        let lineage = replica.lineage();
+        replica.disk.fault_at(replica.disk.calls() + call, Fault::NoSpace);
+        let is_done = replica.try_merge(&lineage).is_ok();
+        let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
+        replica.try_merge(&lineage).unwrap();
+        assert_eq!(replica.content(), "0000aa0ac0a", "a failure at call {call}");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn an_abort_marker_at_the_end_of_the_intact_log_casts_no_doubt() {
+    let batches = interleaved(&[(7, None), (8, None), (8, ABORT), (7, COMMIT)]);
+    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
+    let (mut base, lineage) =
+        (Replica::with(&[&batches]).lose(&[3], without_journal()), source.lineage());
+    base.copy_from(&source, &lineage);
+    base.try_merge(&lineage).unwrap();
+    assert_eq!(base.content(), "00ac");
+}
+
+/// A batch of transaction version 1, or its marker, for each step of a producer. A marker's
+/// timestamp is 1,000 plus its offset.
+fn interleaved(steps: &[(i64, Option<bool>)]) -> Vec<Bytes> {
+    let mut sequences = BTreeMap::new();
+    let batch = |(&(id, commit), timestamp): (&(i64, Option<bool>), i64)| {
+        let Some(commit) = commit else {
+            let sequence = sequences.entry(id).and_modify(|it| *it += 1).or_insert(0);
+            return of_producer(id, 0, *sequence);
+        };
+        let (producer_id, producer_epoch) = (ProducerId(id), ProducerEpoch(0));
+        Marker { producer_id, producer_epoch, coordinator_epoch: 3, commit }.to_batch(timestamp)
+    };
+    steps.iter().zip(1000..).map(batch).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn no_aborted_record_is_committed(
+        steps in prop::collection::vec((7..10_i64, prop::option::weighted(0.3, any::<bool>())), 24),
+        lost in prop::collection::vec(1..24_i64, 1..6),
+        known: u32,
+        failing_call in 0..80_u64,
+    ) {
+        // The last markers commit whatever is open.
+        let steps = [&steps[..], &[7, 8, 9].map(|producer| (producer, COMMIT))].concat();
+        let outcome = |id, at| steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
+        let is_committed = |it: &TransactionInDoubt| {
+            outcome(it.producer_id.0, it.last_offset.0 as usize) == COMMIT
+        };
+        let mut replica = Replica::with(&[&interleaved(&steps)]).lose(&lost, without_journal());
+        let merge = merge_of(replica.lineage());
+        for doubt in replica.log.merge_in_doubt(&replica.dir, &merge).unwrap() {
+            prop_assert!(!doubt.is_committed || is_committed(&doubt), "{doubt:?}");
+            let earlier = steps.iter().zip(1000..).take(doubt.last_offset.0 as usize);
+            let markers = earlier.filter(|(it, _)| it.0 == doubt.producer_id.0 && it.1.is_some());
+            let previous = markers.last().map_or(i64::MIN, |(_, timestamp)| timestamp);
+            prop_assert!(doubt.follows.contains(&previous), "{doubt:?}");
+        }
+        let is_known = |it: &TransactionInDoubt| is_committed(it) && known >> it.last_offset.0 & 1 == 1;
+        replica.disk.fault_at(replica.disk.calls() + failing_call, Fault::NoSpace);
+        drop(replica.run_with(&merge, is_known));
+        let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
+        replica.run_with(&merge, is_known).unwrap();
+
+        let content = replica.content().into_bytes();
+        let end = replica.log.log().log_end_offset();
+        prop_assert_eq!(content.len(), steps.len());
+        let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
+        let aborted = index.collect(Offset::ZERO, end).unwrap();
+        for ((at, &(id, step)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
+            let is_hidden = aborted.iter().any(|it| {
+                it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
+            });
+            let is_data = content.get(at) == Some(&b'0');
+            prop_assert_eq!(is_data, step.is_none() && !lost.contains(&offset.0));
+            prop_assert!(!is_data || outcome(id, at) == COMMIT || is_hidden, "{offset}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_with_a_journal_aborts_for_a_source_without_one() {
+    let batches = [transactional(0, 0), marker(0, false), transactional(0, 1), marker(0, true)];
+    let source = Replica::with(&[&batches]).lose(&[1], without_journal());
+    assert!(source.log.extent(Offset::ZERO).may_lack_aborts);
+    let (mut base, lineage) = (Replica::with(&[&batches[..1]]), source.lineage());
+    base.copy_from(&source, &lineage);
+    let mut restarted = Replica::on(base.disk.restart(Survival::Written), after_power_loss());
+    restarted.try_merge(&lineage).unwrap();
+    assert_eq!(restarted.content(), "0a0c");
+}
