@@ -247,14 +247,17 @@ impl Merger {
 
 /// Logs an overdue merge, and returns whether it ends without what is `unavailable`.
 fn gives_up(image: &MetadataImage, merge: &PendingMerge, unavailable: Unavailable) -> bool {
-    const ELECTION: &str = "`ottla leader-election --election-type unclean`";
     let partition = &merge.partition;
+    let election = format!(
+        "`ottla leader-election --election-type unclean --topic {} --partition {}`",
+        partition.topic, partition.partition
+    );
     let gives_up = image.allows_unclean(merge.topic_id, partition.partition);
     match unavailable {
         Unavailable::Replica(BrokerId(broker)) => {
             let action = match gives_up {
                 true => "leading without the records that only it has".to_owned(),
-                false => format!("waiting for it; {ELECTION} gives up its records"),
+                false => format!("waiting for it; {election} gives up its records"),
             };
             tracing::warn!(
                 %partition, broker, "cannot merge a replica's log after a power loss; {action}"
@@ -263,7 +266,7 @@ fn gives_up(image: &MetadataImage, merge: &PendingMerge, unavailable: Unavailabl
         Unavailable::Coordinator => {
             let action = match gives_up {
                 true => "aborting them".to_owned(),
-                false => format!("waiting for {TRANSACTION_STATE}; {ELECTION} aborts them"),
+                false => format!("waiting for {TRANSACTION_STATE}; {election} aborts them"),
             };
             tracing::warn!(
                 %partition,

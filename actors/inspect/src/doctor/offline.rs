@@ -60,7 +60,8 @@ fn report(cause: &Cause, partitions: &[TopicPartition], section: &mut Section) {
     let ids: Vec<_> = cause.awaited.iter().map(ToString::to_string).collect();
     let Some(id) = ids.first() else {
         let what = format!("is offline: it has no leader although its brokers run{also}");
-        let advice = "check the log directories and the logs of the brokers that host it";
+        let advice = "check the logs of the brokers that host it: a log directory may have failed, \
+                      or a merge after a power loss may be waiting for another partition or node";
         return section.add(Severity::Error, first.to_string(), what, advice);
     };
     let brokers = format!("broker{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", "));
