@@ -68,7 +68,7 @@ impl LossReport {
     /// Whether an only replica has to merge its pending batches before it leads again.
     fn must_merge(&self, partition: PartitionRef<'_>, broker: BrokerId) -> bool {
         partition.replicas == [broker]
-            && partition.image.metadata_level() >= MetadataLevel::LOG_MERGE
+            && partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
             && self.pending.contains(&name_of(partition))
     }
 

@@ -27,7 +27,7 @@ fn kill(cluster: &mut OttlaCluster, ids: &[u64]) {
     ids.iter().for_each(|id| cluster.node(*id).kill());
 }
 
-fn cut_power(cluster: &mut OttlaCluster, ids: &[u64]) {
+pub(crate) fn cut_power(cluster: &mut OttlaCluster, ids: &[u64]) {
     kill(cluster, ids);
     for id in ids {
         std::fs::write(cluster.node(*id).data_dir().join(".boot"), "earlier").expect("written");

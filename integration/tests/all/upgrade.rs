@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use ottla_integration::raw::RawClient;
+use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, binary, tools, wait_for};
 use ottla_metadata::MetadataLevel;
 use serde_json::json;
@@ -18,6 +18,7 @@ use crate::cluster_faults::{command_output, wait_for_line};
 use crate::cluster_status::{of_nodes, wait_for_status};
 use crate::features::metadata_level;
 use crate::offsets_topic::{commit_end_offsets, wait_for_committed_offset};
+use crate::replica_recovery::{cut_power, lose_pages};
 
 /// The topic that is written throughout.
 const LOADED: &str = "loaded";
@@ -241,4 +242,26 @@ fn a_controller_of_the_previous_release_holds_the_level_and_gets_no_replicas() {
     assert_eq!(status["metadataLevel"], before);
     let refused = command_output("topics --create --topic t --replica-assignment 1:9", &bootstrap);
     assert!(refused.contains("only a controller"), "{refused}");
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
+fn a_merge_waits_for_the_last_node_to_start_with_the_new_version() {
+    let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
+    let create = format!("topics --create --topic {LOADED} --replica-assignment 1");
+    command_output(&create, &cluster.bootstrap());
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("connected");
+    cluster.wait_for_isr(LOADED, 1);
+    for _ in 0..3 {
+        client.send_batch(LOADED, 0, 1, raw::batch(None, &["value".into()])).expect("sent");
+        client.produced().expect("a response");
+    }
+    cut_power(&mut cluster, &[1, 2, 3]);
+    lose_pages(&cluster.node(1).data_dir(), LOADED, &[1]);
+
+    (1..=3).for_each(|id| cluster.node(id).set_binary(None));
+    cluster.start_again(&[1, 2]);
+    wait_for_line("waiting for all nodes to be upgraded", || cluster.node(1).log());
+    cluster.start_again(&[3]);
+    wait_for_line("restored=1 lost=1", || cluster.node(1).log());
 }

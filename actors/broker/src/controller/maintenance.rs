@@ -90,7 +90,7 @@ impl ControllerActor {
             records.extend(upgrade);
             records.extend(bootstrap_scram(&upgraded, &self.context.bootstrap_users));
             if let Some((broker, losses)) = registered.zip(losses)
-                && self.pipeline.tip().metadata_level() < MetadataLevel::LOG_MERGE
+                && self.pipeline.tip().metadata_level() < MetadataLevel::REPLICA_RECOVERY
             {
                 records.extend(losses.start_merges(&upgraded, broker));
             }

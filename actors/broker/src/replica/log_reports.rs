@@ -11,7 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_log::partition::PartitionError;
-use ottla_metadata::{AbsentReplica, LogReport, MetadataImage, ReportRequest};
+use ottla_metadata::{AbsentReplica, LogReport, MetadataImage, MetadataLevel, ReportRequest};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -36,6 +36,8 @@ pub(super) struct LogReporter {
     controller: ControllerHandle,
     /// How long to wait for an absent replica that was complete: `replica.lag.time.max.ms`.
     max_lag_ms: u64,
+    /// Whether the metadata level rises as soon as all nodes are upgraded.
+    upgrades_level: bool,
     /// When this process saw its own registration.
     registered_ms: Option<u64>,
     is_running: Rc<Cell<bool>>,
@@ -50,6 +52,7 @@ impl LogReporter {
             partitions: Arc::clone(&handles.partitions),
             controller: handles.controller.clone(),
             max_lag_ms: handles.settings.replica_lag_time_max_ms.unsigned_abs(),
+            upgrades_level: handles.settings.ottla_metadata_level_auto_upgrade,
             registered_ms: None,
             is_running: Rc::default(),
         }
@@ -86,7 +89,8 @@ impl LogReporter {
                 return self.is_running.set(false);
             }
             requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
-            let reports = self.read_logs(requests).await;
+            let mut reports = self.read_logs(requests).await;
+            reports.retain(|report| !self.waits_for_level(&image, report, &mut logged));
             let has_news = is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
             if has_news {
@@ -103,7 +107,7 @@ impl LogReporter {
     fn waits_for(&self, absent: Option<AbsentReplica>, logged: &mut BTreeSet<BrokerId>) -> bool {
         let Some(AbsentReplica { was_complete, broker }) = absent else { return false };
         let limit_ms = if was_complete { self.max_lag_ms.max(GRACE_MS) } else { GRACE_MS };
-        let waited_ms = self.registered_ms.map_or(0, |since| monotonic_ms() - since);
+        let waited_ms = self.waited_ms();
         if (GRACE_MS..limit_ms).contains(&waited_ms) && logged.insert(broker) {
             tracing::warn!(
                 broker = broker.0,
@@ -112,6 +116,31 @@ impl LogReporter {
             );
         }
         waited_ms < limit_ms
+    }
+
+    /// Whether to hold back a report whose pending batches the metadata level would drop. A cluster
+    /// that restarts with a new version reaches that level only when its last node registers.
+    fn waits_for_level(
+        &self,
+        image: &MetadataImage,
+        report: &LogReport,
+        logged: &mut BTreeSet<BrokerId>,
+    ) -> bool {
+        let waits = self.upgrades_level
+            && image.metadata_level() < MetadataLevel::LOG_MERGE
+            && report.log.as_ref().is_some_and(|log| !log.pending.is_empty())
+            && self.waited_ms() < self.max_lag_ms;
+        if waits && self.waited_ms() >= GRACE_MS && logged.insert(self.broker) {
+            tracing::warn!(
+                limit_ms = self.max_lag_ms,
+                "merging logs after a power loss is waiting for all nodes to be upgraded"
+            );
+        }
+        waits
+    }
+
+    fn waited_ms(&self) -> u64 {
+        self.registered_ms.map_or(0, |since| monotonic_ms() - since)
     }
 
     async fn read_logs(&self, requests: Vec<ReportRequest>) -> Vec<LogReport> {
