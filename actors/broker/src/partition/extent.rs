@@ -45,7 +45,8 @@ impl Handler<ReadExtent> for PartitionActor {
     }
 }
 
-/// Sent by the merger, the transaction sweeper or the marker sender to the partition actor: see [`FindInDoubt`].
+/// Sent by the merger, the transaction sweeper or the marker sender to the partition actor: see
+/// [`FindInDoubt`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadInDoubt {

@@ -147,12 +147,12 @@ mod tests {
         for (version, epoch, waits) in [(V1, 0, true), (V1, 1, false), (V2, 0, false)] {
             let backlog = Arc::<Backlog>::default();
             let markers = Markers {
-                may_be_legacy: false,
                 transactional_id: "tx".into(),
                 producer: Producer::new(7, 1),
                 commit: true,
                 version,
                 partitions: Arc::default(),
+                legacy_decision_ms: None,
             };
             let order = |at| backlog.add(markers.clone(), Instance::detached(LeaderEpoch(at)));
             let in_flight = order(0);

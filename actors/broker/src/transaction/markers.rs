@@ -26,7 +26,7 @@ use ottla_wire::base::{BrokerId, Bug, HashMap, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
-use super::predecessor::end_predecessor;
+use super::legacy::end_other_transaction;
 use super::{TransactionHost, TransactionsHandle, wire_topic};
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
@@ -272,15 +272,17 @@ impl MarkerSender {
                 tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
             }
         };
-        if !(order.markers.may_be_legacy && self.transactions.has_one_clock(&partition)) {
+        let decided_ms = order.markers.legacy_decision_ms;
+        let Some(decided_ms) = decided_ms.filter(|_| self.transactions.has_one_clock(&partition))
+        else {
             let TransactionHost { partitions, groups, .. } = &*self.host;
             return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
-        }
+        };
         let transactions = self.transactions.clone();
         actix_rt::spawn(async move {
             let TransactionHost { partitions, groups, .. } = &*transactions.0.host;
             let id = &order.markers.transactional_id;
-            match end_predecessor(&transactions, id, &partition, marker).await {
+            match end_other_transaction(&transactions, id, &partition, marker, decided_ms).await {
                 Some(()) => write_local(partitions, groups, &partition, marker, bumps_epoch, done),
                 None => done(Err(ResponseError::NotLeaderOrFollower)),
             }

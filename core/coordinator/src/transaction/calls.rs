@@ -188,9 +188,9 @@ pub struct Markers {
     pub version: TransactionVersion,
     /// The partitions that need a marker; may be empty.
     pub partitions: Arc<[TopicPartition]>,
-    /// Whether the transaction may have begun under Kafka or version 0.1.0, so that a partition may
-    /// have lost the marker of an earlier one.
-    pub may_be_legacy: bool,
+    /// The time of the decision, if the transaction began under Kafka or version 0.1.0 and before
+    /// transaction version 2. A partition may then have another transaction of the producer open.
+    pub legacy_decision_ms: Option<i64>,
 }
 
 /// The end of the work on one [`Markers`].

@@ -16,7 +16,7 @@ use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
     Call, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, RecordError, Request, Response,
-    Transaction, TransactionRecord, TransactionalId, by_topic,
+    Transaction, TransactionRecord, TransactionVersion, TransactionalId, by_topic,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
@@ -71,6 +71,8 @@ pub(super) struct OpenTransaction {
     pub(super) parked: Vec<Parked>,
     /// The oldest connection on which the transaction may be ended without an epoch bump.
     pub(super) oldest_connection: u64,
+    /// Whether Kafka or version 0.1.0 has begun it, in transaction version 0 or 1.
+    pub(super) is_legacy: bool,
 }
 
 #[derive(Debug)]
@@ -239,13 +241,15 @@ impl Coordinator for TransactionCoordinator {
             let old = self.entries.get(&record.transactional_id).map(|it| &it.transaction);
             self.legacy_commits.replay(origin.offset, old, &record);
         }
-        let TransactionRecord { transactional_id: id, transaction, bounds, .. } = record;
+        let TransactionRecord { transactional_id: id, transaction, bounds, may_be_legacy } = record;
         if let Some(transaction) = &transaction {
             self.commit_ranges.replay(transaction, bounds);
         }
         let (ids, open) = (self.entries.len(), self.open.len());
-        if transaction.as_ref().is_some_and(|it| it.state.is_open()) {
-            self.open.entry(Arc::clone(&id)).or_default();
+        if let Some(it) = transaction.as_ref().filter(|it| it.state.is_open()) {
+            let is_legacy = may_be_legacy && it.version == TransactionVersion::V1;
+            let new = || OpenTransaction { is_legacy, ..OpenTransaction::default() };
+            self.open.entry(Arc::clone(&id)).or_insert_with(new);
         } else if let Some(closed) = self.open.remove(&id) {
             assert!(closed.parked.is_empty(), "parked requests of {id} would get no response");
             if let Some(timer) = closed.timer {

@@ -164,14 +164,17 @@ impl TransactionCoordinator {
     /// Orders the markers of `id`. The runtime holds the order until the decision is committed.
     pub(super) fn send_markers(&self, id: &TransactionalId, out: &mut Outbox<Self>) {
         let known = self.completing(id);
+        // `check_may_commit` allows a new commit only if nothing is lost.
+        let is_new_commit = known.state == PrepareCommit
+            && self.entries.get(id).is_some_and(|it| it.written_at.is_some());
+        let is_legacy = self.open.get(id).is_some_and(|it| it.is_legacy) && !is_new_commit;
         out.emit(Markers {
             transactional_id: Arc::clone(id),
             producer: known.producer,
             commit: known.state == PrepareCommit,
             version: known.version,
             partitions: Arc::clone(&known.partitions),
-            may_be_legacy: known.started_ms < self.loaded_at.wall_ms
-                && self.legacy_commits.has_any(known.producer.id, &known.partitions),
+            legacy_decision_ms: is_legacy.then_some(known.updated_ms),
         });
     }
 

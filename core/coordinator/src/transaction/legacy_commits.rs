@@ -31,12 +31,6 @@ struct Span {
     abort: Option<Point>,
 }
 
-impl Span {
-    fn shows_outcome(&self) -> bool {
-        Some(self.from) <= self.to || self.abort.is_some()
-    }
-}
-
 /// What is known of the transactions of one producer epoch in a partition, by the coordinator's
 /// clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,20 +116,12 @@ impl LegacyCommits {
     }
 
     fn close(&mut self, key: Key, span: Span) {
-        if span.shows_outcome() {
+        if Some(span.from) <= span.to || span.abort.is_some() {
             if self.closed.len() == MAX_ENTRIES {
                 self.closed.pop_front();
             }
             self.closed.push_back((key, span));
         }
-    }
-
-    /// Whether a decision of `producer` is known in one of `partitions`.
-    pub(super) fn has_any(&self, producer: ProducerId, partitions: &[TopicPartition]) -> bool {
-        let mut spans = self.open.iter().chain(self.closed.iter().map(|(key, span)| (key, span)));
-        spans.any(|((id, partition), span)| {
-            *id == producer && span.shows_outcome() && partitions.binary_search(partition).is_ok()
-        })
     }
 
     pub(super) fn get(&self, producer: Producer, partition: &TopicPartition) -> Option<Committed> {

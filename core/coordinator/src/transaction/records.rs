@@ -47,8 +47,8 @@ pub struct TransactionRecord {
     pub transaction: Option<Transaction>,
     /// In a completion before version 2: where its markers are, sorted by partition.
     pub bounds: Vec<(TopicPartition, MarkerBound)>,
-    /// Whether it was read without [`Outcomes`], as Kafka and version 0.1.0 write it. Later versions
-    /// add them to a commit, or to the record before it.
+    /// Whether it was read without [`Outcomes`], as Kafka and version 0.1.0 write it. Later
+    /// versions add them to a commit, or to the record before it.
     pub(super) may_be_legacy: bool,
 }
 

@@ -76,7 +76,7 @@ fn the_records_of_this_version_show_no_periods() {
             let next = h.producer(end(producer, true, version));
             h.jump(10);
             h.fail_over();
-            assert!(!h.write_markers().may_be_legacy);
+            assert_eq!(h.write_markers().legacy_decision_ms, None);
             h.fail_over();
             let partition = TopicPartition::new("t", 0);
             assert_eq!(h.machine().legacy_commits.get(producer, &partition), None);
@@ -84,4 +84,11 @@ fn the_records_of_this_version_show_no_periods() {
             assert_eq!(h.ask(add(producer, &[0], AddMode::Add(version))), ADDED);
         }
     }
+}
+
+#[test]
+fn the_markers_of_an_inherited_transaction_carry_the_time_of_its_decision() {
+    let decision = stored(Producer::new(7, 0), PrepareCommit);
+    let mut h = Harness::loading(Transaction { partitions: partitions(&[0]).into(), ..decision });
+    assert_eq!(h.write_markers().legacy_decision_ms, Some(decision.updated_ms));
 }

@@ -28,6 +28,8 @@ pub struct TransactionInDoubt {
     /// The earliest and the latest time at which the producer's previous marker may have been
     /// written, by the leader's clock. The transaction is the first that started after it.
     pub follows: RangeInclusive<i64>,
+    /// Whether a merge has filled lost offsets since the producer's last surviving marker.
+    pub follows_loss: bool,
 }
 
 /// What a log has shown of a producer up to some offset.
@@ -35,9 +37,11 @@ pub struct TransactionInDoubt {
 struct Past {
     /// The offset and the timestamp of its last marker.
     marker: Option<(Offset, i64)>,
-    /// A time after any marker in an earlier topic of this name: that of its first batch, unless
-    /// its sequence shows that there were others.
+    /// The latest time of a marker in a deleted topic of this name, which the coordinator does not
+    /// tell from this one: the timestamp of the first batch, if that has the first sequence.
     first_ms: Option<i64>,
+    /// Whether a merge has filled lost offsets between that marker and its last batch.
+    follows_loss: bool,
     /// The epoch of its records after that marker.
     open_epoch: Option<ProducerEpoch>,
     /// The last epoch that began with a commit of transaction version 2. It has one transaction.
@@ -53,6 +57,8 @@ pub(super) struct Evidence {
     /// The offset of the first gap after each marker, and the timestamp of the next marker.
     gaps: Vec<(Offset, Option<i64>)>,
     indexes: Vec<SavedIndex>,
+    /// The last offset that a merge has filled.
+    last_filled: Option<Offset>,
     next: Offset,
     leader_epoch: LeaderEpoch,
 }
@@ -79,9 +85,10 @@ impl PartitionLog {
         indexes: Vec<SavedIndex>,
     ) -> Result<Evidence, StorageError> {
         let doubts = doubts.into_iter().map(|it| (it.last_offset, (it, Past::default()))).collect();
-        let (producers, gaps) = Default::default();
+        let (producers, gaps, last_filled) = Default::default();
         let (next, leader_epoch) = (Offset::ZERO, LeaderEpoch(0));
-        let mut evidence = Evidence { doubts, producers, gaps, indexes, next, leader_epoch };
+        let mut evidence =
+            Evidence { doubts, producers, gaps, indexes, last_filled, next, leader_epoch };
         let first = self.producers.first_open_offset().unwrap_or(self.log.log_end_offset());
         let earlier: Vec<_> = self.log.base_offsets().filter(|base| *base <= first).collect();
         let from = earlier.iter().rev().nth(1).copied().unwrap_or_default();
@@ -101,14 +108,16 @@ impl BatchVisitor for Evidence {
             self.on_gap(self.next);
         }
         (self.next, self.leader_epoch) = (header.next_offset(), header.partition_leader_epoch);
+        // A batch that compaction has emptied keeps its timestamp.
+        if header.records_count == 0 && header.max_timestamp < 0 {
+            self.last_filled = Some(header.base_offset);
+        }
         if header.is_transactional() && !header.is_control() {
             let past = self.producers.entry(header.producer_id).or_default();
             past.open_epoch = Some(header.producer_epoch);
-            past.first_ms.get_or_insert(if header.base_sequence == 0 {
-                header.max_timestamp
-            } else {
-                i64::MAX
-            });
+            past.follows_loss = self.last_filled > past.marker.map(|(offset, _)| offset);
+            let first_ms = if header.base_sequence == 0 { header.max_timestamp } else { i64::MAX };
+            past.first_ms.get_or_insert(first_ms);
             if let Some((_, known)) = self.doubts.get_mut(&header.last_offset()) {
                 *known = *past;
             }
@@ -118,7 +127,8 @@ impl BatchVisitor for Evidence {
     fn marker(&mut self, header: &BatchHeader, marker: Marker) {
         let (offset, timestamp) = (header.base_offset, header.max_timestamp);
         if marker.coordinator_epoch == NO_COORDINATOR {
-            // An interrupted merge has written it, so its timestamp says nothing.
+            // A merge has written it, so its timestamp says nothing.
+            self.last_filled = Some(offset);
             return self.on_gap(offset);
         }
         if let Some((_, next)) = self.gaps.last_mut() {
@@ -171,7 +181,14 @@ impl Evidence {
                 .indexes
                 .iter()
                 .any(|it| it.shows_commit(producer_id, last_offset, last_abort_offset));
-        let follows = earliest..=latest;
-        TransactionInDoubt { producer_id, producer_epoch, last_offset, is_committed, follows }
+        let (follows, follows_loss) = (earliest..=latest, past.follows_loss);
+        TransactionInDoubt {
+            producer_id,
+            producer_epoch,
+            last_offset,
+            is_committed,
+            follows,
+            follows_loss,
+        }
     }
 }

@@ -80,6 +80,16 @@ fn a_later_entry_of_the_transaction_index_shows_a_commit_also_after_a_restart() 
 }
 
 #[test]
+fn an_open_transaction_after_a_merged_gap_follows_a_loss() {
+    let batches = interleaved(&[(7, None), (7, COMMIT), (8, COMMIT), (7, None), (8, None)]);
+    for lost in [&[1][..], &[0, 1]] {
+        let mut replica = Replica::with(&[&batches]).lose(lost, without_journal()).merged();
+        let open = replica.log.open_in_doubt().unwrap();
+        assert_eq!(open.iter().map(|it| it.follows_loss).collect::<Vec<_>>(), [true, false]);
+    }
+}
+
+#[test]
 fn an_open_transaction_follows_the_last_marker_of_its_producer() {
     let steps = [(7, None), (7, ABORT), (8, None), (7, None), (9, None), (9, COMMIT)];
     let open = Replica::with(&[&interleaved(&steps)]).log.open_in_doubt().unwrap();
@@ -88,7 +98,7 @@ fn an_open_transaction_follows_the_last_marker_of_its_producer() {
 
     // The log may have lost any markers before a new leader epoch.
     let batches = interleaved(&[(7, None), (7, COMMIT), (7, None), (7, None)]);
-    let open = Replica::with(&[&batches[..3], &batches[3..]]).log.open_in_doubt().unwrap();
+    let open = Replica::with(&<[_; 2]>::from(batches.split_at(3))).log.open_in_doubt().unwrap();
     assert_eq!(open.into_iter().map(|it| it.follows).collect::<Vec<_>>(), [1001..=i64::MAX]);
 }
 
@@ -170,7 +180,8 @@ proptest! {
             let previous = markers.last().map_or(i64::MIN, |(_, timestamp)| timestamp);
             prop_assert!(doubt.follows.contains(&previous), "{doubt:?}");
         }
-        let is_known = |it: &TransactionInDoubt| is_committed(it) && known >> it.last_offset.0 & 1 == 1;
+        let is_known =
+            |it: &TransactionInDoubt| is_committed(it) && known & (1 << it.last_offset.0) != 0;
         replica.disk.fault_at(replica.disk.calls() + failing_call, Fault::NoSpace);
         drop(replica.run_with(&merge, is_known));
         let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());

@@ -1,5 +1,6 @@
-//! Keeps a marker from ending an earlier transaction whose own marker was lost under Kafka or
-//! version 0.1.0, together with the end of the log.
+//! Keeps a marker from ending another transaction than its own, after a power loss under Kafka or
+//! version 0.1.0. The partition may have lost the marker of an earlier transaction, and the
+//! coordinator the start of a later one.
 //!
 //! Before transaction version 2 nothing but timestamps tells the two transactions apart, so this
 //! works only on a single broker.
@@ -12,13 +13,14 @@ use ottla_wire::record::Marker;
 use super::TransactionsHandle;
 use super::markers::write_local;
 
-/// Ends the open transaction in `partition` if it has another outcome than `next`, the marker that
-/// is about to be written for `id`. Returns `None` if that has to be tried again.
-pub(super) async fn end_predecessor(
+/// Ends the open transaction in `partition` if it has another outcome than `next`, the marker for a
+/// decision of `id` at `decided_ms`. Returns `None` if that has to be tried again.
+pub(super) async fn end_other_transaction(
     transactions: &TransactionsHandle,
     id: &TransactionalId,
     partition: &TopicPartition,
     next: Marker,
+    decided_ms: i64,
 ) -> Option<()> {
     let host = &transactions.0.host;
     let open = host.partitions.in_doubt(partition, None).await.ok()?;
@@ -31,6 +33,9 @@ pub(super) async fn end_predecessor(
         Some(Committed::Periods(periods)) => periods.is_committed(&open.follows),
         Some(Committed::Range(_)) | None => None,
     };
+    // A transaction that follows the marker of this decision has no decision on record.
+    let may_be_later = open.follows_loss || decided_ms <= *open.follows.start();
+    let outcome = outcome.or(may_be_later.then_some(false));
     let Some(commit) = outcome.filter(|commit| *commit != next.commit) else { return Some(()) };
     let marker = Marker { producer_epoch: producer.epoch, commit, ..next };
     let (reply, written) = ReplyPort::oneshot();
@@ -40,7 +45,7 @@ pub(super) async fn end_predecessor(
     written.await?;
     tracing::warn!(
         %partition, transactional_id = ?id, last_offset = %open.last_offset,
-        "{} a transaction whose marker was lost under Kafka or version 0.1.0",
+        "{} a transaction whose marker or decision was lost under Kafka or version 0.1.0",
         if commit { "committed" } else { "aborted" }
     );
     Some(())
