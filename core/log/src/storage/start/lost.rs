@@ -29,7 +29,9 @@ pub(super) fn find(
             // recreated; they stay assigned to it until it is usable again.
             Some(dir) if dir.unusable.is_some() => continue,
             Some(dir) => {
-                in_place(seen, plan, dir, &partitions, had_failed(settings, metadata, dir))
+                let is_removed = |it| was_removed(settings, seen, metadata, dir, it);
+                let has_removed = partitions.iter().any(is_removed);
+                has_removed.then(|| ExpectedLocation::Inside(dir.path.clone()))
             }
             None if seen.dirs.iter().any(|dir| dir.unusable.is_some() && dir.meta.is_none()) => {
                 continue;
@@ -92,21 +94,28 @@ pub(super) fn had_failed(
     !usable.is_empty() && dir.id().is_some_and(|id| !usable.contains(&id))
 }
 
-/// Handles partitions missing from a log directory that exists. Returns `None` if a crash or a
-/// directory failure explains that, since a topic is committed to the metadata before its partition
-/// directories are created. Otherwise the partitions were removed externally, and the result says
-/// where they should be.
-fn in_place(
+/// Whether a partition that is missing from an existing log directory was removed externally. A
+/// topic is committed to the metadata before its logs are created, so a crash, a directory failure
+/// or a shutdown may also have come between the two.
+fn was_removed(
+    settings: &StartupSettings,
     seen: &Inventory,
-    plan: &Plan,
+    metadata: &MetadataScan,
     dir: &DirInventory,
-    partitions: &[TopicPartition],
-    had_failed: bool,
-) -> Option<ExpectedLocation> {
-    let home = seen.dirs.iter().find(|dir| dir.path == plan.metadata_dir);
-    let had = |partition| dir.checkpointed.get(partition).is_some_and(|at| *at > Offset::ZERO);
-    let stopped = dir.was_closed || !had_failed && home.is_some_and(|home| home.was_closed);
-    (stopped || partitions.iter().any(had)).then(|| ExpectedLocation::Inside(dir.path.clone()))
+    partition: &TopicPartition,
+) -> bool {
+    let recovery_point = dir.checkpointed.get(partition);
+    if dir.was_closed {
+        // A clean shutdown checkpoints every log. But the checkpoint may have been removed too, or
+        // restored without the metadata, which matters if no other replica has the records.
+        let is_current = dir.path == seen.metadata_dir && !dir.checkpointed.is_empty();
+        let state = metadata.image.partition(&partition.topic, partition.partition);
+        let has_copy = state.is_some_and(|it| it.isr.iter().any(|id| id.0 != settings.node_id));
+        return recovery_point.is_some() || !is_current && !has_copy;
+    }
+    let home = seen.dirs.iter().find(|dir| dir.path == seen.metadata_dir);
+    recovery_point.is_some_and(|at| *at > Offset::ZERO)
+        || !had_failed(settings, metadata, dir) && home.is_some_and(|home| home.was_closed)
 }
 
 /// Whether the directory `assigned` belongs to another node that has registered with this node's

@@ -28,6 +28,10 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
 
 /// Like [`metadata`], with replicas on brokers 1 to `replicas`.
 fn replicated(topics: &[&[Uuid]], replicas: i32) -> MetadataScan {
+    with_isr(topics, replicas, 1)
+}
+
+fn with_isr(topics: &[&[Uuid]], replicas: i32, in_sync: i32) -> MetadataScan {
     let mut records = Vec::new();
     for (topic, directories) in (0..).zip(topics) {
         let topic_id = topic_id(topic);
@@ -38,7 +42,7 @@ fn replicated(topics: &[&[Uuid]], replicas: i32) -> MetadataScan {
                 partition_id,
                 topic_id,
                 replicas: (1..=replicas).map(BrokerId).collect(),
-                isr: vec![BrokerId(1)],
+                isr: (1..=in_sync).map(BrokerId).collect(),
                 elr: Vec::new(),
                 isr_exits: Vec::new(),
                 recovery: None,
@@ -313,6 +317,25 @@ fn logs_removed_from_a_directory_are_detected() {
     for dir in [closed, flushed] {
         let text = start(&asked(), vec![dir], known()).unwrap_err().to_string();
         assert!(text.starts_with("/a is missing 1 partition (t0-0)"), "{text}");
+    }
+}
+
+#[test]
+fn a_partition_that_was_assigned_during_a_clean_shutdown_is_created() {
+    let closed = |listed: &[i32]| DirInventory {
+        was_closed: true,
+        checkpointed: listed.iter().map(|it| (partition(0, *it), Offset::ZERO)).collect(),
+        ..dir("/a", A, &[(0, 0)])
+    };
+    let beside_metadata = |listed| vec![home_of(closed(listed))];
+    let apart = |listed| vec![closed(listed), home_of(dir("/b", B, &[]))];
+    let (sole, shared) = (|| with_isr(&[&[A, A]], 2, 1), || with_isr(&[&[A, A]], 2, 2));
+    for (dirs, known) in [(beside_metadata(&[0]), sole()), (apart(&[0]), shared())] {
+        assert_eq!(start(&asked(), dirs, known).unwrap().recreate, [partition(0, 1)]);
+    }
+    for (dirs, known) in [(beside_metadata(&[0, 1]), shared()), (apart(&[0]), sole())] {
+        let text = start(&asked(), dirs, known).unwrap_err().to_string();
+        assert!(text.starts_with("/a is missing 1 partition (t0-1)"), "{text}");
     }
 }
 
