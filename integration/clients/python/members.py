@@ -11,6 +11,7 @@ from typing import Any
 
 from confluent_kafka import (
     Consumer,
+    KafkaError,
     KafkaException,
     Producer,
     ShareConsumer,
@@ -18,6 +19,8 @@ from confluent_kafka import (
 )
 
 POLL_SECONDS = 0.25
+COMMIT_ATTEMPTS = 5
+LOCAL_FAILURES = (KafkaError._TIMED_OUT, KafkaError._TRANSPORT)
 Json = dict[str, Any]
 
 
@@ -76,7 +79,14 @@ class Member(socketserver.StreamRequestHandler):
         return [TopicPartition(*partition, end) for partition, end in ends.items()]
 
     def commit(self, _: Json) -> None:
-        self.consumer.commit(offsets=self.next_offsets(), asynchronous=False)
+        # A late heartbeat response makes librdkafka reconnect, which times out a commit in flight.
+        for retries_left in reversed(range(COMMIT_ATTEMPTS)):
+            try:
+                self.consumer.commit(offsets=self.next_offsets(), asynchronous=False)
+                return
+            except KafkaException as error:
+                if error.args[0].code() not in LOCAL_FAILURES or not retries_left:
+                    raise
 
     def copy(self, request: Json) -> None:
         self.producer.begin_transaction()
