@@ -167,6 +167,7 @@ settings! {
         ottla_scrub_interval_ms: i64 = "ottla.scrub.interval.ms",
         ottla_share_partition_max_delayed_records: i32 =
             "ottla.share.partition.max.delayed.records",
+        ottla_transaction_in_doubt_resolution: String = "ottla.transaction.in.doubt.resolution",
         ottla_transactional_id_memory_bytes: i64 = "ottla.transactional.id.memory.bytes",
         ottla_unknown_logs: String = "ottla.unknown.logs",
         producer_id_expiration_check_interval_ms: i32 =

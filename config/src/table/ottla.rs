@@ -230,6 +230,15 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(1)
     .cluster_wide(),
     key(
+        "ottla.transaction.in.doubt.resolution",
+        Kind::String,
+        "What happens to a transaction whose outcome a power loss under Kafka or version 0.1.0 has \
+         left in doubt: wait, commit or abort.",
+    )
+    .default("wait")
+    .rule(Rule::OneOf(&["wait", "commit", "abort"]))
+    .cluster_wide(),
+    key(
         "ottla.transactional.id.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for the transactional ids of the cluster, divided evenly among \

@@ -19,6 +19,24 @@ use super::partition_ref::PartitionRef;
 use super::producer_ids::retire_ids;
 use super::record::{MetadataRecord, RegisterBrokerRecord, Suspect};
 
+/// The registered feature of a broker that may have lost writes under Kafka or version 0.1.0.
+const LEGACY_LOSS: &str = "ottla.legacy.loss";
+
+impl RegisterBrokerRecord {
+    /// Marks the broker as one that may have lost writes under Kafka or version 0.1.0.
+    pub fn add_legacy_loss(&mut self) {
+        self.features.push((LEGACY_LOSS.to_owned(), 1, 1));
+    }
+}
+
+impl MetadataImage {
+    /// Whether any broker may have lost writes under Kafka or version 0.1.0.
+    #[must_use]
+    pub fn has_legacy_loss(&self) -> bool {
+        self.brokers().flat_map(|it| &it.features).any(|(name, ..)| name == LEGACY_LOSS)
+    }
+}
+
 /// The condition of a replica's log when its broker starts, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogCondition {

@@ -68,6 +68,12 @@ impl MetadataImage {
         partition.has_leader() && self.recovery(topic_id, index).is_none()
     }
 
+    /// Whether a running replica has all committed records, so that the partition needs no merge.
+    #[must_use]
+    pub fn has_complete_replica(&self, topic_id: TopicId, partition: i32) -> bool {
+        self.partition_ref(topic_id, partition).is_some_and(|it| it.has_complete_replica())
+    }
+
     /// Whether no other election has followed the one that began `merge`.
     #[must_use]
     pub fn is_pending(&self, merge: &PendingMerge) -> bool {
@@ -126,9 +132,12 @@ impl PartitionRef<'_> {
 
     /// Whether pending batches may be the last copies of committed records.
     pub(super) fn needs_merge(&self) -> bool {
-        let has_complete = || self.complete_replicas().any(|id| self.is_available(id));
         self.replicas.iter().any(|id| self.has_pending_on(*id))
-            && (self.has_leader() || !has_complete())
+            && (self.has_leader() || !self.has_complete_replica())
+    }
+
+    fn has_complete_replica(&self) -> bool {
+        self.complete_replicas().any(|id| self.is_available(id))
     }
 
     /// The lineage of the logs that `replicas` have reported.

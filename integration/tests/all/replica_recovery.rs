@@ -178,6 +178,27 @@ fn a_log_that_kafka_or_an_earlier_release_left_with_a_lost_page_is_merged_at_the
 }
 
 #[test]
+fn a_merge_waits_for_its_metadata_level() {
+    let mut broker =
+        OttlaOptions::default().set("ottla.metadata.level.auto.upgrade", false).start();
+    command_output("features upgrade --feature ottla.metadata.level=4", &broker.bootstrap());
+    let mut client = RawClient::connect(broker.port()).expect("connected");
+    assert_eq!(client.create_topic(TOPIC, 1).expect("a response"), 0);
+    for _ in 0..3 {
+        client.send_batch(TOPIC, 0, 1, raw::batch(None, &["value".into()])).expect("sent");
+        client.produced().expect("a response");
+    }
+    broker.kill();
+    lose_pages(&broker.data_dir(), TOPIC, &[1]);
+    std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
+    broker.set("replica.lag.time.max.ms", 1_000);
+    broker.start_again();
+    wait_for_line("ottla features upgrade --feature ottla.metadata.level=5", || broker.log());
+    command_output("features upgrade --feature ottla.metadata.level=5", &broker.bootstrap());
+    wait_for_line("restored=1 lost=1", || broker.log());
+}
+
+#[test]
 fn an_unclean_election_merges_the_running_replicas_and_the_third_follows_them() {
     let mut cluster = cluster_with_lost_pages();
     restart_without_3(&mut cluster);

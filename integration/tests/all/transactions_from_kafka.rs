@@ -3,6 +3,7 @@
 use ottla_integration::tools::{Java, Python, or_skip};
 use ottla_integration::{KafkaProcess, OttlaOptions, OttlaProcess};
 
+use crate::cluster_faults::{command_output, wait_for_line};
 use crate::replica_recovery::lose_pages;
 use crate::transaction_coordinator::cut_last_batch;
 use crate::transactions::Client;
@@ -22,6 +23,15 @@ fn take_over(kafka: &KafkaProcess) -> OttlaProcess {
         .set("group.initial.rebalance.delay.ms", 0)
         .set("ottla.unknown.logs", "take-in")
         .start()
+}
+
+/// Waits for the warning about a transaction in doubt, and returns the arguments that it advises.
+pub(crate) fn advised_resolution(mut log: impl FnMut() -> String) -> String {
+    const WARNING: &str = "a transaction is in doubt";
+    wait_for_line(WARNING, &mut log);
+    let log = log();
+    let line = log.lines().find(|line| line.contains(WARNING)).expect("a warning");
+    line.split('`').nth(1).and_then(|it| it.strip_prefix("ottla ")).expect("a command").to_owned()
 }
 
 #[test]
@@ -88,12 +98,44 @@ fn transactions_whose_markers_kafka_lost_keep_their_outcomes() {
         [tail, busy, busy].iter().for_each(|topic| cut_last_batch(&kafka.data_dir(), topic));
     }
 
-    let _ottla = take_over(&kafka);
+    let ottla = take_over(&kafka);
     for (mut client, version, [holes, tail, busy]) in clients {
+        if version == "v1" {
+            // No surviving marker separates d from c or e, so it alone is in doubt.
+            let advice = advised_resolution(|| ottla.log());
+            command_output(&advice.replace("=commit", "=abort"), &ottla.bootstrap());
+        }
         // The new instance aborts the open transaction, but not the one before it.
         client.init("successor", version);
         client.assert_reads("read_committed", &busy, &["x"]);
         client.assert_reads("read_committed", &holes, &["a", "c", "e"]);
         client.assert_reads("read_committed", &tail, &["a", "c", "e"]);
     }
+}
+
+#[test]
+fn a_transaction_in_doubt_waits_for_the_operator() {
+    let Some((java, python)) = or_skip(Java::fetch()).zip(or_skip(Python::fetch())) else { return };
+    let settings = [("transaction.state.log.num.partitions", "1"), SETTINGS[3]];
+    let mut kafka = KafkaProcess::start(java, &settings);
+    let mut client = Client::start(python.program("confluent.py"), &kafka.bootstrap(), &["t"]);
+    client.init("main", "main");
+    for (value, end) in [("a", "commit"), ("b", "abort"), ("c", "commit")] {
+        client.write("main", &["t"], value);
+        client.step("main", end);
+    }
+    client.assert_reads("read_committed", "t", &["a", "c"]);
+    kafka.kill();
+    // The marker and the decision of a, and the index.
+    lose_pages(&kafka.data_dir(), "t", &[1]);
+    lose_pages(&kafka.data_dir(), "__transaction_state", &[2]);
+    std::fs::remove_file(kafka.data_dir().join("t-0/00000000000000000000.txnindex")).unwrap();
+
+    let mut ottla = take_over(&kafka);
+    let advice = advised_resolution(|| ottla.log());
+    ottla.crash();
+    let offline = command_output("topics --describe --unavailable-partitions", &ottla.bootstrap());
+    assert!(offline.contains("Topic: t\t"), "{offline}");
+    command_output(&advice, &ottla.bootstrap());
+    client.assert_reads("read_committed", "t", &["a", "c"]);
 }

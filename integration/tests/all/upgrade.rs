@@ -19,6 +19,9 @@ use crate::cluster_status::{of_nodes, wait_for_status};
 use crate::features::metadata_level;
 use crate::offsets_topic::{commit_end_offsets, wait_for_committed_offset};
 use crate::replica_recovery::{cut_power, lose_pages};
+use crate::transaction_coordinator::cut_last_batch;
+use crate::transactions::Client;
+use crate::transactions_from_kafka::advised_resolution;
 
 /// The topic that is written throughout.
 const LOADED: &str = "loaded";
@@ -264,4 +267,38 @@ fn a_merge_waits_for_the_last_node_to_start_with_the_new_version() {
     wait_for_line("waiting for all nodes to be upgraded", || cluster.node(1).log());
     cluster.start_again(&[3]);
     wait_for_line("restored=1 lost=1", || cluster.node(1).log());
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
+fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() {
+    const STATE: &str = "__transaction_state";
+    let Some(python) = tools::or_skip(tools::Python::fetch()) else { return };
+    let options = replicated().set("transaction.state.log.num.partitions", 1);
+    let mut cluster = OttlaCluster::start(3, &options.binary(previous_release()));
+    let bootstrap = cluster.bootstrap();
+    command_output(&format!("topics --create --topic {LOADED} --replication-factor 3"), &bootstrap);
+    let mut client = Client::start(python.program("confluent.py"), &bootstrap, &[]);
+    client.init("main", "main");
+    for (value, end) in [("a", "commit"), ("b", "abort"), ("c", "commit")] {
+        client.write("main", &[LOADED], value);
+        client.step("main", end);
+    }
+    client.assert_reads("read_committed", LOADED, &["a", "c"]);
+    let completed = || command_output("transactions describe --transactional-id main", &bootstrap);
+    wait_for_line("CompleteCommit", completed);
+    cut_power(&mut cluster, &[1, 2, 3]);
+    for id in 1..=3 {
+        // The partition ends with the records of b, and the coordinator with the decision of c.
+        let data = cluster.node(id).data_dir();
+        [LOADED, LOADED, LOADED, STATE].iter().for_each(|topic| cut_last_batch(&data, topic));
+        cluster.node(id).set_binary(None);
+    }
+    cluster.start_again(&[1, 2, 3]);
+    let logs = || (1..=3).map(|id| cluster.node(id).log()).collect();
+    command_output(&advised_resolution(logs).replace("=commit", "=abort"), &bootstrap);
+    client.init("successor", "main");
+    client.write("successor", &[LOADED], "d");
+    client.step("successor", "commit");
+    client.assert_reads("read_committed", LOADED, &["a", "d"]);
 }

@@ -276,8 +276,8 @@ fn log_partitions(event: Event, affected: &Affected, is_active: bool) {
             count,
             partitions,
             "partitions wait for a broker that may have records the others lack: start it, or \
-             give those records up with `ottla leader-election --election-type unclean \
-             --all-topic-partitions`"
+             give those records up with `ottla leader-election --election-type unclean --topic \
+             TOPIC --partition NUMBER` for each"
         ),
         Event::ReassignmentStarted => {
             report!(is_active, info, count, partitions, "reassignment started");

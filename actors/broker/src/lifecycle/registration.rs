@@ -111,6 +111,9 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
     if node.settings.cordoned_log_dirs == node.settings.log_dirs {
         record.cordon();
     }
+    if node.storage.dirs().iter().any(|dir| dir.log_dir().has_legacy_loss()) {
+        record.add_legacy_loss();
+    }
     if serves(node) { record } else { record.controller_only() }
 }
 

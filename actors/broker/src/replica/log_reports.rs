@@ -36,8 +36,6 @@ pub(super) struct LogReporter {
     controller: ControllerHandle,
     /// How long to wait for an absent replica that was complete: `replica.lag.time.max.ms`.
     max_lag_ms: u64,
-    /// Whether the metadata level rises as soon as all nodes are upgraded.
-    upgrades_level: bool,
     /// When this process saw its own registration.
     registered_ms: Option<u64>,
     is_running: Rc<Cell<bool>>,
@@ -52,7 +50,6 @@ impl LogReporter {
             partitions: Arc::clone(&handles.partitions),
             controller: handles.controller.clone(),
             max_lag_ms: handles.settings.replica_lag_time_max_ms.unsigned_abs(),
-            upgrades_level: handles.settings.ottla_metadata_level_auto_upgrade,
             registered_ms: None,
             is_running: Rc::default(),
         }
@@ -80,7 +77,7 @@ impl LogReporter {
 
     /// Reports until the newest image needs nothing more from this broker.
     async fn run(self) {
-        let mut logged = BTreeSet::new();
+        let (mut logged, mut has_logged_level) = (BTreeSet::new(), false);
         loop {
             let image = self.image.load_full();
             let mut requests = image.report_requests(self.broker);
@@ -90,7 +87,12 @@ impl LogReporter {
             }
             requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
             let mut reports = self.read_logs(requests).await;
-            reports.retain(|report| !self.waits_for_level(&image, report, &mut logged));
+            let held = reports.extract_if(.., |report| needs_level(&image, report)).last();
+            if let Some(report) = held.filter(|_| !has_logged_level && self.waited_ms() >= GRACE_MS)
+            {
+                has_logged_level = true;
+                log_level_wait(&image, &report.request);
+            }
             let has_news = is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
             if has_news {
@@ -118,27 +120,6 @@ impl LogReporter {
         waited_ms < limit_ms
     }
 
-    /// Whether to hold back a report whose pending batches the metadata level would drop. A cluster
-    /// that restarts with a new version reaches that level only when its last node registers.
-    fn waits_for_level(
-        &self,
-        image: &MetadataImage,
-        report: &LogReport,
-        logged: &mut BTreeSet<BrokerId>,
-    ) -> bool {
-        let waits = self.upgrades_level
-            && image.metadata_level() < MetadataLevel::LOG_MERGE
-            && report.log.as_ref().is_some_and(|log| !log.pending.is_empty())
-            && self.waited_ms() < self.max_lag_ms;
-        if waits && self.waited_ms() >= GRACE_MS && logged.insert(self.broker) {
-            tracing::warn!(
-                limit_ms = self.max_lag_ms,
-                "merging logs after a power loss is waiting for all nodes to be upgraded"
-            );
-        }
-        waits
-    }
-
     fn waited_ms(&self) -> u64 {
         self.registered_ms.map_or(0, |since| monotonic_ms() - since)
     }
@@ -153,5 +134,25 @@ impl LogReporter {
             Some(LogReport { request, log })
         };
         join_all(requests.into_iter().map(read)).await.into_iter().flatten().collect()
+    }
+}
+
+/// Whether to hold back a report whose pending batches the metadata level would drop.
+fn needs_level(image: &MetadataImage, LogReport { request, log }: &LogReport) -> bool {
+    image.metadata_level() < MetadataLevel::LOG_MERGE
+        && log.as_ref().is_some_and(|log| !log.pending.is_empty())
+        && !image.has_complete_replica(request.topic_id, request.partition.partition)
+        && !image.allows_unclean(request.topic_id, request.partition.partition)
+}
+
+fn log_level_wait(image: &MetadataImage, ReportRequest { partition, .. }: &ReportRequest) {
+    if let Err(reason) = image.require_level(MetadataLevel::LOG_MERGE, "merges") {
+        tracing::warn!(
+            %partition,
+            "a merge after a power loss is waiting for all nodes to be upgraded ({reason}); \
+             `ottla configs --alter --topic {} --add-config unclean.leader.election.enable=true` \
+             gives up the records behind the lost page",
+            partition.topic
+        );
     }
 }

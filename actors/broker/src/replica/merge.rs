@@ -58,13 +58,16 @@ enum Unavailable {
     Replica(BrokerId),
     /// The response of a transaction coordinator.
     Coordinator,
+    /// The operator's choice for a transaction in doubt.
+    Resolution,
 }
 
 /// The state of a merge's transactions in doubt, which outlasts an attempt.
 struct Doubts {
     /// `None` until they have been searched for, which may read two segments.
     found: Option<Vec<TransactionInDoubt>>,
-    awaits_coordinators: bool,
+    /// Whether the merge waits for an unknown outcome, instead of aborting the transaction.
+    awaits_outcomes: bool,
 }
 
 impl Merger {
@@ -96,11 +99,11 @@ impl Merger {
     }
 
     /// Retries a merge until it is complete or no longer pending. Only
-    /// `unclean.leader.election.enable` limits the wait for a replica or a coordinator.
+    /// `unclean.leader.election.enable` limits the wait.
     async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
         let (mut deadline_ms, mut backoff) = (None, MIN_BACKOFF);
-        let mut doubts = Doubts { found: None, awaits_coordinators: merge.may_lack_aborts };
+        let mut doubts = Doubts { found: None, awaits_outcomes: merge.may_lack_aborts };
         while let Err(unavailable) = self.merge(&merge, &mut doubts).await {
             if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
                 deadline_ms = None;
@@ -111,7 +114,9 @@ impl Merger {
                         merge.sources.retain(|id| *id != source);
                         (merge.is_unclean, merge.may_lack_committed) = (true, true);
                     }
-                    Unavailable::Coordinator => doubts.awaits_coordinators = false,
+                    Unavailable::Coordinator | Unavailable::Resolution => {
+                        doubts.awaits_outcomes = false;
+                    }
                 }
             }
             sleep(backoff).await;
@@ -149,8 +154,7 @@ impl Merger {
         self.apply(merge, FollowerAction::Merge(Box::new(merge.clone()), committed)).await
     }
 
-    /// The last offsets of the transactions in doubt that the partition or their coordinators show
-    /// to be committed.
+    /// The last offsets of the transactions in doubt that are to be committed.
     async fn find_committed(
         &self,
         merge: &PendingMerge,
@@ -161,14 +165,17 @@ impl Merger {
             let found = partitions.in_doubt(&merge.partition, Some(merge)).await;
             doubts.found = Some(found.map_err(|_| Unavailable::Replica(*broker_id))?);
         }
-        let (known, unknown): (Vec<_>, _) =
-            doubts.found.iter().flatten().cloned().partition(|it| it.is_committed);
-        let mut committed = match transactions.committed_among(&merge.partition, &unknown).await {
-            None if doubts.awaits_coordinators => return Err(Unavailable::Coordinator),
-            committed => committed.unwrap_or_default(),
+        let found = doubts.found.as_deref().unwrap_or_default();
+        let outcomes = match transactions.outcomes(&merge.partition, found).await {
+            None if doubts.awaits_outcomes => return Err(Unavailable::Coordinator),
+            None => found.iter().map(|it| it.is_committed).collect(),
+            Some(outcomes) => outcomes,
         };
-        committed.extend(known.iter().map(|it| it.last_offset));
-        Ok(committed)
+        if doubts.awaits_outcomes && outcomes.contains(&None) {
+            return Err(Unavailable::Resolution);
+        }
+        let committed = found.iter().zip(outcomes).filter(|(_, outcome)| *outcome == Some(true));
+        Ok(committed.map(|(it, _)| it.last_offset).collect())
     }
 
     /// Copies the pending batches of `source` that this replica lacks.
@@ -272,6 +279,15 @@ fn gives_up(image: &MetadataImage, merge: &PendingMerge, unavailable: Unavailabl
                 %partition,
                 "cannot ask the coordinators about transactions whose markers may be lost; {action}"
             );
+        }
+        Unavailable::Resolution => {
+            let action = match gives_up {
+                true => "aborting them".to_owned(),
+                false => {
+                    format!("set ottla.transaction.in.doubt.resolution; {election} aborts them")
+                }
+            };
+            tracing::warn!(%partition, "cannot merge a log with transactions in doubt; {action}");
         }
     }
     gives_up

@@ -67,7 +67,7 @@ fn describe(reply: Response) -> TransactionState {
     let transaction = match reply {
         Response::Described(transaction) => transaction,
         Response::Committed(committed) => {
-            let field = committed.and_then(|it| Some((COMMITTED_TAG, encode_committed(&it)?)));
+            let field = committed.map(|it| (COMMITTED_TAG, encode_committed(it)));
             return TransactionState::default()
                 .with_unknown_tagged_fields(field.into_iter().collect());
         }

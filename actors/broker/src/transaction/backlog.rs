@@ -45,8 +45,9 @@ impl Backlog {
         self.markers.fetch_add(count, Ordering::Relaxed);
         self.since.lock().insert(number, monotonic_ms());
         let (backlog, unwritten, repeat) = (Arc::clone(self), count.into(), OnceLock::new());
-        let bounds = Mutex::default();
-        let order = Arc::new(Order { markers, from, number, unwritten, bounds, repeat, backlog });
+        let (bounds, resolution) = Default::default();
+        let order = Order { markers, from, number, unwritten, bounds, resolution, repeat, backlog };
+        let order = Arc::new(order);
         if !order.bumps_epoch() {
             let id = Arc::clone(&order.markers.transactional_id);
             let earlier = self.latest.lock().insert(id, Arc::downgrade(&order));
@@ -77,6 +78,8 @@ pub(super) struct Order {
     number: u64,
     unwritten: AtomicU64,
     bounds: Mutex<Vec<(TopicPartition, MarkerBound)>>,
+    /// Whether the operator has chosen to commit the transaction, if it was in doubt.
+    resolution: OnceLock<bool>,
     /// The order for the same markers after a reload, which must not end before this one.
     repeat: OnceLock<Arc<Self>>,
     backlog: Arc<Backlog>,
@@ -94,8 +97,13 @@ impl Order {
             producer_id: self.markers.producer.id,
             producer_epoch: self.markers.producer.epoch,
             coordinator_epoch: self.from.epoch().0,
-            commit: self.markers.commit,
+            commit: *self.resolution.get().unwrap_or(&self.markers.commit),
         }
+    }
+
+    /// Sets the outcome of a transaction in doubt. The first choice holds for all its partitions.
+    pub(super) fn resolve(&self, commit: bool) {
+        self.resolution.get_or_init(|| commit);
     }
 
     /// Whether the producer's next transaction has the epoch of these markers.

@@ -1,5 +1,6 @@
 //! Finds the coordinator of a transactional id, and calls those of this broker.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use ottla_coordinator::transaction::{
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, Bug, ProducerId, TopicPartition};
+use parking_lot::Mutex;
 
 use super::service::TransactionService;
 use super::writes::RemoteAdds;
@@ -56,6 +58,8 @@ pub(super) struct Shared {
     producer_ids: ProducerIds,
     actors_started: Once,
     has_logged_level: AtomicBool,
+    /// The transactions in doubt that have been logged. Only inherited ones can be in doubt.
+    pub(super) logged_doubts: Mutex<BTreeSet<(TopicPartition, ProducerId)>>,
     /// The limit that the coordinators were last told of.
     max_batch_bytes: AtomicUsize,
 }
@@ -69,6 +73,7 @@ impl TransactionsHandle {
             producer_ids: ProducerIds::default(),
             actors_started: Once::new(),
             has_logged_level: AtomicBool::new(false),
+            logged_doubts: Mutex::default(),
             max_batch_bytes: AtomicUsize::new(0),
         }))
     }

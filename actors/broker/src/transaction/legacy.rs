@@ -1,52 +1,157 @@
-//! Keeps a marker from ending another transaction than its own, after a power loss under Kafka or
-//! version 0.1.0. The partition may have lost the marker of an earlier transaction, and the
-//! coordinator the start of a later one.
+//! Decides the transactions that a power loss under Kafka or version 0.1.0 has left in doubt. A
+//! partition may have lost the marker of one transaction, and the coordinator the start of another.
 //!
-//! Before transaction version 2 nothing but timestamps tells the two transactions apart, so this
-//! works only on a single broker.
+//! Before transaction version 2 nothing but timestamps tells a producer's transactions apart, and
+//! only those of a single broker can be compared. Where the logs allow both outcomes, the operator
+//! chooses.
 
-use ottla_coordinator::transaction::{Committed, Producer, TransactionalId};
-use ottla_runtime::ReplyPort;
-use ottla_wire::base::TopicPartition;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_coordinator::transaction::{Decision, ListFilter, Producer, TransactionalId};
+use ottla_log::storage::TransactionInDoubt;
+use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
+use ottla_runtime::sleep;
+use ottla_wire::base::{ProducerId, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::TransactionsHandle;
-use super::markers::write_local;
+use super::backlog::Order;
+use super::lookup::PRODUCERS_PER_LOOKUP;
+use super::markers::write_and_wait;
 
-/// Ends the open transaction in `partition` if it has another outcome than `next`, the marker for a
-/// decision of `id` at `decided_ms`. Returns `None` if that has to be tried again.
-pub(super) async fn end_other_transaction(
-    transactions: &TransactionsHandle,
-    id: &TransactionalId,
-    partition: &TopicPartition,
-    next: Marker,
-    decided_ms: i64,
-) -> Option<()> {
-    let host = &transactions.0.host;
-    let open = host.partitions.in_doubt(partition, None).await.ok()?;
-    let Some(open) = open.iter().find(|it| it.producer_id == next.producer_id) else {
-        return Some(());
-    };
-    let producer = Producer { id: open.producer_id, epoch: open.producer_epoch };
-    let outcome = match transactions.committed_anywhere(id, producer, partition).await? {
-        Some(Committed::Epoch) => Some(true),
-        Some(Committed::Periods(periods)) => periods.is_committed(&open.follows),
-        Some(Committed::Range(_)) | None => None,
-    };
-    // A transaction that follows the marker of this decision has no decision on record.
-    let may_be_later = open.follows_loss || decided_ms <= *open.follows.start();
-    let outcome = outcome.or(may_be_later.then_some(false));
-    let Some(commit) = outcome.filter(|commit| *commit != next.commit) else { return Some(()) };
-    let marker = Marker { producer_epoch: producer.epoch, commit, ..next };
-    let (reply, written) = ReplyPort::oneshot();
-    write_local(&host.partitions, &host.groups, partition, marker, false, |result| {
-        reply.send(result.ok());
-    });
-    written.await?;
-    tracing::warn!(
-        %partition, transactional_id = ?id, last_offset = %open.last_offset,
-        "{} a transaction whose marker or decision was lost under Kafka or version 0.1.0",
-        if commit { "committed" } else { "aborted" }
-    );
-    Some(())
+/// The pause before a marker that waits for the operator searches its partition again.
+const SEARCH_BACKOFF: Duration = Duration::from_secs(2);
+
+impl TransactionsHandle {
+    /// Returns whether each of a merge's `transactions` was committed, as far as that is known or
+    /// the operator has chosen. Returns `None` if a coordinator gave no valid answer.
+    pub(crate) async fn outcomes(
+        &self,
+        partition: &TopicPartition,
+        transactions: &[TransactionInDoubt],
+    ) -> Option<Vec<Option<bool>>> {
+        let has_coordinators = self.0.host.image.load().topic(TRANSACTION_STATE).is_some();
+        let mut outcomes = Vec::new();
+        for transactions in transactions.chunks(PRODUCERS_PER_LOOKUP) {
+            let unknown = transactions.iter().filter(|it| it.is_committed != Some(true));
+            let unknown: BTreeSet<_> = unknown.map(|it| it.producer_id).collect();
+            let mut ids = Default::default();
+            if has_coordinators && !unknown.is_empty() {
+                let (producer_ids, includes_replaced) = (Some(unknown), true);
+                let filter = ListFilter { producer_ids, includes_replaced, ..Default::default() };
+                ids = self.list_everywhere(filter).await?;
+            }
+            for it in transactions {
+                let decision = match ids.get(&it.producer_id) {
+                    Some(id) if it.is_committed != Some(true) => {
+                        self.decision(id, partition, it).await?
+                    }
+                    _ => Decision::Ambiguous,
+                };
+                // An entry of the transaction index may be that of a truncated abort.
+                outcomes.push(match (it.is_committed, decision) {
+                    (Some(true), _) | (None, Decision::Commit) => Some(true),
+                    (Some(false), Decision::Absent | Decision::Ambiguous) => Some(false),
+                    (_, Decision::Abort) => Some(false),
+                    (None, Decision::Absent) if !it.may_have_commit => Some(false),
+                    _ => self.resolution(partition, it.producer_id),
+                });
+            }
+        }
+        Some(outcomes)
+    }
+
+    async fn decision(
+        &self,
+        id: &TransactionalId,
+        partition: &TopicPartition,
+        it: &TransactionInDoubt,
+    ) -> Option<Decision> {
+        let producer = Producer { id: it.producer_id, epoch: it.producer_epoch };
+        let committed = self.committed_anywhere(id, producer, partition).await?;
+        Some(committed.map_or(Decision::Ambiguous, |known| known.decision(&it.follows)))
+    }
+
+    /// Whether the operator has chosen to commit the transactions in doubt; `None`, with a warning
+    /// about that of `producer_id`, while they wait.
+    fn resolution(&self, partition: &TopicPartition, producer_id: ProducerId) -> Option<bool> {
+        match self.0.host.dynamic.load().ottla_transaction_in_doubt_resolution.as_str() {
+            "commit" => return Some(true),
+            "abort" => return Some(false),
+            _ => {}
+        }
+        if self.0.logged_doubts.lock().insert((partition.clone(), producer_id)) {
+            tracing::warn!(
+                %partition, %producer_id,
+                "a transaction is in doubt, because its marker or its decision may have been lost \
+                 under Kafka or version 0.1.0; it waits for `ottla configs --alter --entity-type \
+                 brokers --entity-default --add-config \
+                 ottla.transaction.in.doubt.resolution=commit`, or the same with abort"
+            );
+        }
+        None
+    }
+
+    /// Whether the marker of `order` must wait for the operator. It does if it is an inherited
+    /// commit from a log that all replicas may have lost the end of, because `partition` may then
+    /// have another transaction of the producer open.
+    pub(super) fn holds_back(
+        &self,
+        image: &MetadataImage,
+        order: &Order,
+        partition: &TopicPartition,
+    ) -> bool {
+        let producer_id = order.markers.producer.id;
+        let is_in_doubt = order.markers.legacy_decision_ms.is_some()
+            && order.markers.commit
+            && producer_id < image.min_producer_id()
+            && image.has_legacy_loss()
+            && !self.has_one_clock(partition);
+        if is_in_doubt {
+            let Some(commit) = self.resolution(partition, producer_id) else { return true };
+            order.resolve(commit);
+        }
+        false
+    }
+
+    /// On a single broker, ends the open transaction in `partition` if it has another outcome than
+    /// `next`, the marker for a decision of `id` at `decided_ms`. Returns `None` if that has to be
+    /// tried again.
+    pub(super) async fn end_other_transaction(
+        &self,
+        id: &TransactionalId,
+        partition: &TopicPartition,
+        next: Marker,
+        decided_ms: i64,
+    ) -> Option<()> {
+        let open = self.0.host.partitions.in_doubt(partition, None).await.ok()?;
+        let Some(open) = open.iter().find(|it| it.producer_id == next.producer_id) else {
+            return Some(());
+        };
+        let commit = match self.decision(id, partition, open).await? {
+            Decision::Commit => Some(true),
+            Decision::Abort | Decision::Absent => Some(false),
+            // A transaction that follows the marker of this decision has no decision on record.
+            _ if !next.commit || decided_ms <= *open.follows.start() => Some(false),
+            _ if self.0.host.image.load().has_legacy_loss() => {
+                self.resolution(partition, open.producer_id)
+            }
+            _ => Some(true),
+        };
+        let Some(commit) = commit else {
+            sleep(SEARCH_BACKOFF).await;
+            return None;
+        };
+        if commit != next.commit {
+            let marker = Marker { producer_epoch: open.producer_epoch, commit, ..next };
+            write_and_wait(&self.0.host, partition, marker).await?;
+            tracing::warn!(
+                %partition, transactional_id = ?id, last_offset = %open.last_offset,
+                "{} a transaction whose marker or decision was lost under Kafka or version 0.1.0",
+                if commit { "committed" } else { "aborted" }
+            );
+        }
+        Some(())
+    }
 }

@@ -3,7 +3,7 @@
 //!
 //! Each returns `None` if a coordinator gave no valid answer; the caller tries again later.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    CommitRange, Committed, InitProducer, ListFilter, Listing, MarkerBound, Producer, Request,
-    Response, TransactionState, TransactionalId,
+    CommitRange, Committed, Decision, InitProducer, ListFilter, Listing, MarkerBound, Producer,
+    Request, Response, TransactionState, TransactionalId,
 };
-use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
@@ -29,8 +28,12 @@ use crate::coordinator::coordinator_of;
 const COORDINATORS_TAG: i32 = 1_000;
 
 /// The tagged field of DescribeTransactions that asks what a producer has [`Committed`] in a
-/// partition, and that holds it in the response: a range, or nothing for the whole epoch.
+/// partition, and that holds it in the response: a range, an index into [`DECISIONS`], or nothing
+/// for the whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
+
+const DECISIONS: [Decision; 4] =
+    [Decision::Commit, Decision::Abort, Decision::Absent, Decision::Ambiguous];
 
 /// The most producers that one request to the coordinators asks about.
 pub(super) const PRODUCERS_PER_LOOKUP: usize = 1_000;
@@ -55,23 +58,30 @@ pub(crate) fn requested_commits(
     Some((producer, TopicPartition::new(field.text().ok()??, field.i32().ok()?)))
 }
 
-/// Returns `None` for periods, which mean nothing by the clock of another broker.
-pub(crate) fn encode_committed(committed: &Committed) -> Option<Bytes> {
+/// Drops the times, which mean nothing by the clock of another broker.
+pub(crate) fn encode_committed(committed: Committed) -> Bytes {
     let mut field = Writer::default();
-    match committed {
-        Committed::Epoch => {}
+    match committed.untimed() {
         Committed::Range(range) => {
             field.i64(range.start.0);
             range.end.write(&mut field);
         }
-        Committed::Periods(_) => return None,
+        Committed::Untimed(decision) => {
+            return (0..).zip(DECISIONS).filter(|it| it.1 == decision).map(|it| it.0).collect();
+        }
+        Committed::Epoch | Committed::Periods(_) => {}
     }
-    Some(field.into())
+    field.into()
 }
 
 fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
     if field.is_empty() {
         return Ok(Committed::Epoch);
+    }
+    if let [index] = field
+        && let Some(decision) = DECISIONS.get(usize::from(*index))
+    {
+        return Ok(Committed::Untimed(*decision));
     }
     let mut field = Reader::<FieldError>::new(field);
     let start = Offset(field.i64()?);
@@ -171,12 +181,11 @@ impl TransactionsHandle {
         let host = &self.0.host;
         let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
         if broker == host.broker_id {
-            let is_usable =
-                |it: &_| !matches!(it, Committed::Periods(_)) || self.has_one_clock(partition);
+            let has_one_clock = self.has_one_clock(partition);
             let (transactional_id, partition) = (Arc::clone(id), partition.clone());
             let request = Request::Committed { transactional_id, producer, partition };
             let Response::Committed(it) = self.ask(request.into()).await else { return None };
-            return Some(it.filter(is_usable));
+            return Some(if has_one_clock { it } else { it.map(Committed::untimed) });
         }
         let mut field = Writer::default();
         field.i64(producer.id.0);
@@ -198,37 +207,6 @@ impl TransactionsHandle {
         data.zip(image.topic(TRANSACTION_STATE)).is_some_and(|(data, topic)| {
             data.replicas == own && topic.partitions.iter().all(|it| it.replicas == own)
         })
-    }
-
-    /// Returns the last offsets of those `transactions` of `partition` that the coordinators show
-    /// to be committed.
-    pub(crate) async fn committed_among(
-        &self,
-        partition: &TopicPartition,
-        transactions: &[TransactionInDoubt],
-    ) -> Option<BTreeSet<Offset>> {
-        let mut committed = BTreeSet::new();
-        if self.0.host.image.load().topic(TRANSACTION_STATE).is_none() {
-            return Some(committed);
-        }
-        for transactions in transactions.chunks(PRODUCERS_PER_LOOKUP) {
-            let producer_ids = Some(transactions.iter().map(|it| it.producer_id).collect());
-            let filter = ListFilter { producer_ids, includes_replaced: true, ..Default::default() };
-            let ids = self.list_everywhere(filter).await?;
-            for it in transactions {
-                let Some(id) = ids.get(&it.producer_id) else { continue };
-                let producer = Producer { id: it.producer_id, epoch: it.producer_epoch };
-                let is_committed = match self.committed_anywhere(id, producer, partition).await? {
-                    Some(Committed::Epoch) => true,
-                    Some(Committed::Periods(periods)) => {
-                        periods.is_committed(&it.follows) == Some(true)
-                    }
-                    Some(Committed::Range(_)) | None => false,
-                };
-                committed.extend(is_committed.then_some(it.last_offset));
-            }
-        }
-        Some(committed)
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.
@@ -275,5 +253,15 @@ mod tests {
         list_request(&ListFilter::default(), &[7, 3]).encode(&mut body, 0).unwrap();
         let request = decode(&mut body.freeze(), 0).unwrap();
         assert_eq!(requested_coordinators(&request), Some(vec![3, 7]));
+    }
+
+    #[test]
+    fn the_sender_decodes_what_is_committed() {
+        for committed in DECISIONS.map(Committed::Untimed).into_iter().chain([Committed::Epoch]) {
+            assert_eq!(
+                decode_committed(&encode_committed(committed.clone())).ok(),
+                Some(committed)
+            );
+        }
     }
 }

@@ -26,7 +26,6 @@ use ottla_wire::base::{BrokerId, Bug, HashMap, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
-use super::legacy::end_other_transaction;
 use super::{TransactionHost, TransactionsHandle, wire_topic};
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
@@ -71,7 +70,6 @@ pub(super) fn start(transactions: &TransactionsHandle, addr: &SenderAddr) {
     let core = host.supervisor.cores().count() - 1;
     let child = Child::new("marker sender", core, LastResort::KeepTrying, move |ctx, notice| {
         MarkerSender {
-            host: Arc::clone(&own.0.host),
             transactions: own.clone(),
             addr: Arc::new(ctx.address()),
             destinations: BTreeMap::new(),
@@ -127,6 +125,19 @@ pub(crate) fn write_local(
     let reply = ReplyPort::new(|reply: AppendReply| done(reply.map(drop).map_err(|it| it.code)));
     let append = Append::marker(marker, bumps_epoch, ATTEMPT_TIMEOUT_MS, reply);
     partitions.send_or(partition, append, PartitionError::LEADER_UNKNOWN);
+}
+
+/// Like [`write_local`], for a marker that no coordinator has ordered; `None` if it failed.
+pub(super) async fn write_and_wait(
+    host: &TransactionHost,
+    partition: &TopicPartition,
+    marker: Marker,
+) -> Option<()> {
+    let (reply, written) = ReplyPort::oneshot();
+    write_local(&host.partitions, &host.groups, partition, marker, false, |result| {
+        reply.send(result.ok().map(drop));
+    });
+    written.await
 }
 
 /// Sent by a transaction coordinator to the marker sender, with `tell`, once a decision is
@@ -188,7 +199,6 @@ struct Destination {
 /// Runs on the last core, owned by the supervisor; never blocks. After a restart the coordinators
 /// send their orders again.
 pub(super) struct MarkerSender {
-    host: Arc<TransactionHost>,
     transactions: TransactionsHandle,
     addr: Arc<Addr<Self>>,
     destinations: BTreeMap<Lane, Destination>,
@@ -206,7 +216,7 @@ impl Handler<SendMarkers> for MarkerSender {
     type Result = ();
 
     fn handle(&mut self, SendMarkers(order): SendMarkers, ctx: &mut Context<Self>) {
-        let (image, now) = (self.host.image.load_full(), monotonic_ms());
+        let (image, now) = (self.transactions.0.host.image.load_full(), monotonic_ms());
         for partition in order.markers.partitions.iter() {
             let delivery = Delivery {
                 order: Arc::clone(&order),
@@ -243,14 +253,18 @@ impl MarkerSender {
         if !delivery.order.is_current() {
             return;
         }
+        let host = &self.transactions.0.host;
         let partition = image.partition(&delivery.partition.topic, delivery.partition.partition);
-        delivery.missing_since_ms = (partition.is_none() && self.host.has_lease())
+        delivery.missing_since_ms = (partition.is_none() && host.has_lease())
             .then(|| delivery.missing_since_ms.unwrap_or(now));
         if delivery.missing_since_ms.is_some_and(|since| now - since >= DELETED_AFTER_MS) {
             return delivery.order.count_written(delivery.partition, None);
         }
+        if self.transactions.holds_back(image, &delivery.order, &delivery.partition) {
+            return self.retry_later(now, delivery);
+        }
         match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
-            Some(leader) if leader == self.host.broker_id => self.send_local(delivery),
+            Some(leader) if leader == host.broker_id => self.send_local(delivery),
             Some(broker) => {
                 let is_synced = !(delivery.order.bumps_epoch() && delivery.order.marker().commit);
                 let destination = self.destinations.entry(Lane { broker, is_synced }).or_default();
@@ -275,14 +289,14 @@ impl MarkerSender {
         let decided_ms = order.markers.legacy_decision_ms;
         let Some(decided_ms) = decided_ms.filter(|_| self.transactions.has_one_clock(&partition))
         else {
-            let TransactionHost { partitions, groups, .. } = &*self.host;
+            let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
             return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
         };
         let transactions = self.transactions.clone();
         actix_rt::spawn(async move {
             let TransactionHost { partitions, groups, .. } = &*transactions.0.host;
             let id = &order.markers.transactional_id;
-            match end_other_transaction(&transactions, id, &partition, marker, decided_ms).await {
+            match transactions.end_other_transaction(id, &partition, marker, decided_ms).await {
                 Some(()) => write_local(partitions, groups, &partition, marker, bumps_epoch, done),
                 None => done(Err(ResponseError::NotLeaderOrFollower)),
             }
@@ -307,7 +321,7 @@ impl MarkerSender {
 
     fn retry_due(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
-        let (image, now) = (self.host.image.load_full(), monotonic_ms());
+        let (image, now) = (self.transactions.0.host.image.load_full(), monotonic_ms());
         while let Some(delivery) = self.retries.next_due(now) {
             self.route(now, &image, delivery);
         }
@@ -326,7 +340,7 @@ impl MarkerSender {
                 *in_flight += 1;
                 let addr = Arc::clone(&self.addr);
                 let timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS.into());
-                self.host.brokers.send(
+                self.transactions.0.host.brokers.send(
                     lane.broker,
                     1..=1,
                     request(&batch),

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{
-    Committed, ListFilter, Producer, TransactionState, TransactionalId,
+    Committed, Decision, ListFilter, Producer, TransactionState, TransactionalId,
 };
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::lookup::PRODUCERS_PER_LOOKUP;
-use super::markers::write_local;
+use super::markers::write_and_wait;
 use super::{TransactionHost, TransactionsHandle};
 use crate::controller::CONTROL_CORE;
 use crate::partition::messages::{DescribeProducers, EpochEnd};
@@ -204,11 +204,7 @@ async fn end_if_hanging(
         coordinator_epoch: suspect.coordinator_epoch.max(0),
         commit,
     };
-    let (reply, written) = ReplyPort::oneshot();
-    write_local(&host.partitions, &host.groups, partition, marker, false, |result| {
-        reply.send(result.ok())
-    });
-    written.await?;
+    write_and_wait(&host, partition, marker).await?;
     tracing::warn!(
         %partition,
         transactional_id = ?id,
@@ -230,14 +226,16 @@ async fn was_committed(
     let Open { partition, producer, first_offset, last_offset, .. } = open;
     let partitions = &transactions.0.host.partitions;
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
-        Some(Committed::Epoch) => return Some(true),
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
-        Some(Committed::Periods(periods)) => {
-            let open = partitions.in_doubt(partition, None).await.ok()?;
-            let own = open.iter().find(|it| it.last_offset == *last_offset)?;
-            return Some(periods.is_committed(&own.follows) == Some(true));
+        Some(Committed::Range(_)) | None => return Some(false),
+        Some(committed) => {
+            let mut follows = i64::MIN..=i64::MAX;
+            if matches!(committed, Committed::Periods(_)) {
+                let open = partitions.in_doubt(partition, None).await.ok()?;
+                follows = open.into_iter().find(|it| it.last_offset == *last_offset)?.follows;
+            }
+            return Some(committed.decision(&follows) == Decision::Commit);
         }
-        _ => return Some(false),
     };
     // Records of a later leader epoch were written after the marker, whatever their offsets.
     let (reply, epoch_end) = ReplyPort::oneshot();

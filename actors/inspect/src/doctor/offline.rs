@@ -61,7 +61,8 @@ fn report(cause: &Cause, partitions: &[TopicPartition], section: &mut Section) {
     let Some(id) = ids.first() else {
         let what = format!("is offline: it has no leader although its brokers run{also}");
         let advice = "check the logs of the brokers that host it: a log directory may have failed, \
-                      or a merge after a power loss may be waiting for another partition or node";
+                      or a merge after a power loss may be waiting for another partition, for the \
+                      upgrade of a node, or for ottla.transaction.in.doubt.resolution";
         return section.add(Severity::Error, first.to_string(), what, advice);
     };
     let brokers = format!("broker{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", "));

@@ -225,4 +225,6 @@ pub enum Committed {
     Range(CommitRange),
     /// Those of some periods. That is all that Kafka's records show before version 2.
     Periods(Periods),
+    /// What periods show of any transaction of the epoch, without comparing times.
+    Untimed(super::Decision),
 }

@@ -47,8 +47,7 @@ pub struct TransactionRecord {
     pub transaction: Option<Transaction>,
     /// In a completion before version 2: where its markers are, sorted by partition.
     pub bounds: Vec<(TopicPartition, MarkerBound)>,
-    /// Whether it was read without [`Outcomes`], as Kafka and version 0.1.0 write it. Later
-    /// versions add them to a commit, or to the record before it.
+    /// Whether it was read without [`Outcomes`], as Kafka and version 0.1.0 write it.
     pub(super) may_be_legacy: bool,
 }
 
@@ -171,9 +170,7 @@ fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -
         field.i16(value.previous_epoch.0);
         tagged.push((PREVIOUS_EPOCH_TAG, field));
     }
-    if value.outcomes != Outcomes::default() || may_follow_abort(value) {
-        tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
-    }
+    tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
     if !bounds.is_empty() {
         let mut field = Writer::default();
         for run in bounds.chunk_by(|(one, _), (other, _)| one.topic == other.topic) {
@@ -245,15 +242,11 @@ fn decode_value(
         Ok(())
     })?;
     // Kafka and version 0.1.0 do not record whether an abort came first.
-    value.outcomes.has_abort_in_epoch = may_follow_abort(&value);
+    value.outcomes.has_abort_in_epoch =
+        (value.state, value.version) == (TransactionState::Ongoing, TransactionVersion::V1);
     record.may_be_legacy = outcomes.is_none();
     value.outcomes = outcomes.unwrap_or(value.outcomes);
     Ok(Some(value))
-}
-
-/// Whether `value` is of an undecided transaction that may share its epoch with an aborted one.
-fn may_follow_abort(value: &Transaction) -> bool {
-    (value.state, value.version) == (TransactionState::Ongoing, TransactionVersion::V1)
 }
 
 fn decode_partitions(

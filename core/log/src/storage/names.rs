@@ -37,6 +37,8 @@ const PENDING_UNJOURNALED: &str = ".aside.pending.unjournaled";
 /// The file with a log's unsynced abort markers. In a log directory, an empty file of this name
 /// says that its logs keep one.
 pub(crate) const ABORT_JOURNAL: &str = "ottla.aborts";
+/// The empty file in a log directory that may have lost writes while it kept no abort journals.
+pub(crate) const LEGACY_LOSS: &str = "ottla.legacy-loss";
 /// The empty file in a partition directory whose log fsyncs every write.
 pub(crate) const FSYNC_MARK: &str = "ottla.fsynced";
 /// Suffix of a partition directory that is scheduled for deletion.

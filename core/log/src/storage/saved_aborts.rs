@@ -52,12 +52,16 @@ impl SavedIndex {
             offset < last.last_stable_offset.min(last.last_offset)
                 || last_abort_offset.is_some_and(|it| it <= last.last_offset)
         };
-        let aborts = |it: &AbortedTxn| {
-            it.producer_id == producer && (it.first_offset..it.last_offset).contains(&offset)
-        };
         self.base <= offset.plus(1)
             && self.confirmed.is_some_and(follows_end)
-            && !self.entries.iter().any(aborts)
+            && !self.shows_abort(producer, offset)
+    }
+
+    /// Whether the transaction with the record at `offset` has an entry.
+    pub(super) fn shows_abort(&self, producer: ProducerId, offset: Offset) -> bool {
+        self.entries.iter().any(|it| {
+            it.producer_id == producer && (it.first_offset..it.last_offset).contains(&offset)
+        })
     }
 }
 

@@ -26,7 +26,7 @@ fn committed(rows: &[Option<Row>]) -> [Option<Committed>; 4] {
     let get = |epoch, index| {
         coordinator.legacy_commits.get(Producer::new(7, epoch), &TopicPartition::new("t", index))
     };
-    assert_eq!(get(0, 1), None);
+    assert_ne!(get(0, 1).map(|it| it.decision(&(MIN..=MIN))), Some(Decision::Commit));
     [0, 1, 2, 3].map(|epoch| get(epoch, 0))
 }
 
@@ -39,11 +39,14 @@ fn an_epoch_of_version_2_is_committed_if_its_start_and_its_commit_are_recorded()
         // The append of this one has timed out.
         Some((2, PrepareCommit, V2, 25)),
         Some((2, PrepareAbort, V2, 30)),
+        Some((2, CompleteAbort, V2, 30)),
         Some((3, PrepareCommit, V2, 40)),
         Some((3, CompleteCommit, V2, 40)),
         Some((3, Ongoing, V2, 50)),
     ];
-    assert_eq!(committed(&rows), [Some(Committed::Epoch), None, Some(Committed::Epoch), None]);
+    let decisions = committed(&rows).map(|it| it.map(|it| it.untimed().decision(&(0..=0))));
+    let (commit, abort) = (Some(Decision::Commit), Some(Decision::Abort));
+    assert_eq!(decisions, [commit, abort, commit, Some(Decision::Absent)]);
 }
 
 #[test]
@@ -53,6 +56,7 @@ fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
         Some((0, PrepareCommit, V1, 20)),
         Some((0, CompleteCommit, V1, 20)),
         Some((0, PrepareAbort, V1, 30)),
+        Some((0, CompleteAbort, V1, 30)),
         Some((0, PrepareCommit, V1, 40)),
         Some((0, CompleteCommit, V1, 40)),
         None,
@@ -60,11 +64,57 @@ fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
         Some((1, PrepareCommit, V2, 70)),
         Some((1, CompleteCommit, V2, 70)),
     ];
-    let periods = Periods { committed: vec![MIN..=19, 26..=39, 61..=MAX], last_abort_ms: Some(25) };
-    let outcomes =
-        [19..=19, 20..=20, 19..=30, 30..=30, 40..=40].map(|it| periods.is_committed(&it));
-    assert_eq!(outcomes, [Some(true), Some(false), None, Some(true), None]);
-    assert_eq!(committed(&rows), [Some(Committed::Periods(periods)), None, None, None]);
+    let [Some(periods), ..] = committed(&rows) else { panic!("no periods") };
+    let expected = Periods {
+        committed: vec![MIN..=19, 26..=39, 61..=MAX],
+        aborted: vec![20..=25],
+        undecided: None,
+    };
+    assert_eq!(periods, Committed::Periods(expected));
+    let decisions = [19..=19, 20..=20, 19..=30, 30..=30, 40..=40].map(|it| periods.decision(&it));
+    let (commit, abort, ambiguous) = (Decision::Commit, Decision::Abort, Decision::Ambiguous);
+    assert_eq!(decisions, [commit, abort, ambiguous, commit, ambiguous]);
+    assert_eq!(periods.untimed(), Committed::Untimed(ambiguous));
+}
+
+#[test]
+fn a_commit_after_a_gap_may_be_that_of_any_earlier_transaction() {
+    for state in [PrepareCommit, CompleteCommit] {
+        let rows = [Some((0, Empty, V1, 10)), None, Some((0, state, V1, 39))];
+        let [Some(periods), ..] = committed(&rows) else { panic!("no periods") };
+        let decisions = [20..=20, 20..=50, 40..=40].map(|it| periods.decision(&it));
+        assert_eq!(decisions, [Decision::Ambiguous, Decision::Ambiguous, Decision::Absent]);
+    }
+}
+
+#[test]
+fn an_abort_is_certain_only_since_the_last_gap() {
+    let abort = |ms| Some((0, PrepareAbort, V1, ms));
+    let rows = [Some((0, Ongoing, V1, 10)), None, Some((0, Ongoing, V1, 20)), abort(30), abort(40)];
+    let [Some(periods), ..] = committed(&rows) else { panic!("no periods") };
+    let decisions = [21..=35, 15..=25, 36..=36].map(|it| periods.decision(&it));
+    assert_eq!(decisions, [Decision::Abort, Decision::Ambiguous, Decision::Absent]);
+}
+
+#[test]
+fn an_abort_that_is_not_completed_proves_nothing() {
+    let rows = [(Empty, 10), (PrepareAbort, 20), (PrepareCommit, 30), (CompleteCommit, 30)];
+    let rows = rows.map(|(state, ms)| Some((0, state, V1, ms)));
+    let [Some(periods), ..] = committed(&rows) else { panic!("no periods") };
+    assert_eq!(periods.decision(&(12..=12)), Decision::Ambiguous);
+}
+
+#[test]
+fn a_commit_of_this_version_may_be_that_of_an_inherited_transaction() {
+    let mut coordinator = TransactionCoordinator::new(settings(), Arc::default());
+    let (producer, partition) = (Producer::new(7, 0), TopicPartition::new("t", 0));
+    let decisions = [(0, Empty), (1, Ongoing), (2, PrepareCommit)].map(|(offset, state)| {
+        let record = TransactionRecord::new(ID.into(), Some(stored(producer, state)));
+        let record = TransactionRecord { may_be_legacy: offset == 0, ..record };
+        coordinator.replay(Origin { offset: Offset(offset), transaction: None }, record);
+        coordinator.legacy_commits.get(producer, &partition).map(|it| it.decision(&(0..=0)))
+    });
+    assert_eq!(decisions, [Some(Decision::Absent), Some(Decision::Absent), None]);
 }
 
 #[test]
@@ -89,6 +139,14 @@ fn the_records_of_this_version_show_no_periods() {
 #[test]
 fn the_markers_of_an_inherited_transaction_carry_the_time_of_its_decision() {
     let decision = stored(Producer::new(7, 0), PrepareCommit);
-    let mut h = Harness::loading(Transaction { partitions: partitions(&[0]).into(), ..decision });
+    let decision = Transaction { partitions: partitions(&[0]).into(), ..decision };
+    assert_eq!(Harness::loading(decision.clone()).write_markers().legacy_decision_ms, None);
+
+    let mut record = TransactionRecord::new(ID.into(), Some(decision.clone())).encode().unwrap();
+    let untagged = record.value.as_ref().and_then(|it| it.strip_suffix(b"\x01\x92\x4e\x01\0"));
+    record.value = Some([untagged.unwrap(), b"\0"].concat().into());
+    let mut h = Harness::new();
+    h.seed(&[record]);
+    h.fail_over();
     assert_eq!(h.write_markers().legacy_decision_ms, Some(decision.updated_ms));
 }

@@ -26,8 +26,9 @@ fn version_1_is_written_with_its_tagged_fields() {
         ..stored(Producer::new(7, 5), PrepareCommit)
     };
     let topics = b"\x02\x02t\x03\0\0\0\x01\0\0\0\x03\0";
-    let tagged = b"\x03\0\x08\0\0\0\0\0\0\0\x06\x01\x08\0\0\0\0\0\0\0\x08\x02\x02\0\x02";
-    let value = [&b"\0\x01"[..], HEAD, b"\x02", topics, TIME, TIME, tagged].concat();
+    let tagged = b"\x04\0\x08\0\0\0\0\0\0\0\x06\x01\x08\0\0\0\0\0\0\0\x08\x02\x02\0\x02";
+    let outcomes = b"\x92\x4e\x01\0";
+    let value = [&b"\0\x01"[..], HEAD, b"\x02", topics, TIME, TIME, tagged, outcomes].concat();
     let record = TransactionRecord::new(ID.into(), Some(transaction));
     let encoded = record.encode().unwrap();
     assert_eq!((&*encoded.key, encoded.value.as_deref()), (KEY, Some(&*value)));

@@ -64,6 +64,7 @@ pub struct LogDir {
     boot: boot::Boot,
     /// Whether the previous process kept abort journals.
     has_abort_journals: bool,
+    has_legacy_loss: bool,
     previous_incarnation: Option<Incarnation>,
     /// The incarnation id of this process, once it has registered with a cluster.
     incarnation: OnceLock<Uuid>,
@@ -168,8 +169,11 @@ impl LogDir {
         }
         let has_abort_journals = is_current != Some(false)
             && disk.exists(&path.join(names::ABORT_JOURNAL)).unwrap_or(false);
+        let is_synced = was_clean || partitions.is_empty();
+        let is_legacy_loss = !has_abort_journals && !is_synced && boot.may_have_holes();
+        let has_legacy_loss = remember_legacy_loss(&*disk, path, is_legacy_loss);
         if !has_abort_journals {
-            begin_abort_journals(&*disk, path, &*lock, was_clean || partitions.is_empty(), &boot);
+            begin_abort_journals(&*disk, path, &*lock, is_synced, &boot);
         }
         let at = Checkpoint::LogStart.index();
         if let Some((starts, changed)) =
@@ -204,6 +208,7 @@ impl LogDir {
             was_clean,
             boot,
             has_abort_journals,
+            has_legacy_loss,
             unopened: Mutex::new(unopened),
             partitions,
             is_taken_over,
@@ -249,6 +254,12 @@ impl LogDir {
     /// has no owner.
     pub fn disown(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         meta::remove(disk, path)
+    }
+
+    /// Whether the directory may have lost writes under Kafka or version 0.1.0, at any time.
+    #[must_use]
+    pub fn has_legacy_loss(&self) -> bool {
+        self.has_legacy_loss
     }
 
     /// The directory's path.
@@ -687,6 +698,16 @@ fn begin_abort_journals(
     if is_synced || !boot.may_have_holes() && lock.sync_file_system().is_ok() {
         drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
     }
+}
+
+/// Returns whether this start or an earlier one has found a loss without abort journals. The
+/// transactions that it leaves in doubt may outlast any number of restarts.
+fn remember_legacy_loss(disk: &dyn Disk, dir: &Path, is_found: bool) -> bool {
+    let path = dir.join(names::LEGACY_LOSS);
+    if is_found && let Err(error) = layout::write_atomically(disk, &path, &[]) {
+        tracing::warn!(%error, "cannot record a power loss under Kafka or version 0.1.0");
+    }
+    is_found || disk.exists(&path).unwrap_or(false)
 }
 
 /// Durably removes the clean shutdown marker and returns whether it existed. This must happen

@@ -23,13 +23,13 @@ pub struct TransactionInDoubt {
     pub producer_epoch: ProducerEpoch,
     /// The offset of the last record.
     pub last_offset: Offset,
-    /// Whether the partition shows that the transaction was committed.
-    pub is_committed: bool,
+    /// Whether the transaction was committed, if the partition shows its outcome.
+    pub is_committed: Option<bool>,
+    /// Whether the producer's next surviving marker is a commit that may be the transaction's own.
+    pub may_have_commit: bool,
     /// The earliest and the latest time at which the producer's previous marker may have been
     /// written, by the leader's clock. The transaction is the first that started after it.
     pub follows: RangeInclusive<i64>,
-    /// Whether a merge has filled lost offsets since the producer's last surviving marker.
-    pub follows_loss: bool,
 }
 
 /// What a log has shown of a producer up to some offset.
@@ -40,8 +40,6 @@ struct Past {
     /// The latest time of a marker in a deleted topic of this name, which the coordinator does not
     /// tell from this one: the timestamp of the first batch, if that has the first sequence.
     first_ms: Option<i64>,
-    /// Whether a merge has filled lost offsets between that marker and its last batch.
-    follows_loss: bool,
     /// The epoch of its records after that marker.
     open_epoch: Option<ProducerEpoch>,
     /// The last epoch that began with a commit of transaction version 2. It has one transaction.
@@ -57,8 +55,6 @@ pub(super) struct Evidence {
     /// The offset of the first gap after each marker, and the timestamp of the next marker.
     gaps: Vec<(Offset, Option<i64>)>,
     indexes: Vec<SavedIndex>,
-    /// The last offset that a merge has filled.
-    last_filled: Option<Offset>,
     next: Offset,
     leader_epoch: LeaderEpoch,
 }
@@ -85,10 +81,9 @@ impl PartitionLog {
         indexes: Vec<SavedIndex>,
     ) -> Result<Evidence, StorageError> {
         let doubts = doubts.into_iter().map(|it| (it.last_offset, (it, Past::default()))).collect();
-        let (producers, gaps, last_filled) = Default::default();
+        let (producers, gaps) = Default::default();
         let (next, leader_epoch) = (Offset::ZERO, LeaderEpoch(0));
-        let mut evidence =
-            Evidence { doubts, producers, gaps, indexes, last_filled, next, leader_epoch };
+        let mut evidence = Evidence { doubts, producers, gaps, indexes, next, leader_epoch };
         let first = self.producers.first_open_offset().unwrap_or(self.log.log_end_offset());
         let earlier: Vec<_> = self.log.base_offsets().filter(|base| *base <= first).collect();
         let from = earlier.iter().rev().nth(1).copied().unwrap_or_default();
@@ -108,14 +103,9 @@ impl BatchVisitor for Evidence {
             self.on_gap(self.next);
         }
         (self.next, self.leader_epoch) = (header.next_offset(), header.partition_leader_epoch);
-        // A batch that compaction has emptied keeps its timestamp.
-        if header.records_count == 0 && header.max_timestamp < 0 {
-            self.last_filled = Some(header.base_offset);
-        }
         if header.is_transactional() && !header.is_control() {
             let past = self.producers.entry(header.producer_id).or_default();
             past.open_epoch = Some(header.producer_epoch);
-            past.follows_loss = self.last_filled > past.marker.map(|(offset, _)| offset);
             let first_ms = if header.base_sequence == 0 { header.max_timestamp } else { i64::MAX };
             past.first_ms.get_or_insert(first_ms);
             if let Some((_, known)) = self.doubts.get_mut(&header.last_offset()) {
@@ -128,7 +118,6 @@ impl BatchVisitor for Evidence {
         let (offset, timestamp) = (header.base_offset, header.max_timestamp);
         if marker.coordinator_epoch == NO_COORDINATOR {
             // A merge has written it, so its timestamp says nothing.
-            self.last_filled = Some(offset);
             return self.on_gap(offset);
         }
         if let Some((_, next)) = self.gaps.last_mut() {
@@ -175,20 +164,23 @@ impl Evidence {
             Some((start, _)) if next.commit => start,
             _ => offset,
         });
-        let is_committed = missing.epoch_ends_with_commit
+        let has_commit = missing.epoch_ends_with_commit
             && past.version_2_epoch == Some(producer_epoch)
             || self
                 .indexes
                 .iter()
                 .any(|it| it.shows_commit(producer_id, last_offset, last_abort_offset));
-        let (follows, follows_loss) = (earliest..=latest, past.follows_loss);
+        let has_abort = self.indexes.iter().any(|it| it.shows_abort(producer_id, last_offset));
+        let may_have_commit = missing.next.is_some_and(|(_, next)| {
+            next.commit && next.producer_epoch.0 <= producer_epoch.0.saturating_add(1)
+        });
         TransactionInDoubt {
             producer_id,
             producer_epoch,
             last_offset,
-            is_committed,
-            follows,
-            follows_loss,
+            is_committed: (has_commit != has_abort).then_some(has_commit),
+            may_have_commit,
+            follows: earliest..=latest,
         }
     }
 }

@@ -64,7 +64,7 @@ fn a_transaction_that_its_coordinator_has_committed_is_committed() {
         interleaved(&[(7, None), (8, None), (7, COMMIT), (8, ABORT), (7, None), (7, ABORT)]);
     let mut replica = Replica::with(&[&batches]).lose(&[2, 3], without_journal());
     replica.run_with(&merge_of(replica.lineage()), |it| it.producer_id.0 == 7).unwrap();
-    assert_eq!((replica.content(), replica.aborted()), ("00ac0a".to_owned(), vec![(1, 2), (4, 5)]));
+    assert_eq!((replica.content(), replica.aborted()), ("00ca0a".to_owned(), vec![(1, 3), (4, 5)]));
 }
 
 #[test]
@@ -80,13 +80,21 @@ fn a_later_entry_of_the_transaction_index_shows_a_commit_also_after_a_restart() 
 }
 
 #[test]
-fn an_open_transaction_after_a_merged_gap_follows_a_loss() {
-    let batches = interleaved(&[(7, None), (7, COMMIT), (8, COMMIT), (7, None), (8, None)]);
-    for lost in [&[1][..], &[0, 1]] {
-        let mut replica = Replica::with(&[&batches]).lose(lost, without_journal()).merged();
-        let open = replica.log.open_in_doubt().unwrap();
-        assert_eq!(open.iter().map(|it| it.follows_loss).collect::<Vec<_>>(), [true, false]);
-    }
+fn a_doubt_has_what_the_index_and_the_next_marker_show() {
+    let steps = [(7, None), (8, None), (9, None), (7, ABORT), (8, COMMIT), (7, None), (7, COMMIT)];
+    let mut replica = Replica::with(&[&interleaved(&steps)]).lose(&[3, 4], without_journal());
+    let merge = merge_of(replica.lineage());
+    let doubts = replica.log.merge_in_doubt(&replica.dir, &merge).unwrap();
+    let shown: Vec<_> = doubts.iter().map(|it| (it.is_committed, it.may_have_commit)).collect();
+    assert_eq!(shown, [(ABORT, true), (None, false), (None, false)]);
+}
+
+#[test]
+fn the_abort_of_an_idle_transaction_leaves_the_gap_to_a_commit() {
+    let batches = interleaved(&[(7, None), (8, None), (8, COMMIT), (8, None), (8, ABORT)]);
+    let mut replica = without_index(&batches).lose(&[2], without_journal());
+    replica.run_with(&merge_of(replica.lineage()), |it| it.producer_id.0 == 8).unwrap();
+    assert_eq!((replica.content(), replica.aborted()), ("00c0aa".to_owned(), vec![(3, 4), (0, 5)]));
 }
 
 #[test]
@@ -174,7 +182,7 @@ proptest! {
         let mut replica = Replica::with(&[&interleaved(&steps)]).lose(&lost, without_journal());
         let merge = merge_of(replica.lineage());
         for doubt in replica.log.merge_in_doubt(&replica.dir, &merge).unwrap() {
-            prop_assert!(!doubt.is_committed || is_committed(&doubt), "{doubt:?}");
+            prop_assert!(doubt.is_committed != Some(!is_committed(&doubt)), "{doubt:?}");
             let earlier = steps.iter().zip(1000..).take(doubt.last_offset.0 as usize);
             let markers = earlier.filter(|(it, _)| it.0 == doubt.producer_id.0 && it.1.is_some());
             let previous = markers.last().map_or(i64::MIN, |(_, timestamp)| timestamp);

@@ -2,8 +2,8 @@
 //!
 //! The abort journal has every abort marker, so a transaction that ended among those offsets was
 //! committed. Kafka and version 0.1.0 keep no journal: there a transaction that may have ended
-//! among them is [in doubt](super::in_doubt). Unless it is shown to be committed it is aborted,
-//! because the producer's next commit marker would otherwise commit it.
+//! among them is [in doubt](super::in_doubt), and the caller decides it. An abort needs a marker of
+//! its own, because the producer's next commit marker would otherwise commit the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -153,19 +153,19 @@ impl LostMarkers {
             missing.into_iter().partition(|it| it.marker.commit);
         let last_commits: BTreeMap<_, _> =
             commits.iter().map(|it| (it.series(), it.last_offset)).collect();
-        let (mut markers, mut postponed) = (Markers::new(), BTreeMap::new());
+        let (mut markers, mut postponed, mut last) = (Markers::new(), BTreeMap::new(), Vec::new());
         for it in aborts {
             let precedes_commit = last_commits.get(&it.series()) > Some(&it.last_offset);
-            if !precedes_commit && it.next.is_some_and(|(_, next)| !next.commit) {
-                continue;
-            }
-            if let Some(offset) = self.take_offset(&it) {
+            if !precedes_commit && it.next.is_none_or(|(_, next)| !next.commit) {
+                // Without a next marker it needs one, but that can as well follow the batches.
+                last.extend(it.next.is_none().then_some(it));
+            } else if let Some(offset) = self.take_offset(&it) {
                 markers.insert(offset, it.marker);
-                continue;
+            } else {
+                postponed.entry(it.series()).or_insert(it.last_offset);
+                let (offset, next) = it.next.unwrap_or_else(|| (take(&mut self.end), it.marker));
+                markers.insert(offset, Marker { producer_epoch: next.producer_epoch, ..it.marker });
             }
-            postponed.entry(it.series()).or_insert(it.last_offset);
-            let (offset, next) = it.next.unwrap_or_else(|| (take(&mut self.end), it.marker));
-            markers.insert(offset, Marker { producer_epoch: next.producer_epoch, ..it.marker });
         }
         // A transaction that is followed by a commit marker can best do without its own.
         commits.sort_by_key(|it| it.next.map(|(_, next)| next.commit) == Some(true));
@@ -174,6 +174,9 @@ impl LostMarkers {
             if postponed.get(&it.series()).is_none_or(|aborted| it.last_offset < *aborted) {
                 markers.extend(self.take_offset(&it).map(|offset| (offset, it.marker)));
             }
+        }
+        for it in last {
+            markers.insert(self.take_offset(&it).unwrap_or_else(|| take(&mut self.end)), it.marker);
         }
         markers
     }

@@ -370,9 +370,8 @@ fn log_merge(partition: &TopicPartition, restored: i64, lost: i64, markers: &Mar
     for (offset, marker) in markers.iter().filter(|(_, marker)| !marker.commit) {
         tracing::warn!(
             %partition, %offset, producer_id = marker.producer_id.0,
-            "aborted a transaction whose marker may have been lost under Kafka or version 0.1.0, \
-             because nothing shows that it was committed; read_uncommitted consumers still get its \
-             records"
+            "aborted a transaction whose marker may have been lost under Kafka or version 0.1.0; \
+             read_uncommitted consumers still get its records"
         );
     }
     match lost {

@@ -119,7 +119,7 @@ impl Replica {
         is_committed: impl Fn(&TransactionInDoubt) -> bool,
     ) -> Result<(), StorageError> {
         let doubts = self.log.merge_in_doubt(&self.dir, merge)?.into_iter();
-        let committed = doubts.filter(|it| it.is_committed || is_committed(it));
+        let committed = doubts.filter(|it| it.is_committed.unwrap_or_else(|| is_committed(it)));
         let committed = committed.map(|it| it.last_offset).collect();
         self.log.merge_pending(&self.dir, NOW, merge, &committed, TruncationReason::Diverged.into())
     }
