@@ -46,8 +46,8 @@ pub use app::{
 pub use cluster::Route;
 pub use config::ClientConfig;
 pub use connection::{
-    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, LOGIN_TAG, STARTUP_PROBE_CLIENT_ID,
-    STARTUP_TAG,
+    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, IN_DOUBT_TAG, LOGIN_TAG,
+    STARTUP_PROBE_CLIENT_ID, STARTUP_TAG,
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;

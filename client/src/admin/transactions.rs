@@ -26,7 +26,7 @@ use super::calls::{Fanned, LeaderCall, by_leader, group_by_topic};
 use super::groups::MISSING;
 use super::{Admin, owned, text};
 use crate::cluster::Cluster;
-use crate::{ClientError, Route};
+use crate::{ClientError, IN_DOUBT_TAG, Route};
 
 /// The Fetch versions that have an isolation level and identify topics by name.
 const FETCH_VERSIONS: (i16, i16) = (4, 12);
@@ -105,6 +105,8 @@ pub struct TransactionDescription {
     /// The partitions of the transaction. Once its outcome is decided, these are the ones that may
     /// still lack their marker.
     pub partitions: Vec<TopicPartition>,
+    /// Whether its markers wait for the setting `ottla.transaction.in.doubt.resolution`.
+    pub is_in_doubt: bool,
 }
 
 /// What a partition knows about a producer that has written to it.
@@ -231,6 +233,7 @@ impl Admin {
             timeout_ms: found.transaction_timeout_ms,
             start_time_ms: Some(found.transaction_start_time_ms).filter(|at| *at >= 0),
             partitions: partitions.collect(),
+            is_in_doubt: found.unknown_tagged_fields.contains_key(&IN_DOUBT_TAG),
         })
     }
 

@@ -296,7 +296,9 @@ fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() 
     }
     cluster.start_again(&[1, 2, 3]);
     let logs = || (1..=3).map(|id| cluster.node(id).log()).collect();
-    command_output(&advised_resolution(logs).replace("=commit", "=abort"), &bootstrap);
+    let advice = advised_resolution(logs);
+    wait_for_line(&advice, || command_output("doctor", &bootstrap));
+    command_output(&advice.replace("=commit", "=abort"), &bootstrap);
     client.init("successor", "main");
     client.write("successor", &[LOADED], "d");
     client.step("successor", "commit");

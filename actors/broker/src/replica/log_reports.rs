@@ -11,7 +11,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_log::partition::PartitionError;
-use ottla_metadata::{AbsentReplica, LogReport, MetadataImage, MetadataLevel, ReportRequest};
+use ottla_metadata::{
+    AbsentReplica, LogReport, METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, ReportRequest,
+};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -91,7 +93,7 @@ impl LogReporter {
             if let Some(report) = held.filter(|_| !has_logged_level && self.waited_ms() >= GRACE_MS)
             {
                 has_logged_level = true;
-                log_level_wait(&image, &report.request);
+                log_level_wait(&report.request);
             }
             let has_news = is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
@@ -145,14 +147,14 @@ fn needs_level(image: &MetadataImage, LogReport { request, log }: &LogReport) ->
         && !image.allows_unclean(request.topic_id, request.partition.partition)
 }
 
-fn log_level_wait(image: &MetadataImage, ReportRequest { partition, .. }: &ReportRequest) {
-    if let Err(reason) = image.require_level(MetadataLevel::LOG_MERGE, "merges") {
-        tracing::warn!(
-            %partition,
-            "a merge after a power loss is waiting for all nodes to be upgraded ({reason}); \
-             `ottla configs --alter --topic {} --add-config unclean.leader.election.enable=true` \
-             gives up the records behind the lost page",
-            partition.topic
-        );
-    }
+fn log_level_wait(ReportRequest { partition, .. }: &ReportRequest) {
+    tracing::warn!(
+        %partition,
+        "a merge after a power loss is waiting for all nodes to be upgraded and, if the level does \
+         not rise by itself, for `ottla features upgrade --feature {METADATA_LEVEL_FEATURE}={}`; \
+         `ottla configs --alter --topic {} --add-config unclean.leader.election.enable=true` gives \
+         up the records behind the lost page",
+        MetadataLevel::LOG_MERGE,
+        partition.topic
+    );
 }

@@ -1,11 +1,13 @@
 //! DescribeTransactions (key 65), version 0: the state of transactional ids (KIP-664).
 
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::IN_DOUBT_TAG;
 use ottla_coordinator::transaction::{self, Response, by_topic};
 use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
@@ -48,7 +50,10 @@ async fn serve(request: Request, body: DescribeTransactionsRequest) {
     };
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
+        let is_in_doubt = matches!(&reply, Some(Response::Described(it))
+            if request.node.transactions.is_in_doubt(it));
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
+        state.unknown_tagged_fields.extend(is_in_doubt.then_some((IN_DOUBT_TAG, Bytes::new())));
         state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
         state.with_transactional_id(id)
     });

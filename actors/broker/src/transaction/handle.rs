@@ -58,8 +58,8 @@ pub(super) struct Shared {
     producer_ids: ProducerIds,
     actors_started: Once,
     has_logged_level: AtomicBool,
-    /// The transactions in doubt that have been logged. Only inherited ones can be in doubt.
-    pub(super) logged_doubts: Mutex<BTreeSet<(TopicPartition, ProducerId)>>,
+    /// The transactions that wait for the operator. Only inherited ones can be in doubt.
+    pub(super) doubts: Mutex<BTreeSet<(ProducerId, TopicPartition)>>,
     /// The limit that the coordinators were last told of.
     max_batch_bytes: AtomicUsize,
 }
@@ -73,7 +73,7 @@ impl TransactionsHandle {
             producer_ids: ProducerIds::default(),
             actors_started: Once::new(),
             has_logged_level: AtomicBool::new(false),
-            logged_doubts: Mutex::default(),
+            doubts: Mutex::default(),
             max_batch_bytes: AtomicUsize::new(0),
         }))
     }

@@ -8,7 +8,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ottla_coordinator::transaction::{Decision, ListFilter, Producer, TransactionalId};
+use ottla_coordinator::transaction::{
+    Decision, ListFilter, Producer, Transaction, TransactionState, TransactionalId,
+};
 use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::sleep;
@@ -73,46 +75,69 @@ impl TransactionsHandle {
         Some(committed.map_or(Decision::Ambiguous, |known| known.decision(&it.follows)))
     }
 
-    /// Whether the operator has chosen to commit the transactions in doubt; `None`, with a warning
-    /// about that of `producer_id`, while they wait.
-    fn resolution(&self, partition: &TopicPartition, producer_id: ProducerId) -> Option<bool> {
+    /// Whether the operator has chosen to commit the transactions in doubt; `None` while they wait.
+    fn choice(&self) -> Option<bool> {
         match self.0.host.dynamic.load().ottla_transaction_in_doubt_resolution.as_str() {
-            "commit" => return Some(true),
-            "abort" => return Some(false),
-            _ => {}
+            "commit" => Some(true),
+            "abort" => Some(false),
+            _ => None,
         }
-        if self.0.logged_doubts.lock().insert((partition.clone(), producer_id)) {
+    }
+
+    /// Returns the operator's choice for a transaction in doubt, or warns that it waits for one.
+    fn resolution(&self, partition: &TopicPartition, producer_id: ProducerId) -> Option<bool> {
+        let (choice, mut doubts) = (self.choice(), self.0.doubts.lock());
+        if choice.is_some() {
+            doubts.remove(&(producer_id, partition.clone()));
+        } else if doubts.insert((producer_id, partition.clone())) {
             tracing::warn!(
                 %partition, %producer_id,
                 "a transaction is in doubt, because its marker or its decision may have been lost \
-                 under Kafka or version 0.1.0; it waits for `ottla configs --alter --entity-type \
-                 brokers --entity-default --add-config \
-                 ottla.transaction.in.doubt.resolution=commit`, or the same with abort"
+                 under Kafka or version 0.1.0; it waits for `ottla configs --alter \
+                 --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
+                 the same with abort"
             );
         }
-        None
+        choice
     }
 
-    /// Whether the marker of `order` must wait for the operator. It does if it is an inherited
-    /// commit from a log that all replicas may have lost the end of, because `partition` may then
-    /// have another transaction of the producer open.
-    pub(super) fn holds_back(
+    /// Whether a marker of `transaction` waits for the operator.
+    pub(crate) fn is_in_doubt(&self, transaction: &Transaction) -> bool {
+        let waits = |it: &TopicPartition| {
+            self.0.doubts.lock().contains(&(transaction.producer.id, it.clone()))
+        };
+        transaction.state == TransactionState::PrepareCommit
+            && transaction.partitions.iter().any(waits)
+    }
+
+    /// Whether `order` is an inherited commit from a log that all replicas may have lost the end
+    /// of. Its marker could then end another transaction of the producer in `partition`.
+    pub(super) fn is_ambiguous(
         &self,
         image: &MetadataImage,
         order: &Order,
         partition: &TopicPartition,
     ) -> bool {
-        let producer_id = order.markers.producer.id;
-        let is_in_doubt = order.markers.legacy_decision_ms.is_some()
+        order.markers.legacy_decision_ms.is_some()
             && order.markers.commit
-            && producer_id < image.min_producer_id()
+            && order.markers.producer.id < image.min_producer_id()
             && image.has_legacy_loss()
-            && !self.has_one_clock(partition);
-        if is_in_doubt {
-            let Some(commit) = self.resolution(partition, producer_id) else { return true };
-            order.resolve(commit);
+            && !self.has_one_clock(partition)
+    }
+
+    /// Whether the marker of an [ambiguous](Self::is_ambiguous) order may be sent: if it would end
+    /// nothing, or once the operator has chosen its outcome.
+    pub(super) async fn may_send(&self, order: &Order, partition: &TopicPartition) -> bool {
+        let producer_id = order.markers.producer.id;
+        if self.choice().is_none() {
+            match self.has_open_transaction(partition, producer_id).await {
+                Some(true) => {}
+                is_open => return is_open.is_some(),
+            }
         }
-        false
+        let Some(commit) = self.resolution(partition, producer_id) else { return false };
+        order.resolve(commit);
+        true
     }
 
     /// On a single broker, ends the open transaction in `partition` if it has another outcome than

@@ -1,15 +1,16 @@
-//! The requests of the sweeper and the merger to transaction coordinators, on this broker or on
-//! others.
+//! The requests about hanging transactions and those in doubt, to this broker or to others.
 //!
-//! Each returns `None` if a coordinator gave no valid answer; the caller tries again later.
+//! Each returns `None` if it got no valid response; the caller tries again later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest,
+    ListTransactionsRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
@@ -20,7 +21,7 @@ use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 
-use super::{TransactionsHandle, wire_id};
+use super::{TransactionsHandle, wire_id, wire_topic};
 use crate::coordinator::coordinator_of;
 
 /// The tagged field of ListTransactions that names the partitions of the transaction topic to list,
@@ -207,6 +208,29 @@ impl TransactionsHandle {
         data.zip(image.topic(TRANSACTION_STATE)).is_some_and(|(data, topic)| {
             data.replicas == own && topic.partitions.iter().all(|it| it.replicas == own)
         })
+    }
+
+    /// Whether a producer has an open transaction in `partition`. While that is merged, its log
+    /// lacks the pending batches, and so cannot tell.
+    pub(super) async fn has_open_transaction(
+        &self,
+        partition: &TopicPartition,
+        producer_id: ProducerId,
+    ) -> Option<bool> {
+        let (image, TopicPartition { topic, partition: index }) =
+            (self.0.host.image.load_full(), partition);
+        let topic_id = image.topic(topic)?.id;
+        let state =
+            image.partition(topic, *index).filter(|it| image.is_online(topic_id, *index, it))?;
+        let topic = TopicRequest::default().with_name(wire_topic(topic));
+        let request = DescribeProducersRequest::default()
+            .with_topics(vec![topic.with_partition_indexes(vec![*index])]);
+        let response =
+            self.0.host.brokers.call(state.leader, 0..=0, request, REQUEST_TIMEOUT).await;
+        let found =
+            response.ok()?.topics.pop()?.partitions.pop().filter(|it| it.error_code == 0)?;
+        let mut open = found.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
+        Some(open.any(|it| it.producer_id.0 == producer_id.0))
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.

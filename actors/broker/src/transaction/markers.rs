@@ -163,6 +163,8 @@ struct Delivery {
     backoff_ms: u64,
     /// Since when the partition has been missing from the image.
     missing_since_ms: Option<u64>,
+    /// Whether the marker may be sent even if it is ambiguous.
+    is_cleared: bool,
     /// Why the last attempt failed.
     error: Option<ResponseError>,
 }
@@ -224,6 +226,7 @@ impl Handler<SendMarkers> for MarkerSender {
                 since_ms: now,
                 backoff_ms: FIRST_BACKOFF_MS,
                 missing_since_ms: None,
+                is_cleared: false,
                 error: None,
             };
             self.route(now, &image, delivery);
@@ -260,8 +263,10 @@ impl MarkerSender {
         if delivery.missing_since_ms.is_some_and(|since| now - since >= DELETED_AFTER_MS) {
             return delivery.order.count_written(delivery.partition, None);
         }
-        if self.transactions.holds_back(image, &delivery.order, &delivery.partition) {
-            return self.retry_later(now, delivery);
+        if !delivery.is_cleared
+            && self.transactions.is_ambiguous(image, &delivery.order, &delivery.partition)
+        {
+            return self.clear(delivery);
         }
         match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
             Some(leader) if leader == host.broker_id => self.send_local(delivery),
@@ -275,6 +280,15 @@ impl MarkerSender {
                 self.retry_later(now, delivery);
             }
         }
+    }
+
+    /// Finds out whether an ambiguous marker may be sent, in place of an attempt.
+    fn clear(&self, mut delivery: Delivery) {
+        let (transactions, addr) = (self.transactions.clone(), Arc::clone(&self.addr));
+        actix_rt::spawn(async move {
+            delivery.is_cleared = transactions.may_send(&delivery.order, &delivery.partition).await;
+            tell(&addr, MarkersAttempted { lane: None, failed: vec![delivery] });
+        });
     }
 
     fn send_local(&self, delivery: Delivery) {

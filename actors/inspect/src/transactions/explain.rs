@@ -43,6 +43,7 @@ impl OpenTransaction {
     #[must_use]
     pub fn is_stuck(&self, now_ms: i64) -> bool {
         matches!(self.standing, Standing::Hanging(_))
+            || self.standing.description().is_some_and(|known| known.is_in_doubt)
             || self.deadline_ms().is_some_and(|at| now_ms.saturating_sub(at) > GRACE_MS)
     }
 
@@ -71,6 +72,11 @@ impl OpenTransaction {
                 "`ottla transactions --abort --producer-id {id}` aborts it in all its partitions \
                  and fences its producer"
             ),
+            Standing::Completing(known) if known.is_in_doubt => "`ottla configs --alter \
+                 --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
+                 the same with abort, ends all transactions in doubt; commit is right if no \
+                 machine lost power"
+                .to_owned(),
             Standing::Completing(_) => "it ends by itself once each of its partitions has a \
                  leader and enough in-sync replicas"
                 .to_owned(),
@@ -90,6 +96,9 @@ pub fn standing(open: &OpenTransaction, now_ms: i64) -> String {
                 Some(left) => format!("timed out {} ago", duration(left.saturating_neg())),
             };
             format!("it is running, coordinated by broker {}, and {end}", known.coordinator)
+        }
+        Standing::Completing(known) if known.is_in_doubt => {
+            "it is in doubt after an unclean stop of Kafka or version 0.1.0".to_owned()
         }
         Standing::Completing(known) => {
             let outcome = if known.state == "PrepareCommit" { "committed" } else { "aborted" };
