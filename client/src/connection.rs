@@ -50,7 +50,8 @@ pub const CONDITIONAL_APPEND_TAG: i32 = 1_002;
 /// The tagged field of an ApiVersions response by which an Ottla broker says that it awaits a
 /// login.
 pub const LOGIN_TAG: i32 = 1_003;
-/// The empty tagged field of a transaction in DescribeTransactions that says that it is in doubt.
+/// The empty tagged field of DescribeTransactions and DescribeProducers that says that a
+/// transaction is in doubt.
 pub const IN_DOUBT_TAG: i32 = 1_004;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";

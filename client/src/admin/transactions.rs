@@ -125,6 +125,8 @@ pub struct ProducerDescription {
     pub coordinator_epoch: Option<i32>,
     /// The first offset of its open transaction, if it has one.
     pub transaction_start: Option<Offset>,
+    /// Whether that transaction waits for the setting `ottla.transaction.in.doubt.resolution`.
+    pub is_in_doubt: bool,
 }
 
 /// The transaction that [`Admin::write_abort_marker`] ends.
@@ -435,6 +437,7 @@ fn read_producers(response: DescribeProducersResponse) -> Results<Vec<ProducerDe
                 last_timestamp: it.last_timestamp,
                 coordinator_epoch: Some(it.coordinator_epoch).filter(|epoch| *epoch >= 0),
                 transaction_start: Some(Offset(it.current_txn_start_offset)).filter(|at| at.0 >= 0),
+                is_in_doubt: it.unknown_tagged_fields.contains_key(&IN_DOUBT_TAG),
             });
             let at = TopicPartition::new(topic.name.as_str(), found.partition_index);
             (at, checked(found.error_code).map(|()| producers.collect()))

@@ -232,8 +232,8 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "ottla.transaction.in.doubt.resolution",
         Kind::String,
-        "What happens to a transaction whose outcome a power loss under Kafka or version 0.1.0 has \
-         left in doubt: wait, commit or abort.",
+        "What happens to a transaction whose outcome a loss of writes has left in doubt: wait, \
+         commit or abort.",
     )
     .default("wait")
     .rule(Rule::OneOf(&["wait", "commit", "abort"]))

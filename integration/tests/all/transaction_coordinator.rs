@@ -23,6 +23,7 @@ use ottla_wire::record::{BatchBuilder, BatchIter, Compression, Marker};
 
 use crate::cluster::stall_tolerant;
 use crate::cluster_faults::{command_output, wait_for_line};
+use crate::transactions_from_kafka::advised_resolution;
 
 const STATE: &str = "__transaction_state";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -438,6 +439,40 @@ fn a_transaction_whose_marker_was_on_a_lost_page_keeps_its_outcome() {
         assert_eq!(markers(&broker.data_dir(), "t"), [commit, !commit]);
         wait_for_stable_offset(broker.port(), "t", 4);
     }
+}
+
+#[test]
+fn a_transaction_whose_decision_was_compacted_waits_for_the_operator() {
+    let options = options().set("transaction.state.log.num.partitions", 1);
+    let mut broker = broker_with_topic(options.set("log.cleaner.backoff.ms", 100));
+    let port = broker.port();
+    create_on(1, "other", &broker.bootstrap());
+    let mut producer = Producer::init(port, "tx");
+    assert_eq!((producer.write(12, port, "t"), producer.commit(5)), (0, 0));
+    for _ in 0..2 {
+        producer = Producer::init(port, "tx");
+        assert_eq!((producer.write(12, port, "other"), producer.commit(5)), (0, 0));
+    }
+    producer.wait_for_state("CompleteCommit");
+    for (name, value) in [("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0")] {
+        assert_eq!(connect(port).set_topic_config(STATE, name, value).expect("a response"), 0);
+    }
+    let segment = broker.data_dir().join(format!("{STATE}-0/{SEGMENT}"));
+    let size = || std::fs::metadata(&segment).map_or(0, |it| it.len());
+    let uncompacted = size();
+    wait_for("compaction", LIMIT, || {
+        Producer::init(port, "tx");
+        (size() < uncompacted / 4).then_some(())
+    });
+    lose_power(&mut broker, |data| cut_last_batch(data, "t"));
+
+    let advice = advised_resolution(|| broker.log());
+    let report = command_output("doctor", &broker.bootstrap());
+    assert!(report.contains("it is in doubt") && report.contains(&advice), "{report}");
+    assert_eq!(stable_offset(broker.port(), "t"), 0);
+    command_output(&advice, &broker.bootstrap());
+    wait_for_stable_offset(broker.port(), "t", 2);
+    assert_eq!(markers(&broker.data_dir(), "t"), [true]);
 }
 
 /// Runs `lose` on the files of a killed broker, and starts it as after a power loss.

@@ -1,14 +1,18 @@
 //! DescribeProducers (key 61), version 0: the active producers of partitions (KIP-664).
 
+use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
-use ottla_wire::base::HashSet;
+use ottla_client::IN_DOUBT_TAG;
+use ottla_coordinator::transaction::Producer;
+use ottla_wire::base::{HashSet, Offset, TopicPartition};
 
 use super::{Request, targets};
 use crate::partition::messages::DescribeProducers;
 use crate::storage::replies::{DescribeProducersReply, ProducerInfo};
+use crate::transaction::TransactionsHandle;
 
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
@@ -36,7 +40,11 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().zip(&mut replies);
-        let partitions = partitions.map(|(index, outcome)| describe(*index, outcome)).collect();
+        let partitions = partitions.map(|(index, outcome)| {
+            let partition = TopicPartition::new(topic.name.as_str(), *index);
+            describe(&request.node.transactions, &partition, outcome)
+        });
+        let partitions = partitions.collect();
         TopicResponse::default().with_partitions(partitions).with_name(topic.name)
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
@@ -50,8 +58,21 @@ fn reply_memory(reply: &DescribeProducersReply) -> usize {
     reply.as_ref().map_or(0, |producers| producers.len() * per_producer)
 }
 
-fn describe(index: i32, outcome: DescribeProducersReply) -> PartitionResponse {
-    let response = PartitionResponse::default().with_partition_index(index);
+fn describe(
+    transactions: &TransactionsHandle,
+    partition: &TopicPartition,
+    outcome: DescribeProducersReply,
+) -> PartitionResponse {
+    let response = PartitionResponse::default().with_partition_index(partition.partition);
+    let producer = |it: &ProducerInfo| {
+        let (mut state, id, epoch) = (producer(it), it.producer_id, it.producer_epoch);
+        if it.current_txn_start != Offset::NONE
+            && transactions.is_in_doubt(partition, Producer { id, epoch })
+        {
+            state.unknown_tagged_fields.insert(IN_DOUBT_TAG, Bytes::new());
+        }
+        state
+    };
     match outcome {
         Ok(producers) => response.with_active_producers(producers.iter().map(producer).collect()),
         Err(refusal) => response.with_error_code(refusal.code().code()),

@@ -49,9 +49,11 @@ async fn serve(request: Request, body: DescribeTransactionsRequest) {
         node.transactions.call(call.into(), |response| reply.send(Some(response)));
     };
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
+    let transactions = &request.node.transactions;
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
         let is_in_doubt = matches!(&reply, Some(Response::Described(it))
-            if request.node.transactions.is_in_doubt(it));
+            if it.state == transaction::TransactionState::PrepareCommit
+                && it.partitions.iter().any(|at| transactions.is_in_doubt(at, it.producer)));
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
         state.unknown_tagged_fields.extend(is_in_doubt.then_some((IN_DOUBT_TAG, Bytes::new())));
         state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
@@ -72,7 +74,7 @@ fn describe(reply: Response) -> TransactionState {
     let transaction = match reply {
         Response::Described(transaction) => transaction,
         Response::Committed(committed) => {
-            let field = committed.map(|it| (COMMITTED_TAG, encode_committed(it)));
+            let field = committed.map(|it| (COMMITTED_TAG, encode_committed(&it)));
             return TransactionState::default()
                 .with_unknown_tagged_fields(field.into_iter().collect());
         }

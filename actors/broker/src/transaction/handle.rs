@@ -1,6 +1,5 @@
 //! Finds the coordinator of a transactional id, and calls those of this broker.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use ottla_coordinator::transaction::{
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{BrokerId, Bug, ProducerId, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, HashSet, ProducerId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::service::TransactionService;
@@ -58,8 +57,8 @@ pub(super) struct Shared {
     producer_ids: ProducerIds,
     actors_started: Once,
     has_logged_level: AtomicBool,
-    /// The transactions that wait for the operator. Only inherited ones can be in doubt.
-    pub(super) doubts: Mutex<BTreeSet<(ProducerId, TopicPartition)>>,
+    /// The transactions that wait for the operator.
+    pub(super) doubts: Mutex<HashSet<(Producer, TopicPartition)>>,
     /// The limit that the coordinators were last told of.
     max_batch_bytes: AtomicUsize,
 }

@@ -8,13 +8,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ottla_coordinator::transaction::{
-    Decision, ListFilter, Producer, Transaction, TransactionState, TransactionalId,
-};
+use ottla_coordinator::transaction::{Decision, ListFilter, Producer, TransactionalId};
 use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::sleep;
-use ottla_wire::base::{ProducerId, TopicPartition};
+use ottla_wire::base::TopicPartition;
 use ottla_wire::record::Marker;
 
 use super::TransactionsHandle;
@@ -24,6 +22,9 @@ use super::markers::write_and_wait;
 
 /// The pause before a marker that waits for the operator searches its partition again.
 const SEARCH_BACKOFF: Duration = Duration::from_secs(2);
+
+/// Why these transactions are in doubt.
+const REASON: &str = "its marker or its decision may have been lost under Kafka or version 0.1.0";
 
 impl TransactionsHandle {
     /// Returns whether each of a merge's `transactions` was committed, as far as that is known or
@@ -54,10 +55,10 @@ impl TransactionsHandle {
                 // An entry of the transaction index may be that of a truncated abort.
                 outcomes.push(match (it.is_committed, decision) {
                     (Some(true), _) | (None, Decision::Commit) => Some(true),
-                    (Some(false), Decision::Absent | Decision::Ambiguous) => Some(false),
+                    (Some(false), other) if other != Decision::Commit => Some(false),
                     (_, Decision::Abort) => Some(false),
                     (None, Decision::Absent) if !it.may_have_commit => Some(false),
-                    _ => self.resolution(partition, it.producer_id),
+                    _ => self.resolution(partition, producer_of(it), REASON),
                 });
             }
         }
@@ -70,44 +71,8 @@ impl TransactionsHandle {
         partition: &TopicPartition,
         it: &TransactionInDoubt,
     ) -> Option<Decision> {
-        let producer = Producer { id: it.producer_id, epoch: it.producer_epoch };
-        let committed = self.committed_anywhere(id, producer, partition).await?;
+        let committed = self.committed_anywhere(id, producer_of(it), partition).await?;
         Some(committed.map_or(Decision::Ambiguous, |known| known.decision(&it.follows)))
-    }
-
-    /// Whether the operator has chosen to commit the transactions in doubt; `None` while they wait.
-    fn choice(&self) -> Option<bool> {
-        match self.0.host.dynamic.load().ottla_transaction_in_doubt_resolution.as_str() {
-            "commit" => Some(true),
-            "abort" => Some(false),
-            _ => None,
-        }
-    }
-
-    /// Returns the operator's choice for a transaction in doubt, or warns that it waits for one.
-    fn resolution(&self, partition: &TopicPartition, producer_id: ProducerId) -> Option<bool> {
-        let (choice, mut doubts) = (self.choice(), self.0.doubts.lock());
-        if choice.is_some() {
-            doubts.remove(&(producer_id, partition.clone()));
-        } else if doubts.insert((producer_id, partition.clone())) {
-            tracing::warn!(
-                %partition, %producer_id,
-                "a transaction is in doubt, because its marker or its decision may have been lost \
-                 under Kafka or version 0.1.0; it waits for `ottla configs --alter \
-                 --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
-                 the same with abort"
-            );
-        }
-        choice
-    }
-
-    /// Whether a marker of `transaction` waits for the operator.
-    pub(crate) fn is_in_doubt(&self, transaction: &Transaction) -> bool {
-        let waits = |it: &TopicPartition| {
-            self.0.doubts.lock().contains(&(transaction.producer.id, it.clone()))
-        };
-        transaction.state == TransactionState::PrepareCommit
-            && transaction.partitions.iter().any(waits)
     }
 
     /// Whether `order` is an inherited commit from a log that all replicas may have lost the end
@@ -128,14 +93,14 @@ impl TransactionsHandle {
     /// Whether the marker of an [ambiguous](Self::is_ambiguous) order may be sent: if it would end
     /// nothing, or once the operator has chosen its outcome.
     pub(super) async fn may_send(&self, order: &Order, partition: &TopicPartition) -> bool {
-        let producer_id = order.markers.producer.id;
+        let producer = order.markers.producer;
         if self.choice().is_none() {
-            match self.has_open_transaction(partition, producer_id).await {
+            match self.has_open_transaction(partition, producer.id).await {
                 Some(true) => {}
                 is_open => return is_open.is_some(),
             }
         }
-        let Some(commit) = self.resolution(partition, producer_id) else { return false };
+        let Some(commit) = self.resolution(partition, producer, REASON) else { return false };
         order.resolve(commit);
         true
     }
@@ -160,7 +125,8 @@ impl TransactionsHandle {
             // A transaction that follows the marker of this decision has no decision on record.
             _ if !next.commit || decided_ms <= *open.follows.start() => Some(false),
             _ if self.0.host.image.load().has_legacy_loss() => {
-                self.resolution(partition, open.producer_id)
+                let producer = Producer { id: next.producer_id, epoch: next.producer_epoch };
+                self.resolution(partition, producer, REASON)
             }
             _ => Some(true),
         };
@@ -179,4 +145,8 @@ impl TransactionsHandle {
         }
         Some(())
     }
+}
+
+fn producer_of(transaction: &TransactionInDoubt) -> Producer {
+    Producer { id: transaction.producer_id, epoch: transaction.producer_epoch }
 }

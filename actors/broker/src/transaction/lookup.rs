@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    CommitRange, Committed, Decision, InitProducer, ListFilter, Listing, MarkerBound, Producer,
-    Request, Response, TransactionState, TransactionalId,
+    ANY_TIME, CommitRange, Committed, Decision, InitProducer, ListFilter, Listing, MarkerBound,
+    Producer, Request, Response, TransactionState, TransactionalId,
 };
-use ottla_metadata::TRANSACTION_STATE;
+use ottla_metadata::{MetadataLevel, TRANSACTION_STATE};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 
@@ -29,12 +29,12 @@ use crate::coordinator::coordinator_of;
 const COORDINATORS_TAG: i32 = 1_000;
 
 /// The tagged field of DescribeTransactions that asks what a producer has [`Committed`] in a
-/// partition, and that holds it in the response: a range, an index into [`DECISIONS`], or nothing
-/// for the whole epoch.
+/// partition, and that holds it in the response: a range, or an index into [`DECISIONS`] for the
+/// whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
 
-const DECISIONS: [Decision; 4] =
-    [Decision::Commit, Decision::Abort, Decision::Absent, Decision::Ambiguous];
+const DECISIONS: [Decision; 5] =
+    [Decision::Commit, Decision::Abort, Decision::Absent, Decision::Ambiguous, Decision::Forgotten];
 
 /// The most producers that one request to the coordinators asks about.
 pub(super) const PRODUCERS_PER_LOOKUP: usize = 1_000;
@@ -60,29 +60,22 @@ pub(crate) fn requested_commits(
 }
 
 /// Drops the times, which mean nothing by the clock of another broker.
-pub(crate) fn encode_committed(committed: Committed) -> Bytes {
+pub(crate) fn encode_committed(committed: &Committed) -> Bytes {
+    let Committed::Range(range) = committed else {
+        let decision = committed.decision(&ANY_TIME);
+        return (0..).zip(DECISIONS).filter(|it| it.1 == decision).map(|it| it.0).collect();
+    };
     let mut field = Writer::default();
-    match committed.untimed() {
-        Committed::Range(range) => {
-            field.i64(range.start.0);
-            range.end.write(&mut field);
-        }
-        Committed::Untimed(decision) => {
-            return (0..).zip(DECISIONS).filter(|it| it.1 == decision).map(|it| it.0).collect();
-        }
-        Committed::Epoch | Committed::Periods(_) => {}
-    }
+    field.i64(range.start.0);
+    range.end.write(&mut field);
     field.into()
 }
 
 fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
-    if field.is_empty() {
-        return Ok(Committed::Epoch);
-    }
     if let [index] = field
         && let Some(decision) = DECISIONS.get(usize::from(*index))
     {
-        return Ok(Committed::Untimed(*decision));
+        return Ok(Committed::Epoch(*decision));
     }
     let mut field = Reader::<FieldError>::new(field);
     let start = Offset(field.i64()?);
@@ -128,6 +121,9 @@ impl TransactionsHandle {
                 found.extend(page.into_iter().map(|it| (it.producer_id, it.transactional_id)));
             };
             self.list(index, &filter, keep).await.ok()?;
+        }
+        if !by_leader.keys().all(|broker| self.knows_outcomes(*broker)) {
+            return None;
         }
         for (broker, indexes) in by_leader {
             let request = list_request(&filter, &indexes);
@@ -188,6 +184,9 @@ impl TransactionsHandle {
             let Response::Committed(it) = self.ask(request.into()).await else { return None };
             return Some(if has_one_clock { it } else { it.map(Committed::untimed) });
         }
+        if !self.knows_outcomes(broker) {
+            return None;
+        }
         let mut field = Writer::default();
         field.i64(producer.id.0);
         field.i16(producer.epoch.0);
@@ -199,6 +198,13 @@ impl TransactionsHandle {
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
+    }
+
+    /// Whether `broker` understands the tagged fields of these requests. Version 0.1.0 ignores
+    /// them, and would seem to deny every commit.
+    fn knows_outcomes(&self, broker: BrokerId) -> bool {
+        let image = self.0.host.image.load();
+        image.broker(broker).is_some_and(|it| it.supported_level() >= MetadataLevel::LOG_MERGE)
     }
 
     /// Whether no other broker can have led `partition` or a coordinator.
@@ -281,11 +287,8 @@ mod tests {
 
     #[test]
     fn the_sender_decodes_what_is_committed() {
-        for committed in DECISIONS.map(Committed::Untimed).into_iter().chain([Committed::Epoch]) {
-            assert_eq!(
-                decode_committed(&encode_committed(committed.clone())).ok(),
-                Some(committed)
-            );
+        for committed in DECISIONS.map(Committed::Epoch) {
+            assert_eq!(decode_committed(&encode_committed(&committed)).ok(), Some(committed));
         }
     }
 }

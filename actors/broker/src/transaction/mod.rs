@@ -17,6 +17,7 @@
 
 mod backlog;
 mod handle;
+mod in_doubt;
 mod legacy;
 mod lookup;
 mod markers;

@@ -6,7 +6,8 @@
 //!
 //! A coordinator records a partition before the first write, and forgets it only after the marker.
 //! So a transaction hangs if it is open both before and after its coordinator has disowned it.
-//! It is committed if the coordinator remembers that decision, and otherwise aborted.
+//! It is committed if the coordinator remembers that decision, in doubt if the coordinator may have
+//! forgotten it, and otherwise aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{
-    Committed, Decision, ListFilter, Producer, TransactionState, TransactionalId,
+    ANY_TIME, Committed, Decision, ListFilter, Producer, TransactionState, TransactionalId,
 };
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
@@ -34,6 +35,10 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// How many extra sweeps a single broker makes in its first interval. It has no lease to wait for,
 /// and its transactions hang right after a start or not at all.
 const EARLY_SWEEPS: u32 = 20;
+
+/// Why a hanging transaction is in doubt. A power loss under this version takes no abort marker.
+const FORGOTTEN: &str = "its marker is lost and its decision has been compacted (commit is right, \
+                         unless an unclean election, a restore or an upgrade followed it)";
 
 pub(super) fn start(transactions: &TransactionsHandle) {
     let own = transactions.clone();
@@ -195,6 +200,10 @@ async fn end_if_hanging(
     let hanging =
         open.find(|it| (it.producer, it.first_offset) == (*producer, suspect.first_offset))?;
     let commit = match id {
+        // The id may expire while the transaction waits.
+        _ if transactions.is_in_doubt(partition, *producer) => {
+            transactions.resolution(partition, *producer, FORGOTTEN)?
+        }
         Some(id) => was_committed(transactions, id, &hanging).await?,
         None => false,
     };
@@ -217,7 +226,8 @@ async fn end_if_hanging(
     Some(())
 }
 
-/// Whether the coordinator of `id` remembers the commit of `open`; `None` if it did not answer.
+/// Whether `open` was committed; `None` if the coordinator of `id` did not answer, or the
+/// transaction is in doubt.
 async fn was_committed(
     transactions: &TransactionsHandle,
     id: &TransactionalId,
@@ -228,8 +238,11 @@ async fn was_committed(
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
         Some(Committed::Range(_)) | None => return Some(false),
+        Some(Committed::Epoch(Decision::Forgotten)) => {
+            return transactions.resolution(partition, *producer, FORGOTTEN);
+        }
         Some(committed) => {
-            let mut follows = i64::MIN..=i64::MAX;
+            let mut follows = ANY_TIME;
             if matches!(committed, Committed::Periods(_)) {
                 let open = partitions.in_doubt(partition, None).await.ok()?;
                 follows = open.into_iter().find(|it| it.last_offset == *last_offset)?.follows;

@@ -45,13 +45,15 @@ pub(super) fn check(topics: &[TopicDescription], live: &BTreeSet<i32>, section: 
             offline.entry(Cause::of(partition, live)).or_default().push(at);
         }
     }
+    let may_merge = offline.keys().any(|cause| cause.awaited.is_empty());
     for (cause, mut partitions) in offline {
         partitions.sort_by_key(|at| ottla_metadata::is_internal_topic(&at.topic));
-        report(&cause, &partitions, section);
+        report(&cause, &partitions, may_merge, section);
     }
 }
 
-fn report(cause: &Cause, partitions: &[TopicPartition], section: &mut Section) {
+/// `may_merge` says that other partitions may be in a merge, which an unclean election would end.
+fn report(cause: &Cause, partitions: &[TopicPartition], may_merge: bool, section: &mut Section) {
     let Some((first, others)) = partitions.split_first() else { return };
     let also = match others.len() {
         0 => String::new(),
@@ -72,7 +74,7 @@ fn report(cause: &Cause, partitions: &[TopicPartition], section: &mut Section) {
          and empty log directories"
     );
     if cause.has_live_replica {
-        let partitions = match also.is_empty() {
+        let partitions = match also.is_empty() || may_merge {
             true => format!("--topic {} --partition {}", first.topic, first.partition),
             false => "--all-topic-partitions".to_owned(),
         };

@@ -8,6 +8,11 @@ use super::survey::{OpenTransaction, Standing};
 /// transactions at intervals, and then have to write the markers.
 const GRACE_MS: i64 = 60_000;
 
+/// How to end the transactions in doubt.
+const RESOLUTION: &str = "`ottla configs --alter --broker-defaults --add-config \
+                          ottla.transaction.in.doubt.resolution=commit`, or the same with abort, \
+                          ends all transactions in doubt";
+
 impl Standing {
     /// The name in machine-readable output.
     pub fn name(&self) -> &'static str {
@@ -72,15 +77,20 @@ impl OpenTransaction {
                 "`ottla transactions --abort --producer-id {id}` aborts it in all its partitions \
                  and fences its producer"
             ),
-            Standing::Completing(known) if known.is_in_doubt => "`ottla configs --alter \
-                 --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
-                 the same with abort, ends all transactions in doubt; commit is right if no \
-                 machine lost power"
-                .to_owned(),
+            Standing::Completing(known) if known.is_in_doubt => {
+                format!("{RESOLUTION}; commit is right if no machine lost power")
+            }
             Standing::Completing(_) => "it ends by itself once each of its partitions has a \
                  leader and enough in-sync replicas"
                 .to_owned(),
-            Standing::Hanging(_) => "`ottla transactions --abort` aborts it".to_owned(),
+            Standing::Hanging(_) if self.producer.is_in_doubt => format!(
+                "{RESOLUTION}; commit is right, unless an unclean election, a restore or an \
+                 upgrade followed the transaction"
+            ),
+            Standing::Hanging(_) => "its leader ends it at one of its next checks, with the \
+                 outcome that is on record. `ottla transactions --abort` aborts it now, even if it \
+                 was committed"
+                .to_owned(),
             Standing::Unknown(_) => "start the brokers that are down, then look again".to_owned(),
         }
     }
@@ -103,6 +113,9 @@ pub fn standing(open: &OpenTransaction, now_ms: i64) -> String {
         Standing::Completing(known) => {
             let outcome = if known.state == "PrepareCommit" { "committed" } else { "aborted" };
             format!("it is {outcome}, and broker {} is writing its markers", known.coordinator)
+        }
+        Standing::Hanging(_) if open.producer.is_in_doubt => {
+            "it is in doubt: its marker is lost, and its decision has been compacted".to_owned()
         }
         Standing::Hanging(None) => "it is hanging: no coordinator knows this producer".to_owned(),
         Standing::Hanging(Some(known)) => format!(

@@ -46,7 +46,7 @@ impl TransactionCoordinator {
         partitions.sort();
         partitions.dedup();
         // Each later record of the transaction repeats all of its partitions.
-        if batch_bytes(id, &partitions) > self.settings.max_batch_bytes {
+        if batch_bytes(id, &partitions, &known.outcomes) > self.settings.max_batch_bytes {
             tracing::warn!(
                 transactional_id = ?id,
                 partitions = partitions.len(),
@@ -63,6 +63,7 @@ impl TransactionCoordinator {
             partitions: partitions.into(),
             updated_ms: now.wall_ms,
             started_ms: if is_ongoing { known.started_ms } else { now.wall_ms },
+            outcomes: known.outcomes.clone(),
             ..*known
         };
         if !self.has_memory_to_grow(known, &transaction) {

@@ -219,12 +219,10 @@ pub struct MaxBatchBytes(pub usize);
 /// The records of one producer id and epoch that are committed in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// All of them: in version 2 they are one transaction.
-    Epoch,
+    /// The same holds for all of them. In version 2 they are one transaction.
+    Epoch(super::Decision),
     /// Those in a range.
     Range(CommitRange),
     /// Those of some periods. That is all that Kafka's records show before version 2.
     Periods(Periods),
-    /// What periods show of any transaction of the epoch, without comparing times.
-    Untimed(super::Decision),
 }

@@ -20,8 +20,9 @@ use super::{
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
-/// The memory that one id takes apart from its name, including its share of the map.
-pub(super) const ENTRY_BYTES: usize = 256;
+/// The memory that one id takes apart from its name and its outcomes, including its share of the
+/// map.
+const ENTRY_BYTES: usize = 256;
 
 /// The most timers that one call handles.
 const TIMERS_PER_CALL: usize = 1_000;
@@ -256,19 +257,17 @@ impl Coordinator for TransactionCoordinator {
                 self.timers.cancel(timer);
             }
         }
-        let bytes = ENTRY_BYTES + id.len();
-        self.partition_bytes += transaction.as_ref().map_or(0, partition_bytes);
-        match (self.entries.entry(id), transaction) {
+        if let Some(new) = &transaction {
+            self.id_bytes += id_bytes(&id, new);
+            self.partition_bytes += partition_bytes(new);
+        }
+        let replaced = match (self.entries.entry(Arc::clone(&id)), transaction) {
             (btree_map::Entry::Occupied(known), Some(transaction)) => {
-                let old = &known.get().transaction.outcomes;
-                self.earlier_commits.replay(known.key(), old, &transaction.outcomes);
-                let replaced = std::mem::replace(&mut known.into_mut().transaction, transaction);
-                self.partition_bytes -= partition_bytes(&replaced);
+                let old = &mut known.into_mut().transaction;
+                self.earlier_commits.replay(&id, &old.outcomes, &transaction.outcomes);
+                Some(std::mem::replace(old, transaction))
             }
-            (btree_map::Entry::Occupied(known), None) => {
-                self.partition_bytes -= partition_bytes(&known.remove().transaction);
-                self.id_bytes -= bytes;
-            }
+            (btree_map::Entry::Occupied(known), None) => Some(known.remove().transaction),
             (btree_map::Entry::Vacant(free), Some(transaction)) => {
                 free.insert(Entry {
                     transaction,
@@ -276,9 +275,13 @@ impl Coordinator for TransactionCoordinator {
                     written_at: None,
                     end_connection: 0,
                 });
-                self.id_bytes += bytes;
+                None
             }
-            (btree_map::Entry::Vacant(_), None) => {}
+            (btree_map::Entry::Vacant(_), None) => None,
+        };
+        if let Some(old) = &replaced {
+            self.id_bytes -= id_bytes(&id, old);
+            self.partition_bytes -= partition_bytes(old);
         }
         adjust(&self.stats.ids, ids, self.entries.len());
         adjust(&self.stats.open, open, self.open.len());
@@ -367,6 +370,10 @@ impl Drop for TransactionCoordinator {
         adjust(&self.stats.ids, self.entries.len(), 0);
         adjust(&self.stats.open, self.open.len(), 0);
     }
+}
+
+pub(super) fn id_bytes(id: &str, transaction: &Transaction) -> usize {
+    ENTRY_BYTES + id.len() + transaction.outcomes.bytes()
 }
 
 pub(super) fn partition_bytes(transaction: &Transaction) -> usize {

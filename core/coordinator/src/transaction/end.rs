@@ -190,7 +190,8 @@ impl TransactionCoordinator {
         let known = self.completing(id);
         bounds.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let room = self.settings.max_batch_bytes.min(MAX_RECORD_BYTES);
-        bounds.truncate(room.saturating_sub(batch_bytes(id, &known.partitions)) / BOUND_BYTES);
+        let used = batch_bytes(id, &known.partitions, &known.outcomes);
+        bounds.truncate(room.saturating_sub(used) / BOUND_BYTES);
         let producer = known.successor();
         let is_rotated = producer.id != known.producer.id;
         let ended_epoch = ProducerEpoch(known.producer.epoch.0.saturating_sub(1));
@@ -202,6 +203,7 @@ impl TransactionCoordinator {
             state: if known.state == PrepareCommit { CompleteCommit } else { CompleteAbort },
             partitions: Arc::default(),
             updated_ms: now.wall_ms.max(known.updated_ms),
+            outcomes: known.outcomes.clone(),
             ..*known
         };
         let parked = self.take_parked(id);

@@ -9,8 +9,8 @@ use super::coordinator::Step;
 use super::records::batch_bytes;
 use super::state::LAST_PRODUCER_EPOCH;
 use super::{
-    InitProducer, Producer, Response, Transaction, TransactionCoordinator, TransactionState,
-    TransactionVersion,
+    InitProducer, Outcomes, Producer, Response, Transaction, TransactionCoordinator,
+    TransactionState, TransactionVersion,
 };
 use crate::runtime::Outbox;
 
@@ -23,7 +23,7 @@ impl TransactionCoordinator {
         out: &mut Outbox<Self>,
     ) -> Result<Step, ResponseError> {
         let id = &init.transactional_id;
-        let fits = batch_bytes(id, &[]) <= self.settings.max_batch_bytes;
+        let fits = batch_bytes(id, &[], &Outcomes::default()) <= self.settings.max_batch_bytes;
         if id.is_empty() || i16::try_from(id.len()).is_err() || !fits {
             return Err(ResponseError::InvalidRequest);
         }

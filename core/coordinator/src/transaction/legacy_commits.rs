@@ -17,6 +17,9 @@ use super::{
 /// The bound of each collection. Only the last seconds before a power loss matter.
 const MAX_ENTRIES: usize = 16_384;
 
+/// The times that a marker may have if nothing is known of it.
+pub const ANY_TIME: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+
 /// A point in a producer's life: an epoch, and a time in it by the coordinator's clock.
 type Point = (i16, i64);
 
@@ -51,6 +54,8 @@ pub enum Decision {
     Absent,
     /// The records allow either outcome.
     Ambiguous,
+    /// It was decided in version 2, but the record of that has been compacted.
+    Forgotten,
 }
 
 /// What is known of the transactions of one producer epoch in a partition, by the coordinator's
@@ -74,8 +79,7 @@ impl Committed {
             periods.iter().any(|it| it.contains(follows.start()) && it.contains(follows.end()))
         };
         match self {
-            Self::Epoch => Decision::Commit,
-            Self::Untimed(decision) => *decision,
+            Self::Epoch(decision) => *decision,
             Self::Periods(it) if covers(&it.committed) => Decision::Commit,
             Self::Periods(it) if covers(&it.aborted) => Decision::Abort,
             Self::Periods(it) if covers(it.undecided.as_slice()) => Decision::Absent,
@@ -87,7 +91,7 @@ impl Committed {
     #[must_use]
     pub fn untimed(self) -> Self {
         match self {
-            Self::Periods(_) => Self::Untimed(self.decision(&(i64::MIN..=i64::MAX))),
+            Self::Periods(_) => Self::Epoch(self.decision(&ANY_TIME)),
             other => other,
         }
     }
@@ -197,8 +201,8 @@ impl LegacyCommits {
         };
         let committed = spans.clone().filter_map(|span| in_epoch((span.from, span.to?)));
         let committed: Vec<_> = committed.collect();
-        if committed.contains(&(i64::MIN..=i64::MAX)) {
-            return Some(Committed::Epoch);
+        if committed.contains(&ANY_TIME) {
+            return Some(Committed::Epoch(Decision::Commit));
         }
         let aborted: Vec<_> = spans.filter_map(|span| in_epoch(span.aborted?)).collect();
         let undecided = self.producers.get(&producer.id).and_then(|it| {

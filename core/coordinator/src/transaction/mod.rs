@@ -42,7 +42,7 @@ pub use calls::{
 };
 pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
-pub use legacy_commits::{Decision, Periods};
+pub use legacy_commits::{ANY_TIME, Decision, Periods};
 pub use outcomes::Outcomes;
 pub use records::{RecordError, TransactionRecord, by_topic};
 pub use state::{Producer, Transaction, TransactionState, TransactionVersion};

@@ -8,7 +8,7 @@ use ottla_wire::base::{ProducerId, Tick, TopicPartition};
 
 use super::coordinator::entries_after;
 use super::{
-    Committed, ListFilter, ListPage, Listing, Producer, Response, Transaction,
+    Committed, Decision, ListFilter, ListPage, Listing, Producer, Response, Transaction,
     TransactionCoordinator, TransactionalId,
 };
 
@@ -25,14 +25,16 @@ impl TransactionCoordinator {
     }
 
     pub(super) fn committed(&self, id: &str, producer: Producer, at: &TopicPartition) -> Response {
-        let is_recent = self.transaction(id).is_some_and(|it| it.outcomes.is_committed(producer));
-        Response::Committed(match is_recent || self.earlier_commits.contains(producer) {
-            true => Some(Committed::Epoch),
-            false => {
-                let range = self.commit_ranges.get(producer, at).map(Committed::Range);
-                range.or_else(|| self.legacy_commits.get(producer, at))
-            }
-        })
+        let outcomes = self.transaction(id).map(|it| &it.outcomes);
+        let earlier = self.earlier_commits.is_committed(producer);
+        if earlier == Some(true) || outcomes.is_some_and(|it| it.is_committed(producer)) {
+            return Response::Committed(Some(Committed::Epoch(Decision::Commit)));
+        }
+        let is_forgotten =
+            earlier.is_none() && outcomes.is_some_and(|it| it.is_forgotten(producer));
+        let range = self.commit_ranges.get(producer, at).map(Committed::Range);
+        let known = range.or(is_forgotten.then_some(Committed::Epoch(Decision::Forgotten)));
+        Response::Committed(known.or_else(|| self.legacy_commits.get(producer, at)))
     }
 
     pub(super) fn list(&self, now: Tick, filter: &ListFilter, after: Option<&str>) -> Response {

@@ -32,7 +32,8 @@ const BOUNDS_TAG: u32 = 10_003;
 /// Kafka's state for an id that is being removed.
 const DEAD: i8 = 6;
 
-/// An upper bound on the bytes of a batch with one record, apart from the id and the partitions.
+/// An upper bound on the bytes of a batch with one record, apart from the id, the partitions and
+/// the [`Outcomes`] of earlier transactions.
 const FIXED_BYTES: usize = 208;
 
 /// The bytes of a [`MarkerBound`], apart from its partition.
@@ -117,10 +118,10 @@ impl TransactionRecord {
 }
 
 /// An upper bound on the size of a batch that holds only the record of `id` with these sorted
-/// `partitions`.
-pub(super) fn batch_bytes(id: &str, partitions: &[TopicPartition]) -> usize {
+/// `partitions`, until the transaction after these `outcomes` has completed.
+pub(super) fn batch_bytes(id: &str, partitions: &[TopicPartition], outcomes: &Outcomes) -> usize {
     let topics = by_topic(partitions).map(|(topic, _)| topic.len() + 8);
-    FIXED_BYTES + id.len() + topics.sum::<usize>() + 4 * partitions.len()
+    FIXED_BYTES + id.len() + outcomes.bytes() + topics.sum::<usize>() + 4 * partitions.len()
 }
 
 /// Splits partitions into runs of the same topic, each with the topic's name.
@@ -245,8 +246,7 @@ fn decode_value(
     value.outcomes.has_abort_in_epoch =
         (value.state, value.version) == (TransactionState::Ongoing, TransactionVersion::V1);
     record.may_be_legacy = outcomes.is_none();
-    value.outcomes = outcomes.unwrap_or(value.outcomes);
-    Ok(Some(value))
+    Ok(Some(Transaction { outcomes: outcomes.unwrap_or(value.outcomes), ..value }))
 }
 
 fn decode_partitions(

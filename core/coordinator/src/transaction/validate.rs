@@ -2,7 +2,7 @@
 
 use ottla_wire::base::ProducerId;
 
-use super::coordinator::{ENTRY_BYTES, OpenTransaction, Timer, partition_bytes};
+use super::coordinator::{OpenTransaction, Timer, id_bytes, partition_bytes};
 use super::expiry::NO_TIMEOUT;
 use super::parking::MAX_PARKED_PER_ID;
 use super::{Transaction, TransactionCoordinator, TransactionState, TransactionVersion};
@@ -13,7 +13,7 @@ impl TransactionCoordinator {
         let (mut ids, mut partitions, mut visited) = (0, 0, 0);
         for (id, entry) in &self.entries {
             let known = &entry.transaction;
-            ids += ENTRY_BYTES + id.len();
+            ids += id_bytes(id, known);
             partitions += partition_bytes(known);
             visited += 1 + known.partitions.len();
             assert!(known.partitions.is_sorted_by(|a, b| a < b), "{id} has unsorted partitions");

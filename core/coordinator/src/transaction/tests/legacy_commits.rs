@@ -74,7 +74,7 @@ fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
     let decisions = [19..=19, 20..=20, 19..=30, 30..=30, 40..=40].map(|it| periods.decision(&it));
     let (commit, abort, ambiguous) = (Decision::Commit, Decision::Abort, Decision::Ambiguous);
     assert_eq!(decisions, [commit, abort, ambiguous, commit, ambiguous]);
-    assert_eq!(periods.untimed(), Committed::Untimed(ambiguous));
+    assert_eq!(periods.untimed(), Committed::Epoch(ambiguous));
 }
 
 #[test]

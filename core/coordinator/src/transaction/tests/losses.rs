@@ -91,7 +91,7 @@ fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
     for (ended, commit) in decisions.into_iter().chain([(producer, false)]) {
         assert_eq!(
             ask_committed(&mut h, ended, 0),
-            commit.then_some(Committed::Epoch),
+            commit.then_some(Committed::Epoch(Decision::Commit)),
             "{ended:?}"
         );
     }
@@ -102,6 +102,70 @@ fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
         let listed = h.ask(Request::List { filter, after: None });
         assert_eq!(listed != Response::Listed(ListPage::default()), includes_replaced);
     }
+}
+
+/// Runs a transaction of version 2 for each of `decisions`, and returns their producers.
+fn decide_all(h: &mut Harness, producer: &mut Producer, decisions: &[bool]) -> Vec<Producer> {
+    let decide = |commit: &bool| {
+        assert_eq!(h.ask(add(*producer, &[0], AddMode::Add(V2))), ADDED);
+        let next = h.producer(end(*producer, *commit, V2));
+        h.write_markers();
+        std::mem::replace(producer, next)
+    };
+    decisions.iter().map(decide).collect()
+}
+
+/// A coordinator that loads only the last `count` records of `before`.
+fn after_compaction(before: &Harness, count: usize) -> Harness {
+    let (mut h, records) = (Harness::new(), before.records());
+    h.seed(&records[records.len() - count..]);
+    h.fail_over();
+    h
+}
+
+#[test]
+fn compaction_never_turns_a_commit_into_an_abort() {
+    let decisions = [false, true, true, false, true, false, false, true, false, true, true, false];
+    let mut before = Harness::new();
+    let mut producer = before.producer(init(ID, None));
+    let ended = decide_all(&mut before, &mut producer, &decisions);
+    let outcomes = |count: usize| -> String {
+        let mut h = after_compaction(&before, count);
+        let letter = |producer: &Producer| match ask_committed(&mut h, *producer, 0) {
+            Some(Committed::Epoch(Decision::Commit)) => 'c',
+            Some(Committed::Epoch(Decision::Forgotten)) => '?',
+            None => 'a',
+            other => panic!("{other:?}"),
+        };
+        ended.iter().map(letter).collect()
+    };
+    let (all, exact) = (before.records().len(), "accacaacacca");
+    assert_eq!([outcomes(1), outcomes(10), outcomes(all)], ["a????aacacca", "a???caacacca", exact]);
+    for left in (1..all).map(outcomes) {
+        assert!(left.chars().zip(exact.chars()).all(|(it, to)| it == to || it == '?'), "{left}");
+    }
+}
+
+#[test]
+fn the_last_commits_of_a_retired_id_outlast_its_successors_and_compaction() {
+    let mut before = Harness::new();
+    let mut producer = before.producer(init(ID, None));
+    let retired = decide_all(&mut before, &mut producer, &[true, false, true]);
+    let mut h = after_loss(&before);
+    producer = h.producer(init(ID, None));
+    decide_all(&mut h, &mut producer, &[true, false].repeat(20));
+    let mut h = after_compaction(&h, 1);
+    let known: Vec<_> = retired.iter().map(|it| ask_committed(&mut h, *it, 0).is_some()).collect();
+    assert_eq!(known, [true, false, true]);
+    assert_eq!(ask_committed(&mut h, retired[0], 0), Some(Committed::Epoch(Decision::Commit)));
+}
+
+#[test]
+fn outcomes_are_bounded() {
+    let commits = (0..20).flat_map(|id| (0..20).map(move |it| Producer::new(id, 2 * it)));
+    let outcomes = commits.fold(Outcomes::default(), |all, it| all.after_commit(it));
+    assert_eq!(outcomes.bytes(), 384);
+    assert_eq!([11, 12].map(|id| outcomes.is_committed(Producer::new(id, 38))), [false, true]);
 }
 
 /// Ends a transaction of version 1 in `indexes`, whose leaders report the high watermark `offset`.

@@ -120,7 +120,7 @@ pub(super) fn reconcile_log_starts(
     let path = dir.join(LOG_START_COPY);
     let Ok(copy) = read_file(disk, &path) else { return true };
     let differs = copy != *starts;
-    if differs && is_current && disk.exists(&path).unwrap_or(false) {
+    if differs && is_current && disk.exists(&path).unwrap_or(true) {
         let file = path.display();
         tracing::warn!(%file, "the log start offsets differ from their copy: using the lower ones");
         starts.retain(|partition, start| {

@@ -234,6 +234,31 @@ fn open_data(disk: &CrashDisk) -> LogDir {
 }
 
 #[test]
+fn no_io_error_makes_a_start_forget_a_loss_under_an_earlier_release() {
+    const EIO: i32 = 5;
+    let path = Path::new("/data");
+    for call in 0.. {
+        let disk = CrashDisk::new();
+        drop(open_data(&disk));
+        disk.create_dir_all(&path.join("t-0")).unwrap();
+        disk.remove_file(&path.join(names::ABORT_JOURNAL)).unwrap();
+        boot::record_failure(&disk, path);
+        let failing = Arc::new(ErrnoDisk::over(Arc::new(disk.clone())));
+        failing.fail(call, 1, EIO);
+        let opened = LogDir::open(failing.clone(), path, &owner(), Uuid::new_v4(), Tick::at(0));
+        let has_failed = failing.calls() > call;
+        if let Ok(dir) = opened {
+            assert!(dir.has_legacy_loss(), "call {call}");
+            dir.boot.persist(&disk, path).unwrap();
+        }
+        assert!(open_data(&disk).has_legacy_loss(), "call {call}");
+        if !has_failed {
+            break;
+        }
+    }
+}
+
+#[test]
 fn a_failed_sync_is_recovered_like_a_power_loss_without_a_reboot() {
     let disk = CrashDisk::new();
     drop(open_data(&disk));

@@ -167,11 +167,11 @@ impl LogDir {
         if is_current == Some(false) {
             discard_manifests(&*disk, path, &partitions)?;
         }
-        let has_abort_journals = is_current != Some(false)
-            && disk.exists(&path.join(names::ABORT_JOURNAL)).unwrap_or(false);
+        let has_abort_journals =
+            is_current != Some(false) && exists(&*disk, &path.join(names::ABORT_JOURNAL))?;
         let is_synced = was_clean || partitions.is_empty();
         let is_legacy_loss = !has_abort_journals && !is_synced && boot.may_have_holes();
-        let has_legacy_loss = remember_legacy_loss(&*disk, path, is_legacy_loss);
+        let has_legacy_loss = remember_legacy_loss(&*disk, path, is_legacy_loss)?;
         if !has_abort_journals {
             begin_abort_journals(&*disk, path, &*lock, is_synced, &boot);
         }
@@ -678,7 +678,7 @@ fn discard_manifests(
     partitions: &[TopicPartition],
 ) -> Result<(), StorageError> {
     for path in partitions.iter().map(|it| dir.join(it.dir_name()).join(names::MANIFEST)) {
-        if disk.exists(&path).unwrap_or(false) {
+        if exists(disk, &path)? {
             disk.remove_file(&path).map_err(|error| StorageError::io("delete", &path, error))?;
         }
     }
@@ -702,19 +702,25 @@ fn begin_abort_journals(
 
 /// Returns whether this start or an earlier one has found a loss without abort journals. The
 /// transactions that it leaves in doubt may outlast any number of restarts.
-fn remember_legacy_loss(disk: &dyn Disk, dir: &Path, is_found: bool) -> bool {
+fn remember_legacy_loss(disk: &dyn Disk, dir: &Path, is_found: bool) -> Result<bool, StorageError> {
     let path = dir.join(names::LEGACY_LOSS);
-    if is_found && let Err(error) = layout::write_atomically(disk, &path, &[]) {
-        tracing::warn!(%error, "cannot record a power loss under Kafka or version 0.1.0");
+    let was_found = exists(disk, &path)?;
+    if is_found && !was_found {
+        layout::write_atomically(disk, &path, &[])?;
     }
-    is_found || disk.exists(&path).unwrap_or(false)
+    Ok(is_found || was_found)
+}
+
+/// Whether a file exists. An error must not pass for its absence, which would disable a check.
+fn exists(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
+    disk.exists(path).map_err(|error| StorageError::io("stat", path, error))
 }
 
 /// Durably removes the clean shutdown marker and returns whether it existed. This must happen
 /// before any log is written, so that a later crash is not mistaken for a clean shutdown.
 fn take_clean_mark(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     let mark = path.join(CLEAN_SHUTDOWN);
-    let there = disk.exists(&mark).map_err(|error| StorageError::io("stat", &mark, error))?;
+    let there = exists(disk, &mark)?;
     if there {
         let removed = disk.remove_file(&mark).and_then(|()| disk.sync_dir(path));
         removed.map_err(|error| StorageError::io("delete", &mark, error))?;

@@ -1,0 +1,45 @@
+//! The transactions whose outcome no log shows. They wait until the operator sets
+//! `ottla.transaction.in.doubt.resolution`.
+
+use ottla_coordinator::transaction::Producer;
+use ottla_wire::base::TopicPartition;
+
+use super::TransactionsHandle;
+
+impl TransactionsHandle {
+    /// Whether the operator has chosen to commit the transactions in doubt; `None` while they wait.
+    pub(super) fn choice(&self) -> Option<bool> {
+        match self.0.host.dynamic.load().ottla_transaction_in_doubt_resolution.as_str() {
+            "commit" => Some(true),
+            "abort" => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Returns the operator's choice for a transaction that is in doubt for `reason`, or warns that
+    /// it waits for one.
+    pub(super) fn resolution(
+        &self,
+        partition: &TopicPartition,
+        producer: Producer,
+        reason: &str,
+    ) -> Option<bool> {
+        let (choice, mut doubts) = (self.choice(), self.0.doubts.lock());
+        if choice.is_some() {
+            doubts.remove(&(producer, partition.clone()));
+        } else if doubts.insert((producer, partition.clone())) {
+            tracing::warn!(
+                %partition, producer_id = %producer.id,
+                "a transaction is in doubt, because {reason}; it waits for `ottla configs --alter \
+                 --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
+                 the same with abort"
+            );
+        }
+        choice
+    }
+
+    /// Whether this broker holds back a marker of `producer` in `partition` for the operator.
+    pub(crate) fn is_in_doubt(&self, partition: &TopicPartition, producer: Producer) -> bool {
+        self.0.doubts.lock().contains(&(producer, partition.clone()))
+    }
+}
