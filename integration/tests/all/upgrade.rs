@@ -272,7 +272,19 @@ fn a_merge_waits_for_the_last_node_to_start_with_the_new_version() {
 #[test]
 #[ignore = "needs the previous release: run .ci/upgrade"]
 fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() {
-    const STATE: &str = "__transaction_state";
+    // The partition ends with the records of b, and the coordinator with the decision of c.
+    resolve_after_losing(&[LOADED, LOADED, LOADED, "__transaction_state"], "abort", &["a", "d"]);
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
+fn a_commit_whose_marker_all_nodes_lost_waits_for_the_operator() {
+    resolve_after_losing(&[LOADED], "commit", &["a", "c", "d"]);
+}
+
+/// The previous release commits a, aborts b, commits c, and loses the last batch of each of `lost`.
+/// The new version then gets the operator's `choice`, and commits d.
+fn resolve_after_losing(lost: &[&str], choice: &str, committed: &[&str]) {
     let Some(python) = tools::or_skip(tools::Python::fetch()) else { return };
     let options = replicated().set("transaction.state.log.num.partitions", 1);
     let mut cluster = OttlaCluster::start(3, &options.binary(previous_release()));
@@ -289,18 +301,17 @@ fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() 
     wait_for_line("CompleteCommit", completed);
     cut_power(&mut cluster, &[1, 2, 3]);
     for id in 1..=3 {
-        // The partition ends with the records of b, and the coordinator with the decision of c.
         let data = cluster.node(id).data_dir();
-        [LOADED, LOADED, LOADED, STATE].iter().for_each(|topic| cut_last_batch(&data, topic));
+        lost.iter().for_each(|topic| cut_last_batch(&data, topic));
         cluster.node(id).set_binary(None);
     }
     cluster.start_again(&[1, 2, 3]);
     let logs = || (1..=3).map(|id| cluster.node(id).log()).collect();
     let advice = advised_resolution(logs);
     wait_for_line(&advice, || command_output("doctor", &bootstrap));
-    command_output(&advice.replace("=commit", "=abort"), &bootstrap);
+    command_output(&advice.replace("=commit", &format!("={choice}")), &bootstrap);
     client.init("successor", "main");
     client.write("successor", &[LOADED], "d");
     client.step("successor", "commit");
-    client.assert_reads("read_committed", LOADED, &["a", "d"]);
+    client.assert_reads("read_committed", LOADED, committed);
 }

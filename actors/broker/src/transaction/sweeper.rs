@@ -6,8 +6,8 @@
 //!
 //! A coordinator records a partition before the first write, and forgets it only after the marker.
 //! So a transaction hangs if it is open both before and after its coordinator has disowned it.
-//! It is committed if the coordinator remembers that decision, in doubt if the coordinator may have
-//! forgotten it, and otherwise aborted.
+//! It is committed if the coordinator remembers that decision, in doubt if its log allows both
+//! outcomes, and otherwise aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,9 +36,8 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// and its transactions hang right after a start or not at all.
 const EARLY_SWEEPS: u32 = 20;
 
-/// Why a hanging transaction is in doubt. A power loss under this version takes no abort marker.
-const FORGOTTEN: &str = "its marker is lost and its decision has been compacted (commit is right, \
-                         unless an unclean election, a restore or an upgrade followed it)";
+/// Why a hanging transaction is in doubt.
+const REASON: &str = "its marker is lost and its coordinator's log allows both outcomes";
 
 pub(super) fn start(transactions: &TransactionsHandle) {
     let own = transactions.clone();
@@ -202,7 +201,7 @@ async fn end_if_hanging(
     let commit = match id {
         // The id may expire while the transaction waits.
         _ if transactions.is_in_doubt(partition, *producer) => {
-            transactions.resolution(partition, *producer, FORGOTTEN)?
+            transactions.resolution(partition, *producer, REASON)?
         }
         Some(id) => was_committed(transactions, id, &hanging).await?,
         None => false,
@@ -238,16 +237,23 @@ async fn was_committed(
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
         Some(Committed::Range(_)) | None => return Some(false),
-        Some(Committed::Epoch(Decision::Forgotten)) => {
-            return transactions.resolution(partition, *producer, FORGOTTEN);
-        }
         Some(committed) => {
             let mut follows = ANY_TIME;
             if matches!(committed, Committed::Periods(_)) {
                 let open = partitions.in_doubt(partition, None).await.ok()?;
                 follows = open.into_iter().find(|it| it.last_offset == *last_offset)?.follows;
             }
-            return Some(committed.decision(&follows) == Decision::Commit);
+            return match committed.decision(&follows) {
+                Decision::Commit => Some(true),
+                Decision::Abort | Decision::Absent => Some(false),
+                // Without a loss, Kafka has left it hanging through a write after its marker.
+                Decision::Ambiguous if !transactions.0.host.image.load().has_legacy_loss() => {
+                    Some(false)
+                }
+                Decision::Ambiguous | Decision::Forgotten => {
+                    transactions.resolution(partition, *producer, REASON)
+                }
+            };
         }
     };
     // Records of a later leader epoch were written after the marker, whatever their offsets.

@@ -84,8 +84,7 @@ impl OpenTransaction {
                  leader and enough in-sync replicas"
                 .to_owned(),
             Standing::Hanging(_) if self.producer.is_in_doubt => format!(
-                "{RESOLUTION}; commit is right, unless an unclean election, a restore or an \
-                 upgrade followed the transaction"
+                "{RESOLUTION}; commit is right if a power loss under this version took the marker"
             ),
             Standing::Hanging(_) => "its leader ends it at one of its next checks, with the \
                  outcome that is on record. `ottla transactions --abort` aborts it now, even if it \
@@ -115,7 +114,8 @@ pub fn standing(open: &OpenTransaction, now_ms: i64) -> String {
             format!("it is {outcome}, and broker {} is writing its markers", known.coordinator)
         }
         Standing::Hanging(_) if open.producer.is_in_doubt => {
-            "it is in doubt: its marker is lost, and its decision has been compacted".to_owned()
+            "it is in doubt: its marker is lost, and its coordinator's log allows both outcomes"
+                .to_owned()
         }
         Standing::Hanging(None) => "it is hanging: no coordinator knows this producer".to_owned(),
         Standing::Hanging(Some(known)) => format!(
