@@ -469,10 +469,19 @@ fn a_transaction_whose_decision_was_compacted_waits_for_the_operator() {
     let advice = advised_resolution(|| broker.log());
     let report = command_output("doctor", &broker.bootstrap());
     assert!(report.contains("it is in doubt") && report.contains(&advice), "{report}");
+    let refusal = command_output("transactions --abort", &broker.bootstrap());
+    assert!(refusal.contains("not aborted") && refusal.contains(&advice), "{refusal}");
     assert_eq!(stable_offset(broker.port(), "t"), 0);
     command_output(&advice, &broker.bootstrap());
     wait_for_stable_offset(broker.port(), "t", 2);
     assert_eq!(markers(&broker.data_dir(), "t"), [true]);
+
+    let report = command_output("doctor", &broker.bootstrap());
+    let deletion = report.split('`').find(|it| it.contains("--delete-config")).expect("advice");
+    command_output(deletion.trim_start_matches("ottla "), &broker.bootstrap());
+    wait_for("the deletion", LIMIT, || {
+        (!command_output("doctor", &broker.bootstrap()).contains("in doubt")).then_some(())
+    });
 }
 
 /// Runs `lose` on the files of a killed broker, and starts it as after a power loss.

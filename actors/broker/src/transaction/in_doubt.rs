@@ -30,9 +30,9 @@ impl TransactionsHandle {
         } else if doubts.insert((producer, partition.clone())) {
             tracing::warn!(
                 %partition, producer_id = %producer.id,
-                "a transaction is in doubt, because {reason}; it waits for `ottla configs --alter \
+                "a transaction is in doubt, because {reason}; `ottla configs --alter \
                  --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
-                 the same with abort"
+                 the same with abort, ends it"
             );
         }
         choice

@@ -215,7 +215,7 @@ async fn end_if_hanging(
     write_and_wait(&host, partition, marker).await?;
     tracing::warn!(
         %partition,
-        transactional_id = ?id,
+        transactional_id = id.map(tracing::field::debug),
         producer_id = %producer.id,
         producer_epoch = %producer.epoch,
         first_offset = %suspect.first_offset,

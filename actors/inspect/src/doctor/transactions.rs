@@ -1,6 +1,7 @@
 //! Checks a cluster for transactions that block `read_committed` consumers.
 
 use ottla_client::Admin;
+use ottla_client::admin::{ConfigEntry, ConfigSource};
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
@@ -11,9 +12,24 @@ use crate::transactions::{Scope, Standing, Survey};
 /// timeout.
 const LONG_RUNNING_MS: i64 = 60_000;
 
-/// Reports hanging and overdue transactions. Returns `None` if no transaction is open.
-pub(super) async fn check(admin: &Admin) -> Option<Section> {
+const RESOLUTION: &str = "ottla.transaction.in.doubt.resolution";
+
+/// Reports hanging and overdue transactions, and a choice for those in doubt that is still among a
+/// broker's `settings`. Returns `None` if there is no choice and no open transaction.
+pub(super) async fn check(admin: &Admin, settings: &[ConfigEntry]) -> Option<Section> {
     let mut section = Section::new("transactions");
+    // A static value is a policy, and not left over from a recovery.
+    let entry = settings.iter().find(|it| it.name == RESOLUTION);
+    let entry = entry.filter(|it| it.source != ConfigSource::STATIC_BROKER);
+    let choice = entry.and_then(|it| it.value.as_deref()).filter(|it| *it != "wait");
+    if let Some(choice) = choice {
+        let what = format!("is {choice}, which also decides all future transactions in doubt");
+        let advice = format!(
+            "once the present ones have ended, which takes some seconds, run `ottla configs \
+             --alter --broker-defaults --delete-config {RESOLUTION}`"
+        );
+        section.add(Severity::Warning, RESOLUTION, what, advice);
+    }
     let open = match Survey::take(admin, &Scope::default()).await {
         Ok(survey) => survey.open,
         Err(error) => {
@@ -37,5 +53,5 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
         let what = format!("read_committed consumers wait for the {}", open.summary(now_ms));
         section.add(severity, open.partition.to_string(), what, open.advice());
     }
-    (!open.is_empty()).then_some(section)
+    (choice.is_some() || !open.is_empty()).then_some(section)
 }

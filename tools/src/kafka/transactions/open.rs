@@ -71,7 +71,7 @@ impl Call<'_> {
     }
 
     /// Aborts the hanging transactions among `open` and, if their producer was named, the running
-    /// ones.
+    /// ones and those in doubt.
     async fn abort_all(
         &self,
         open: Vec<OpenTransaction>,
@@ -79,7 +79,7 @@ impl Call<'_> {
         out: &mut Out,
     ) -> Result<(), Stop> {
         let (chosen, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|it| match it.standing {
-            Standing::Hanging(_) => true,
+            Standing::Hanging(_) => is_named || !it.producer.is_in_doubt,
             Standing::Running(_) => is_named,
             Standing::Completing(_) | Standing::Unknown(_) => false,
         });
