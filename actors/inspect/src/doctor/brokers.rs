@@ -144,10 +144,9 @@ pub async fn check_cluster(
         return Ok(());
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
-    let settings = first_settings.unwrap_or_default();
-    sections.push(super::topics::check(admin, brokers, &settings).await?);
+    sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
     if has_quorum {
-        sections.extend(super::transactions::check(admin, &settings).await);
+        sections.extend(super::transactions::check(admin).await);
         sections.push(super::groups::check(admin, transport).await?);
         sections.extend(super::connectors::check(admin).await);
     }

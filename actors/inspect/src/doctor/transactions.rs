@@ -1,7 +1,7 @@
 //! Checks a cluster for transactions that block `read_committed` consumers.
 
 use ottla_client::Admin;
-use ottla_client::admin::{ConfigEntry, ConfigSource};
+use ottla_client::admin::ResourceKind;
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
@@ -14,15 +14,19 @@ const LONG_RUNNING_MS: i64 = 60_000;
 
 const RESOLUTION: &str = "ottla.transaction.in.doubt.resolution";
 
-/// Reports hanging and overdue transactions, and a choice for those in doubt that is still among a
-/// broker's `settings`. Returns `None` if there is no choice and no open transaction.
-pub(super) async fn check(admin: &Admin, settings: &[ConfigEntry]) -> Option<Section> {
+/// Returns the cluster-wide choice for transactions in doubt, if there is one.
+async fn resolution(admin: &Admin) -> Option<String> {
+    let defaults = admin.describe_configs(ResourceKind::Broker, &[String::new()], false).await;
+    let entry = defaults.ok()?.pop()?.ok()?.into_iter().find(|it| it.name == RESOLUTION)?;
+    entry.value.filter(|it| it != "wait")
+}
+
+/// Reports hanging and overdue transactions, and a choice for those in doubt that is still set.
+/// Returns `None` if there is no choice and no open transaction.
+pub(super) async fn check(admin: &Admin) -> Option<Section> {
     let mut section = Section::new("transactions");
-    // A static value is a policy, and not left over from a recovery.
-    let entry = settings.iter().find(|it| it.name == RESOLUTION);
-    let entry = entry.filter(|it| it.source != ConfigSource::STATIC_BROKER);
-    let choice = entry.and_then(|it| it.value.as_deref()).filter(|it| *it != "wait");
-    if let Some(choice) = choice {
+    let choice = resolution(admin).await;
+    if let Some(choice) = &choice {
         let what = format!("is {choice}, which also decides all future transactions in doubt");
         let advice = format!(
             "once the present ones have ended, which takes some seconds, run `ottla configs \
