@@ -16,6 +16,8 @@ struct Job {
     is_handled: bool,
     /// When a broker confirmed that the record was accepted or rejected.
     confirmed_at: Option<Instant>,
+    /// When the worker that got this confirmation had received the record.
+    received_at: Option<Instant>,
 }
 
 /// The records of the queue. Each method that can fail returns a violation.
@@ -62,9 +64,16 @@ impl Jobs {
         Ok(())
     }
 
-    /// A second confirmation shows a return however closely it follows the first.
-    pub(crate) fn on_confirmed(&mut self, id: JobId) -> Result<(), String> {
-        match self.job(id).confirmed_at.replace(Instant::now()) {
+    /// A second confirmation shows a return however closely it follows the first, unless it is for
+    /// an earlier delivery. As in Kafka, a worker whose lock has expired gets no error once the
+    /// start offset has passed its record.
+    pub(crate) fn on_confirmed(&mut self, id: JobId, received_at: Instant) -> Result<(), String> {
+        let job = self.job(id);
+        if job.received_at.is_some_and(|confirmed| received_at < confirmed) {
+            return Ok(());
+        }
+        job.received_at = Some(received_at);
+        match job.confirmed_at.replace(Instant::now()) {
             Some(_) if !self.is_excused => Err(format!("job {id} was confirmed twice")),
             _ => Ok(()),
         }
@@ -79,5 +88,20 @@ impl Jobs {
     pub(crate) fn unfinished(&self) -> Vec<JobId> {
         let open = self.jobs.iter().filter(|(_, job)| job.is_produced && !job.is_handled);
         open.filter(|_| !self.is_excused).map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn only_an_earlier_delivery_may_be_confirmed_second() {
+        let (mut jobs, start) = (Jobs::default(), Instant::now());
+        let id = jobs.add(None);
+        let mut confirm = |seconds| jobs.on_confirmed(id, start + Duration::from_secs(seconds));
+        assert_eq!([2, 1, 2, 3].map(|it| confirm(it).is_ok()), [true, true, false, false]);
     }
 }

@@ -150,8 +150,9 @@ impl Clients {
             } else if one_in(30) {
                 break;
             } else {
+                let received_at = Instant::now();
                 pause(if one_in(20) { 2 * LOCK_MS } else { 50 }).await;
-                self.acknowledge(worker, &records).await?;
+                self.acknowledge(worker, &records, received_at).await?;
             }
         }
         Ok(())
@@ -161,6 +162,7 @@ impl Clients {
         &self,
         worker: &ShareConsumer,
         records: &[ShareRecord],
+        received_at: Instant,
     ) -> Result<(), String> {
         let mut finished = Vec::new();
         for record in records {
@@ -183,7 +185,7 @@ impl Clients {
         for (partition, id) in finished {
             tracing::debug!("job {id} is acknowledged: {:?}", results.get(&partition));
             if results.get(&partition).is_some_and(Result::is_ok) {
-                self.env.jobs.borrow_mut().on_confirmed(id)?;
+                self.env.jobs.borrow_mut().on_confirmed(id, received_at)?;
             }
         }
         Ok(())
