@@ -216,10 +216,10 @@ pub enum MarkerOutcome {
 #[derive(Clone, Copy, Debug)]
 pub struct MaxBatchBytes(pub usize);
 
-/// The records of one producer id and epoch that are committed in a partition.
+/// Which records of one producer id and epoch are committed in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// The same holds for all of them. In version 2 they are one transaction.
+    /// One decision for all of them. In version 2 they are one transaction.
     Epoch(super::Decision),
     /// Those in a range.
     Range(CommitRange),

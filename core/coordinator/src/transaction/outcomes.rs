@@ -36,6 +36,11 @@ impl Run {
     }
 }
 
+/// The runs of each producer id.
+fn by_id(runs: &[Run]) -> impl Iterator<Item = &[Run]> {
+    runs.chunk_by(|one, other| one.id == other.id)
+}
+
 /// What the record of a transactional id keeps of its decisions, and so what outlasts compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
@@ -46,19 +51,18 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// The runs of each producer id.
-    fn by_id(&self) -> impl Iterator<Item = &[Run]> {
-        self.committed.chunk_by(|one, other| one.id == other.id)
-    }
-
     /// Whether the transaction of this id and epoch is known to be committed.
     pub(super) fn is_committed(&self, producer: Producer) -> bool {
-        self.by_id().flat_map(|runs| runs.iter().take(EXACT_RUNS)).any(|it| it.contains(producer))
+        by_id(&self.committed)
+            .flat_map(|runs| runs.iter().take(EXACT_RUNS))
+            .any(|it| it.contains(producer))
     }
 
     /// Whether this epoch is among those whose commits and aborts are no longer told apart.
     pub(super) fn is_forgotten(&self, producer: Producer) -> bool {
-        self.by_id().filter_map(|runs| runs.get(EXACT_RUNS)).any(|it| it.contains(producer))
+        by_id(&self.committed)
+            .filter_map(|runs| runs.get(EXACT_RUNS))
+            .any(|it| it.contains(producer))
     }
 
     /// The producer ids that have committed transactions.
@@ -93,7 +97,7 @@ impl Outcomes {
             dropped.first = earlier.first;
             runs.remove(EXACT_RUNS + 1);
         }
-        let kept = runs.chunk_by(|one, other| one.id == other.id).take(MAX_PRODUCER_IDS);
+        let kept = by_id(&runs).take(MAX_PRODUCER_IDS);
         runs.truncate(kept.map(<[_]>::len).sum());
         Self { committed: runs.into(), has_abort_in_epoch: false }
     }
@@ -141,7 +145,7 @@ pub(super) struct EarlierCommits(VecDeque<EarlierRun>);
 impl EarlierCommits {
     /// Keeps the runs that `id` loses as its outcomes change from `old` to `new`.
     pub(super) fn replay(&mut self, id: &TransactionalId, old: &Outcomes, new: &Outcomes) {
-        for runs in old.by_id().filter(|_| old.committed != new.committed) {
+        for runs in by_id(&old.committed).filter(|_| old.committed != new.committed) {
             let mut end = None;
             for &run in runs.iter().take(EXACT_RUNS) {
                 let known = run.first..=end.unwrap_or(run.last);

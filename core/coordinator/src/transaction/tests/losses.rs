@@ -72,13 +72,8 @@ fn an_epoch_with_an_abort_commits_nothing_after_a_loss() {
 fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
     let mut before = Harness::new();
     let mut producer = before.producer(init(ID, None));
-    let decisions = [true, true, false, true, false, true].map(|commit| {
-        let ended = producer;
-        assert_eq!(before.ask(add(ended, &[0], AddMode::Add(V2))), ADDED);
-        producer = before.producer(end(ended, commit, V2));
-        before.write_markers();
-        (ended, commit)
-    });
+    let decisions = [true, true, false, true, false, true];
+    let ended = decide_all(&mut before, &mut producer, &decisions);
     let mut h = after_loss(&before);
     for _ in 0..3 {
         let successor = h.producer(init(ID, None));
@@ -88,7 +83,7 @@ fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
         h.write_markers();
     }
     h.fail_over();
-    for (ended, commit) in decisions.into_iter().chain([(producer, false)]) {
+    for (ended, commit) in ended.into_iter().zip(decisions).chain([(producer, false)]) {
         assert_eq!(
             ask_committed(&mut h, ended, 0),
             commit.then_some(Committed::Epoch(Decision::Commit)),
