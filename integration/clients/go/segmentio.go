@@ -36,6 +36,9 @@ func (s segmentio) produce(c command) error {
 		Addr: kafka.TCP(s.address), Topic: c.Topic, Balancer: &kafka.Hash{}, BatchSize: 2000,
 		BatchTimeout: 5 * time.Millisecond, RequiredAcks: acks[c.Acks], Compression: codecs[c.Codec],
 		Transport: transport,
+		// The writer finds a new leader only at its next metadata refresh, up to 6 s later, and the
+		// default of 10 attempts ends after 7.4 s.
+		MaxAttempts: 60,
 	}
 	batch := 10_000
 	if c.Slowly {

@@ -113,10 +113,14 @@ fn all_client_libraries_survive_a_rolling_restart() {
     let wanted = usize::try_from(RECORDS).expect("fits");
     for Pair { name, producer, member } in &mut pairs {
         // Some libraries await each send, so their total time depends on the machine's load.
-        for reached in (0..wanted).step_by(wanted / 5) {
-            poll_members_until(name, member, |all| union(all).len() >= reached);
+        let (mut told, mut delivered) = (None, 0);
+        while told.is_none() {
+            told = producer.next_event(TIMEOUT);
+            let before = delivered;
+            poll_members_until(name, member, |all| told.is_some() || union(all).len() > before);
+            delivered = union(member).len();
         }
-        let told = producer.next_event(TIMEOUT).unwrap_or_else(|| panic!("{name} does not end"));
+        let told = told.expect("an event");
         assert_eq!(told["acked"], RECORDS, "{name}: {told}");
         let mut stored = stored(&bootstrap, name);
         // kafka-go has no idempotent producer, so its retries may write duplicates
