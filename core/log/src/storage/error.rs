@@ -6,7 +6,7 @@ use std::{fmt, io};
 
 use ottla_wire::base::Offset;
 
-use super::{DiskSpace, ErrorClass, MetadataFault, StartupConflict};
+use super::{Disk, DiskSpace, ErrorClass, MetadataFault, StartupConflict};
 
 /// Why an operation on a log, an index or a log directory failed.
 #[derive(Debug)]
@@ -248,4 +248,9 @@ impl std::error::Error for StorageError {
             _ => None,
         }
     }
+}
+
+/// Whether a file exists. An error must not pass for its absence, which would disable a check.
+pub(super) fn exists(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
+    disk.exists(path).map_err(|error| StorageError::io("stat", path, error))
 }

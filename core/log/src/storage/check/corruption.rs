@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_wire::base::Offset;
 
+use crate::storage::error::exists;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{Part, ScanStart, SegmentScanner};
@@ -54,7 +55,7 @@ pub(crate) fn find_corruption(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<Vec<LogCorruption>, StorageError> {
-    let there = disk.exists(dir).map_err(|error| StorageError::io("stat", dir, error))?;
+    let there = exists(disk, dir)?;
     let files = if there { disk.list(dir) } else { Ok(Vec::new()) };
     let files = files.map_err(|error| StorageError::io("list", dir, error))?;
     let segments: BTreeMap<Offset, u64> = files

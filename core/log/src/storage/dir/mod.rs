@@ -34,6 +34,7 @@ pub use takeover::DirOrigin;
 use uuid::Uuid;
 
 use super::disk::DirLock;
+use super::error::exists;
 use super::names::{self, DirKind};
 use super::{
     DeleteJob, DirHealth, Disk, FreeSpaceConfig, Log, LogEnv, LogState, RecoveryProgress,
@@ -316,7 +317,7 @@ impl LogDir {
     /// Fails if the `stat` call fails.
     pub fn has_partition_dir(&self, partition: &TopicPartition) -> Result<bool, StorageError> {
         let path = self.partition_dir(partition);
-        self.env.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
+        exists(&*self.env.disk, &path)
     }
 
     /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk
@@ -709,11 +710,6 @@ fn remember_legacy_loss(disk: &dyn Disk, dir: &Path, is_found: bool) -> Result<b
         layout::write_atomically(disk, &path, &[])?;
     }
     Ok(is_found || was_found)
-}
-
-/// Whether a file exists. An error must not pass for its absence, which would disable a check.
-fn exists(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
-    disk.exists(path).map_err(|error| StorageError::io("stat", path, error))
 }
 
 /// Durably removes the clean shutdown marker and returns whether it existed. This must happen

@@ -12,6 +12,7 @@ use ottla_wire::record::{BatchIter, verify_crc};
 
 use super::Log;
 use super::quarantine::{Source, write_quarantined};
+use crate::storage::error::exists;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, ABORT_JOURNAL};
 use crate::storage::shortage::is_out_of_descriptors;
@@ -60,7 +61,7 @@ impl Log {
     /// the journal may hold. Blocks on fsync, if there is a journal.
     pub(super) fn clear_abort_journal(&self) -> Result<(), StorageError> {
         let (disk, path) = (&*self.env.disk, self.dir.join(ABORT_JOURNAL));
-        if !self.poison(disk.exists(&path).map_err(|it| StorageError::io("stat", &path, it)))? {
+        if !self.poison(exists(disk, &path))? {
             return Ok(());
         }
         self.sync_records()?;

@@ -22,6 +22,7 @@ use std::{fmt, io};
 use ottla_wire::base::{Offset, Retriable, Tick, TopicPartition, may_block};
 
 use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, leftovers, manifest};
+use crate::storage::error::exists;
 use crate::storage::names::{self, CLEANED, SWAP};
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
@@ -142,7 +143,7 @@ impl SegmentSnapshot {
         let location = self.location();
         for segment in segments {
             let path = location.path(segment.base_offset, names::TXN_INDEX);
-            if location.disk.exists(&path).map_err(|e| StorageError::io("stat", &path, e))? {
+            if exists(location.disk, &path)? {
                 return Ok(true);
             }
         }

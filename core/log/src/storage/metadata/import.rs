@@ -9,6 +9,7 @@ use ottla_metadata::MetadataImage;
 use uuid::Uuid;
 
 use super::read_metadata;
+use crate::storage::error::exists;
 use crate::storage::names::METADATA_LOG_DIR;
 use crate::storage::{Disk, StorageError};
 
@@ -27,8 +28,8 @@ impl PendingImport {
     /// The directory cannot be read.
     pub fn find(disk: &dyn Disk, home: &Path) -> Result<Option<Self>, StorageError> {
         let path = Self::path_in(home);
-        let exists = disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))?;
-        Ok(exists.then_some(Self(path)))
+        let is_there = exists(disk, &path)?;
+        Ok(is_there.then_some(Self(path)))
     }
 
     /// Durably moves the metadata log in `home` out of the way of a new one.

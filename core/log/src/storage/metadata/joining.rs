@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::storage::error::exists;
 use crate::storage::{Disk, OpenMode, StorageError};
 
 /// The marker is an empty file next to the metadata log's segments.
@@ -30,7 +31,7 @@ impl JoiningMark {
     /// The directory cannot be read.
     pub fn is_set(&self, disk: &dyn Disk) -> Result<bool, StorageError> {
         let path = self.0.join(FILE);
-        disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
+        exists(disk, &path)
     }
 
     /// Durably creates the marker, unless the log already has files.

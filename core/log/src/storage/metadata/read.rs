@@ -12,6 +12,7 @@ use ottla_wire::record::{BatchIter, RecordIter, decompress, verify_crc};
 
 use super::pieces::{Piece, hole_in_last_write, pieces};
 use super::{MetadataFault, MetadataScan};
+use crate::storage::error::exists;
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, Problem, StorageError};
 
@@ -37,7 +38,7 @@ pub(super) struct Files {
 impl Files {
     /// Lists the files; `None` if the directory is missing or empty.
     pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, StorageError> {
-        let there = disk.exists(dir).map_err(|error| StorageError::io("stat", dir, error))?;
+        let there = exists(disk, dir)?;
         if !there {
             return Ok(None);
         }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ottla_wire::base::{Offset, Tick};
 
 use super::{Segment, TimestampOffset, Walk, relative};
+use crate::storage::error::exists;
 use crate::storage::index::{IndexFile, LogLocation};
 use crate::storage::{Problem, StorageError, names};
 
@@ -197,7 +198,7 @@ pub(crate) fn unused_quarantine_path(
     let suffix = [names::LOG, ending].concat();
     let mut path = location.path(first_offset, &suffix);
     let mut number = 0_u64;
-    while location.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))? {
+    while exists(location.disk, &path)? {
         number += 1;
         path = location.path(first_offset, &format!("{suffix}.{number}"));
     }
