@@ -13,7 +13,7 @@ use super::image::{
 };
 use super::record::{
     BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit, MetadataRecord,
-    PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect, TopicRecord,
 };
 use super::recovery::ReplicaRecovery;
 
@@ -208,7 +208,7 @@ impl MetadataImage {
         r: &PartitionRecord,
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
-        let partition = PartitionImage {
+        let mut partition = PartitionImage {
             leader: r.leader,
             leader_epoch: r.leader_epoch,
             partition_epoch: r.partition_epoch,
@@ -220,6 +220,13 @@ impl MetadataImage {
             leader_recovery_state: r.leader_recovery_state,
             directories: r.directories.clone(),
         };
+        let mut recovery = r.recovery.clone();
+        if r.isr.is_empty() && recovery.is_none() {
+            // A node of level 1 has written this snapshot, and so has dropped the exits too.
+            recovery = Some(ReplicaRecovery::awaiting(&r.replicas));
+            let exits = r.replicas.iter().map(|id| exit_of(&partition, *id, false));
+            partition.isr_exits = exits.collect();
+        }
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();
         let index = usize::try_from(r.partition_id).unwrap_or(usize::MAX);
@@ -235,7 +242,7 @@ impl MetadataImage {
         self.partition_count += added;
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         self.set_elr(key, &r.elr);
-        self.set_recovery(key, r.recovery.as_ref());
+        self.set_recovery(key, recovery.as_ref());
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
@@ -248,6 +255,7 @@ impl MetadataImage {
         let was_merging = self.is_merging(r.topic_id, r.partition_id);
         let elected = r.leader.filter(|id| id.0 >= 0 && !was_merging);
         let before = self.partition_ref(r.topic_id, r.partition_id).zip(elected);
+        let records_losses = self.compares_logs();
         let merge_state = before.and_then(|(it, leader)| it.recovery_after_election(leader));
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();
@@ -260,7 +268,9 @@ impl MetadataImage {
             })?;
         // A replica that merges is not in sync yet, so its time in the ISR is no evidence.
         let earlier_exits = partition.isr_exits.clone();
-        merge(partition, r, was_merging);
+        merge(partition, r, was_merging, records_losses);
+        let implied =
+            partition.isr.is_empty().then(|| ReplicaRecovery::awaiting(&partition.replicas));
         let has_leader = partition.has_leader();
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         if r.isr.is_some() {
@@ -271,6 +281,8 @@ impl MetadataImage {
             self.set_recovery(key, r.recovery.as_ref().filter(remains));
         } else if has_leader && !was_merging && self.recoveries.contains_key(&key) {
             self.set_recovery(key, merge_state.as_ref());
+        } else if implied.is_some() && !self.recoveries.contains_key(&key) {
+            self.set_recovery(key, implied.as_ref());
         }
         if self.is_merging(r.topic_id, r.partition_id)
             && let Some(partition) =
@@ -369,14 +381,16 @@ impl MetadataImage {
 /// Applies a partition change, like Kafka's `PartitionRegistration.merge`: setting the leader bumps
 /// the leader epoch, and any change bumps the partition epoch. Epochs read from disk may have any
 /// value, so they saturate instead of wrapping.
-fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord, was_merging: bool) {
+fn merge(
+    partition: &mut PartitionImage,
+    r: &PartitionChangeRecord,
+    was_merging: bool,
+    records_losses: bool,
+) {
     if let Some(isr) = &r.isr {
         for replica in std::mem::replace(&mut partition.isr, isr.clone()) {
             if !isr.contains(&replica) && !was_merging {
-                let directory = partition.directory_of(replica);
-                let partition_epoch = partition.partition_epoch;
-                let exit = IsrExit { replica, partition_epoch, directory, suspect_after: None };
-                partition.isr_exits.push(exit);
+                partition.isr_exits.push(exit_of(partition, replica, records_losses));
             }
         }
     }
@@ -406,4 +420,14 @@ fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord, was_merging:
     let PartitionImage { isr_exits, replicas, isr, .. } = partition;
     isr_exits.retain(|exit| replicas.contains(&exit.replica) && !isr.contains(&exit.replica));
     partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+}
+
+/// The exit of `replica` from the ISR. At a level that does not record losses, each is suspect.
+fn exit_of(partition: &PartitionImage, replica: BrokerId, records_losses: bool) -> IsrExit {
+    IsrExit {
+        replica,
+        partition_epoch: partition.partition_epoch,
+        directory: partition.directory_of(replica),
+        suspect_after: (!records_losses).then_some(Suspect::UNDATED),
+    }
 }

@@ -1,4 +1,4 @@
-//! Tests of which replica leads after the last complete one is lost, at the initial metadata level.
+//! Tests of whom an unclean election picks at the initial metadata level, which has no log reports.
 
 use super::super::testing::{broker, cluster, ids, placed};
 use super::super::*;
@@ -37,6 +37,14 @@ fn leader(image: &MetadataImage) -> i32 {
     image.partition("t", 0).unwrap().leader.0
 }
 
+/// The winner of an unclean election, without which the partition must have no leader.
+fn elected(image: &MetadataImage) -> i32 {
+    assert_eq!(leader(image), -1);
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    leader(&after(image, &alter_partitions(image, &[election]).records))
+}
+
 /// Broker 1 is alone in the ISR. Broker 3 comes before 2 in the assignment, but left the ISR first.
 fn shrunk() -> MetadataImage {
     fence(&fence(&image_with(placed(TOPIC, 0, &[1, 3, 2])), &[3]), &[2])
@@ -47,21 +55,16 @@ fn the_replica_that_left_the_isr_last_leads_also_after_a_snapshot() {
     let live = restart(&restart(&shrunk(), 2), 3);
     let snapshot = decode_records(&encode_records(&live.to_records())).unwrap();
     for image in [after(&MetadataImage::default(), &snapshot), live] {
-        assert_eq!(leader(&lose_disk(&image, 1)), 2);
+        assert_eq!(elected(&lose_disk(&image, 1)), 2);
     }
 }
 
 #[test]
-fn the_partition_waits_for_a_better_replica_that_is_down() {
+fn an_unclean_election_does_not_wait_for_a_better_replica_that_is_down() {
     let waiting = restart(&lose_disk(&restart(&shrunk(), 3), 1), 3);
-    assert_eq!(leader(&waiting), -1);
-    assert_eq!(leader(&restart(&waiting, 2)), 2);
-
-    // An unclean election does not wait for broker 2, which is down. It picks broker 3, not the
-    // preferred replica on broker 1, which lost its disk.
-    let operation = PartitionOperation::ElectLeader { unclean: true };
-    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
-    assert_eq!(leader(&after(&waiting, &alter_partitions(&waiting, &[election]).records)), 3);
+    assert_eq!(elected(&restart(&waiting, 2)), 2);
+    // Not the preferred replica on broker 1, which lost its disk.
+    assert_eq!(elected(&waiting), 3);
 }
 
 #[test]
@@ -81,8 +84,8 @@ fn with_unclean_elections_enabled_the_best_live_replica_leads_at_once() {
 fn of_replicas_that_left_together_any_may_lead() {
     let image = fence(&image_with(placed(TOPIC, 0, &[1, 3, 2])), &[2, 3]);
     for id in [2, 3] {
-        assert_eq!(leader(&lose_disk(&restart(&image, id), 1)), id);
-        assert_eq!(leader(&restart(&lose_disk(&image, 1), id)), id);
+        assert_eq!(elected(&lose_disk(&restart(&image, id), 1)), id);
+        assert_eq!(elected(&restart(&lose_disk(&image, 1), id)), id);
     }
 }
 
@@ -90,7 +93,7 @@ fn of_replicas_that_left_together_any_may_lead() {
 fn a_replica_that_lost_its_own_disk_is_the_last_choice() {
     let image = fence(&image_with(placed(TOPIC, 0, &[1, 2, 3])), &[3]);
     let image = lose_disk(&restart(&image, 3), 2);
-    assert_eq!(leader(&lose_disk(&image, 1)), 3);
+    assert_eq!(elected(&lose_disk(&image, 1)), 3);
 }
 
 /// The image does not say when replicas left the ISR, as after loading a snapshot written by an
@@ -104,6 +107,6 @@ fn a_replica_that_is_being_added_does_not_lead_before_an_original_one() {
         removing_replicas: ids(&[2]),
         ..placed(TOPIC, 0, &[3, 1, 2])
     });
-    assert_eq!(leader(&lose_disk(&image, 1)), 2);
-    assert_eq!(leader(&lose_disk(&fence(&image, &[2]), 1)), -1);
+    assert_eq!(elected(&lose_disk(&image, 1)), 2);
+    assert_eq!(elected(&lose_disk(&fence(&image, &[2]), 1)), 3);
 }

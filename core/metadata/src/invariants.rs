@@ -68,7 +68,9 @@ pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
         Some("an ELR member is not a replica")
     } else if partition.elr().iter().any(|id| partition.isr.contains(id)) {
         Some("the ISR and the ELR overlap")
-    } else if partition.isr.is_empty() && !partition.needs_recovery() {
+    } else if partition.needs_recovery()
+        && partition.image.recovery(partition.topic.id, partition.index).is_none()
+    {
         Some("the ISR is empty outside a replica recovery")
     } else {
         None

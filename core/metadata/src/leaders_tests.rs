@@ -175,9 +175,9 @@ fn an_eligible_replica_outside_the_isr_may_lead() {
         [3]
     );
 
-    // If the last ISR member loses its disk, a replica that may lack the log tail is elected.
+    // If the last ISR member loses its disk, the logs have to be compared.
     let emptied = after(&after_power_loss, &restart_with(&after_power_loss, 2, LogCondition::Lost));
-    assert_eq!((leaders(&emptied)[0].0, isrs(&emptied)[0].clone()), (1, vec![1]));
+    assert_eq!((leaders(&emptied)[0].0, isrs(&emptied)[0].clone()), (-1, vec![]));
     assert_eq!(
         isrs(&after(&after_power_loss, &restart_with(&after_power_loss, 3, LogCondition::Lost)))[3],
         [3]

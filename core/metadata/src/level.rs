@@ -63,6 +63,12 @@ impl MetadataImage {
         level.map_or(MetadataLevel::INITIAL, |level| MetadataLevel(*level))
     }
 
+    /// Whether replicas report their logs, and the metadata records which may be incomplete.
+    #[must_use]
+    pub fn compares_logs(&self) -> bool {
+        self.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
+    }
+
     /// Whether transactions and log compaction are enabled.
     #[must_use]
     pub fn supports_transactions(&self) -> bool {

@@ -13,7 +13,6 @@ use super::brokers::register_broker;
 use super::decision::Draft;
 use super::image::MetadataImage;
 use super::leaders::remove_from_isr;
-use super::level::MetadataLevel;
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
 use super::producer_ids::retire_ids;
@@ -33,8 +32,12 @@ impl MetadataImage {
     /// Whether any broker may have lost writes under Kafka or version 0.1.0.
     #[must_use]
     pub fn has_legacy_loss(&self) -> bool {
-        self.brokers().flat_map(|it| &it.features).any(|(name, ..)| name == LEGACY_LOSS)
+        self.brokers().any(|it| names_legacy_loss(&it.features))
     }
+}
+
+fn names_legacy_loss(features: &[(String, i16, i16)]) -> bool {
+    features.iter().any(|(name, ..)| name == LEGACY_LOSS)
 }
 
 /// The condition of a replica's log when its broker starts, from best to worst.
@@ -85,9 +88,7 @@ impl LossReport {
 
     /// Whether an only replica has to merge its pending batches before it leads again.
     fn must_merge(&self, partition: PartitionRef<'_>, broker: BrokerId) -> bool {
-        partition.replicas == [broker]
-            && partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
-            && self.pending.contains(&name_of(partition))
+        partition.replicas == [broker] && self.pending.contains(&name_of(partition))
     }
 
     fn condition_of(&self, partition: PartitionRef<'_>) -> LogCondition {
@@ -104,10 +105,13 @@ impl LossReport {
         }
     }
 
-    /// Returns the records that start the merges of the only replicas on `broker`, if its
-    /// registration could not: the metadata level was too low, or their topics were not imported.
-    #[must_use]
-    pub fn start_merges(&self, image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
+    /// Returns the records that start the merges of the only replicas on `broker`, for topics that
+    /// are imported after its registration.
+    pub(super) fn start_merges(
+        &self,
+        image: &MetadataImage,
+        broker: BrokerId,
+    ) -> Vec<MetadataRecord> {
         let pending = image.partition_refs().filter(|it| self.must_merge(*it, broker));
         pending.filter_map(|it| self.demote(it, broker)).collect()
     }
@@ -162,7 +166,15 @@ pub fn register_with_losses(
             && partition.replicas == [broker]
             && losses.condition_of(partition) > LogCondition::Crashed
     };
-    if unclean && image.partition_refs().any(is_behind) {
+    // Under Kafka and 0.1.0 any partition can lose an abort marker, which no commit may then cover.
+    let is_new_legacy_loss = names_legacy_loss(&registration.features)
+        && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
+    let may_lack_aborts = |partition: PartitionRef<'_>| {
+        is_new_legacy_loss
+            && partition.replicas.contains(&broker)
+            && partition.complete_replicas().all(|id| id == broker)
+    };
+    if unclean && image.partition_refs().any(|it| is_behind(it) || may_lack_aborts(it)) {
         draft.records.extend(retire_ids(image));
     }
     let registered = register_broker(&draft.image, registration, unclean, min_insync_replicas);
@@ -204,9 +216,7 @@ impl Loss<'_> {
     /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
         let removal = self.remove(partition);
-        if self.condition < LogCondition::Incomplete
-            || partition.image.metadata_level() < MetadataLevel::REPLICA_RECOVERY
-        {
+        if self.condition < LogCondition::Incomplete || !partition.image.compares_logs() {
             return removal;
         }
         let (exit, after) = (partition.isr_exit(self.broker), self.known_epoch);
@@ -224,7 +234,7 @@ impl Loss<'_> {
             return None;
         }
         let lost = [self.broker];
-        let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY;
+        let can_recover = partition.image.compares_logs();
         let is_last = partition.complete_replicas().any(|id| id == self.broker)
             && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
         let is_recovering = partition.needs_recovery() || partition.is_merging();
@@ -232,7 +242,7 @@ impl Loss<'_> {
             return Some(self.require_recovery(partition));
         }
         if is_last {
-            return self.replace_without_reports(partition);
+            return self.remove_without_reports(partition);
         }
         // The broker's earlier report may describe records that it no longer has.
         let mut recovery = partition.recovery();
@@ -278,24 +288,19 @@ impl Loss<'_> {
         MetadataRecord::PartitionChange(record)
     }
 
-    /// Handles the last complete replica while some node cannot read log reports. The replica keeps
-    /// its place unless its log is gone; then the replica that left the ISR last takes over, and
-    /// the partition waits for it if it is down.
-    fn replace_without_reports(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        let best = partition.best_replicas(|id| id != self.broker);
-        if self.condition != LogCondition::Lost || best.is_empty() {
-            return None;
-        }
-        let is_live = |id: &BrokerId| *id != self.broker && partition.image.is_alive(*id);
-        let next = if partition.unclean_election_enabled() {
-            partition.best_live_replica(&[self.broker])
-        } else {
-            best.iter().copied().find(is_live)
+    /// Handles the last complete replica while some node cannot read log reports. After a mere
+    /// crash it keeps its place. Otherwise the partition waits for the level that compares the
+    /// logs, unless an unclean election can replace a log that is gone.
+    fn remove_without_reports(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        let is_replaced =
+            self.condition == LogCondition::Lost && partition.unclean_election_enabled();
+        let Some(next) = partition.best_live_replica(&[self.broker]).filter(|_| is_replaced) else {
+            return (self.condition > LogCondition::Crashed)
+                .then(|| self.require_recovery(partition));
         };
-        let isr = next.map_or(best, |next| vec![next]);
         let mut record = partition.change();
-        record.leader = Some(next.unwrap_or(BrokerId(-1)));
-        partition.set_isr(&mut record, &isr, &[self.broker]);
+        record.leader = Some(next);
+        partition.set_isr(&mut record, &[next], &[self.broker]);
         Some(MetadataRecord::PartitionChange(record))
     }
 }

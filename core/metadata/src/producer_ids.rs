@@ -89,6 +89,20 @@ mod tests {
     }
 
     #[test]
+    fn a_loss_under_kafka_retires_all_ids_once_if_no_other_replica_is_complete() {
+        let restart = |image: &MetadataImage| {
+            let mut record = RegisterBrokerRecord { broker_id: BrokerId(1), ..Default::default() };
+            record.add_legacy_loss();
+            let losses = LossReport::uniform(LogCondition::Incomplete);
+            decide(image, register_with_losses(image, record, &losses, 1))
+        };
+        assert_eq!(restart(&image("t", &[1, 2])).min_producer_id(), ProducerId(0));
+        let once = restart(&image("t", &[1]));
+        let later = decide(&once, vec![allocate_producer_ids(&once, BrokerId(1)).1]);
+        assert_eq!(restart(&later).min_producer_id(), ProducerId(PRODUCER_ID_BLOCK));
+    }
+
+    #[test]
     fn ids_are_retired_when_a_replica_that_may_be_behind_is_elected() {
         for (topic, retired) in [(TRANSACTION_STATE, PRODUCER_ID_BLOCK), ("t", 0)] {
             // Broker 1 stops cleanly and misses what broker 2 commits and then loses.

@@ -31,6 +31,14 @@ pub struct ReplicaRecovery {
     pub reports: Vec<ReplicaReport>,
 }
 
+impl ReplicaRecovery {
+    /// The recovery that waits for all `replicas`. An empty ISR implies it, because a node of level
+    /// 1 drops the field with this state from its snapshots, and from the entries that it commits.
+    pub(super) fn awaiting(replicas: &[BrokerId]) -> Self {
+        Self { awaited: replicas.to_vec(), ..Self::default() }
+    }
+}
+
 /// The log of one replica, as recorded in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
@@ -182,7 +190,7 @@ impl<'a> PartitionRef<'a> {
     /// Whether the partition has lost its last ISR member, so that only a comparison of the logs or
     /// an unclean election gives it a leader.
     pub(super) fn needs_recovery(&self) -> bool {
-        self.isr.is_empty() && self.image.recovery(self.topic.id, self.index).is_some()
+        self.isr.is_empty()
     }
 
     fn report(&self, replica: BrokerId) -> Option<&'a ReplicaReport> {
@@ -215,7 +223,7 @@ impl<'a> PartitionRef<'a> {
         !self.has_leader()
             && (self.replicas.len() > 1 || self.needs_recovery())
             && self.replicas.contains(&replica)
-            && self.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
+            && self.image.compares_logs()
             && self.is_online(replica)
             && self.report_of(replica).is_none()
     }
@@ -314,6 +322,10 @@ impl<'a> PartitionRef<'a> {
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
         let mut isr = self.most_recent_available(&[]);
+        if !self.image.compares_logs() {
+            let next = self.best_live_replica(&[]).filter(|_| self.unclean_election_enabled());
+            isr = Vec::from_iter(next);
+        }
         if Bug::LaggardLeads.is_planted() && !isr.is_empty() {
             let has_records =
                 |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);

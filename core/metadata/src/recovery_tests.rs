@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
-use super::super::testing::{FixedRng, broker, cluster, context, ids, placed};
+use super::super::testing::{FixedRng, broker, cluster, context, ids, placed, restart_with};
 use super::super::*;
 use super::*;
 
@@ -16,10 +16,13 @@ struct Cluster(Arc<MetadataImage>);
 
 impl Cluster {
     fn new(min_isr: i32) -> Self {
-        let (name, level) = (METADATA_LEVEL_FEATURE.to_owned(), MetadataLevel::LATEST.0);
+        Self::at(MetadataLevel::LATEST, min_isr)
+    }
+
+    fn at(level: MetadataLevel, min_isr: i32) -> Self {
         let mut this = Self(Arc::new(cluster(3)));
         this.decide(vec![
-            MetadataRecord::FeatureLevel { name, level },
+            level.record(),
             MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC }),
             MetadataRecord::Partition(placed(TOPIC, 0, &[1, 2, 3])),
         ]);
@@ -649,4 +652,58 @@ fn an_election_completes_the_reassignment_that_it_satisfies() {
     cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
     (1..=3).for_each(|id| cluster.report(id, -1, 0));
     assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1]));
+}
+
+/// A cluster at the initial level whose brokers have all started again in `condition`.
+fn restarted_at_initial_level(condition: LogCondition) -> Cluster {
+    let before = Cluster::at(MetadataLevel::INITIAL, 2);
+    let mut cluster = before.clone();
+    (1..=3).for_each(|id| cluster.restart(id, condition, &before));
+    cluster
+}
+
+#[test]
+fn after_a_power_loss_at_the_initial_level_the_logs_are_compared_once_it_rises() {
+    let live = restarted_at_initial_level(LogCondition::Incomplete);
+    let mut records = live.0.to_records();
+    for record in &mut records {
+        if let MetadataRecord::Partition(it) = record {
+            // The first release with clusters drops these fields from its snapshots.
+            (it.recovery, it.isr_exits) = (None, Vec::new());
+        }
+    }
+    let loaded = Cluster(Arc::new(MetadataImage::default().apply(&records).unwrap().0));
+    let mut forwarded = Cluster::at(MetadataLevel::INITIAL, 2);
+    for id in 1..=3 {
+        let mut records = restart_with(&forwarded.0, id, LogCondition::Incomplete);
+        for record in &mut records {
+            if let MetadataRecord::PartitionChange(it) = record {
+                // As the active controller, it also drops this one from the entries of others.
+                it.recovery = None;
+            }
+        }
+        forwarded.decide(records);
+    }
+    for mut cluster in [live, loaded, forwarded] {
+        assert!(cluster.0.report_requests(BrokerId(1)).is_empty() && !cluster.0.has_due_recovery());
+        cluster.decide(vec![MetadataLevel::LATEST.record()]);
+        let (epoch, start, end) = (LeaderEpoch(0), Offset(12), Offset(20));
+        let pending = vec![EpochRange { epoch, start, end }];
+        cluster.report_log(3, LogExtent { pending, ..extent(0, 0, 5) });
+        cluster.report(1, 0, 8);
+        assert!(!cluster.0.partition("t", 0).unwrap().has_leader());
+        cluster.report(2, 0, 10);
+        let [merge] = cluster.0.pending_merges(BrokerId(2)).try_into().unwrap();
+        assert!(merge.may_lack_committed && merge.sources == ids(&[3]), "{merge:?}");
+    }
+}
+
+#[test]
+fn the_initial_level_is_not_waited_for_after_a_crash_or_with_unclean_elections() {
+    let leader = |cluster: &Cluster| cluster.0.partition("t", 0).unwrap().leader.0;
+    assert_eq!(leader(&restarted_at_initial_level(LogCondition::Crashed)), 3);
+    let mut cluster = restarted_at_initial_level(LogCondition::Incomplete);
+    cluster.configure("unclean.leader.election.enable", "true");
+    cluster.elect_due();
+    assert_eq!(leader(&cluster), 3);
 }

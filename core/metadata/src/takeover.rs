@@ -91,7 +91,6 @@ impl KafkaPartition {
             suspect_after: None,
         };
         let stale = self.replicas.iter().filter(|id| !isr.is_empty() && !isr.contains(id));
-        let await_all = || ReplicaRecovery { awaited: self.replicas.clone(), ..Default::default() };
         PartitionRecord {
             partition_id,
             topic_id,
@@ -99,7 +98,7 @@ impl KafkaPartition {
             isr: isr.clone(),
             elr: Vec::new(),
             isr_exits: stale.map(exit).collect(),
-            recovery: isr.is_empty().then(await_all),
+            recovery: isr.is_empty().then(|| ReplicaRecovery::awaiting(&self.replicas)),
             removing_replicas: self.removing.clone(),
             adding_replicas: self.adding.clone(),
             leader: BrokerId(-1),

@@ -91,7 +91,6 @@ impl ControllerActor {
             defaults: rules.topic_defaults(&image),
             rng: &mut self.rng,
         };
-        let mut reported = None;
         let (mut records, waiter) = match command {
             Command::CreateTopics(request, reply) => {
                 let decision = create_topics(&mut context, &request);
@@ -175,7 +174,6 @@ impl ControllerActor {
                 let Registration { record, losses } = &registration;
                 let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
                 records.extend(initial_unclean_election(&image, &*rules));
-                reported = Some(losses.clone());
                 let retry = move |reply| Command::RegisterBroker(registration, reply);
                 (records, waiter(reply, (), retry))
             }
@@ -199,7 +197,7 @@ impl ControllerActor {
             }
             Command::Shutdown(reply) => (Vec::new(), waiter(reply, (), Command::Shutdown)),
         };
-        self.append_due_records(&mut records, reported.as_ref());
+        self.append_due_records(&mut records);
         self.submit(records, waiter, ctx);
     }
 

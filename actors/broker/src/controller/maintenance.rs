@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    INTERNAL_TOPICS, LossReport, MetadataImage, MetadataLevel, MetadataRecord, SERVICE_TOPICS,
-    bootstrap_scram, grow_internal_topic, mark_controller_only_nodes, upgrade_level,
+    INTERNAL_TOPICS, MetadataImage, MetadataRecord, SERVICE_TOPICS, bootstrap_scram,
+    grow_internal_topic, mark_controller_only_nodes, upgrade_level,
 };
 use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
@@ -61,12 +61,7 @@ impl ControllerActor {
     }
 
     /// Appends the changes that become due through `records`, if they add or remove a node.
-    /// `losses` are those of a broker that registers.
-    pub(super) fn append_due_records(
-        &self,
-        records: &mut Vec<MetadataRecord>,
-        losses: Option<&LossReport>,
-    ) {
+    pub(super) fn append_due_records(&self, records: &mut Vec<MetadataRecord>) {
         let registered = records.iter().find_map(|record| match record {
             MetadataRecord::RegisterBroker(registration) => Some(registration.broker_id),
             _ => None,
@@ -89,11 +84,6 @@ impl ControllerActor {
         if let Ok((upgraded, _)) = image.apply(&upgrade) {
             records.extend(upgrade);
             records.extend(bootstrap_scram(&upgraded, &self.context.bootstrap_users));
-            if let Some((broker, losses)) = registered.zip(losses)
-                && self.pipeline.tip().metadata_level() < MetadataLevel::REPLICA_RECOVERY
-            {
-                records.extend(losses.start_merges(&upgraded, broker));
-            }
         }
     }
 

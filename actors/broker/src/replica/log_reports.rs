@@ -15,7 +15,7 @@ use ottla_metadata::{
     AbsentReplica, LogReport, METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, ReportRequest,
 };
 use ottla_runtime::{monotonic_ms, sleep};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
 
 use crate::controller::{BrokerRequest, ControllerHandle};
@@ -41,6 +41,7 @@ pub(super) struct LogReporter {
     /// When this process saw its own registration.
     registered_ms: Option<u64>,
     is_running: Rc<Cell<bool>>,
+    has_logged_level: Rc<Cell<bool>>,
 }
 
 impl LogReporter {
@@ -54,6 +55,7 @@ impl LogReporter {
             max_lag_ms: handles.settings.replica_lag_time_max_ms.unsigned_abs(),
             registered_ms: None,
             is_running: Rc::default(),
+            has_logged_level: Rc::default(),
         }
     }
 
@@ -73,13 +75,16 @@ impl LogReporter {
             return None;
         }
         self.registered_ms.get_or_insert_with(monotonic_ms);
+        if !image.compares_logs() && !image.has_due_recovery() {
+            image.recovering_partitions().take(1).for_each(|it| self.log_level_wait(&it));
+        }
         let has_work = may_owe_reports || image.has_due_recovery();
         (has_work && !self.is_running.replace(true)).then(|| self.clone().run())
     }
 
     /// Reports until the newest image needs nothing more from this broker.
     async fn run(self) {
-        let (mut logged, mut has_logged_level) = (BTreeSet::new(), false);
+        let mut logged = BTreeSet::new();
         loop {
             let image = self.image.load_full();
             let mut requests = image.report_requests(self.broker);
@@ -90,10 +95,8 @@ impl LogReporter {
             requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
             let mut reports = self.read_logs(requests).await;
             let held = reports.extract_if(.., |report| needs_level(&image, report)).last();
-            if let Some(report) = held.filter(|_| !has_logged_level && self.waited_ms() >= GRACE_MS)
-            {
-                has_logged_level = true;
-                log_level_wait(&report.request);
+            if let Some(report) = held.filter(|_| self.waited_ms() >= GRACE_MS) {
+                self.log_level_wait(&report.request.partition);
             }
             let has_news = is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
@@ -122,6 +125,21 @@ impl LogReporter {
         waited_ms < limit_ms
     }
 
+    fn log_level_wait(&self, partition: &TopicPartition) {
+        if !self.has_logged_level.replace(true) {
+            tracing::warn!(
+                %partition,
+                "replica recovery is waiting for all nodes to be upgraded and, if the level does \
+                 not rise by itself, for `ottla features upgrade --feature \
+                 {METADATA_LEVEL_FEATURE}={}`; `ottla configs --alter --topic {} --add-config \
+                 unclean.leader.election.enable=true` gives up the records that the next leader \
+                 lacks",
+                MetadataLevel::LOG_MERGE,
+                partition.topic
+            );
+        }
+    }
+
     fn waited_ms(&self) -> u64 {
         self.registered_ms.map_or(0, |since| monotonic_ms() - since)
     }
@@ -145,16 +163,4 @@ fn needs_level(image: &MetadataImage, LogReport { request, log }: &LogReport) ->
         && log.as_ref().is_some_and(|log| !log.pending.is_empty())
         && !image.has_complete_replica(request.topic_id, request.partition.partition)
         && !image.allows_unclean(request.topic_id, request.partition.partition)
-}
-
-fn log_level_wait(ReportRequest { partition, .. }: &ReportRequest) {
-    tracing::warn!(
-        %partition,
-        "a merge after a power loss is waiting for all nodes to be upgraded and, if the level does \
-         not rise by itself, for `ottla features upgrade --feature {METADATA_LEVEL_FEATURE}={}`; \
-         `ottla configs --alter --topic {} --add-config unclean.leader.election.enable=true` gives \
-         up the records behind the lost page",
-        MetadataLevel::LOG_MERGE,
-        partition.topic
-    );
 }
