@@ -233,10 +233,10 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.transaction.in.doubt.resolution",
         Kind::String,
         "What happens to a transaction whose outcome a loss of writes has left in doubt: wait, \
-         commit or abort.",
+         commit, abort, or recorded (as its coordinator has decided, after Kafka was killed).",
     )
     .default("wait")
-    .rule(Rule::OneOf(&["wait", "commit", "abort"]))
+    .rule(Rule::OneOf(&["wait", "commit", "abort", "recorded"]))
     .cluster_wide(),
     key(
         "ottla.transactional.id.memory.bytes",

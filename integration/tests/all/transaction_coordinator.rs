@@ -484,6 +484,26 @@ fn a_transaction_whose_decision_was_compacted_waits_for_the_operator() {
     });
 }
 
+#[test]
+fn a_transaction_whose_id_has_expired_waits_for_the_operator() {
+    let options = options()
+        .set("transactional.id.expiration.ms", 2_000)
+        .set("transaction.remove.expired.transaction.cleanup.interval.ms", 100);
+    let mut broker = broker_with_topic(options);
+    let mut producer = Producer::init(broker.port(), "tx");
+    assert_eq!((producer.write(12, broker.port(), "t"), producer.commit(5)), (0, 0));
+    let listed = |bootstrap: &str| command_output("transactions list", bootstrap).lines().count();
+    wait_for("the expiry", LIMIT, || (listed(&broker.bootstrap()) == 1).then_some(()));
+    lose_power(&mut broker, |data| cut_last_batch(data, "t"));
+
+    let advice = advised_resolution(|| broker.log());
+    let report = command_output("doctor", &broker.bootstrap());
+    assert!(report.contains("it is in doubt") && report.contains(&advice), "{report}");
+    command_output(&advice, &broker.bootstrap());
+    wait_for_stable_offset(broker.port(), "t", 2);
+    assert_eq!((markers(&broker.data_dir(), "t"), listed(&broker.bootstrap())), (vec![true], 1));
+}
+
 /// Runs `lose` on the files of a killed broker, and starts it as after a power loss.
 fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
     broker.kill();

@@ -251,22 +251,31 @@ fn a_controller_of_the_previous_release_holds_the_level_and_gets_no_replicas() {
 #[ignore = "needs the previous release: run .ci/upgrade"]
 fn a_merge_waits_for_the_last_node_to_start_with_the_new_version() {
     let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
-    let create = format!("topics --create --topic {LOADED} --replica-assignment 1");
-    command_output(&create, &cluster.bootstrap());
     let mut client = RawClient::connect(cluster.node(1).port()).expect("connected");
-    cluster.wait_for_isr(LOADED, 1);
-    for _ in 0..3 {
-        client.send_batch(LOADED, 0, 1, raw::batch(None, &["value".into()])).expect("sent");
-        client.produced().expect("a response");
+    for (topic, replicas, count) in [(MOVED, "1", 1), (LOADED, "1:2", 2)] {
+        let create = format!("topics --create --topic {topic} --replica-assignment {replicas}");
+        command_output(&create, &cluster.bootstrap());
+        cluster.wait_for_isr(topic, count);
+        for _ in 0..4 {
+            client.send_batch(topic, 0, -1, raw::batch(None, &["value".into()])).expect("sent");
+            client.produced().expect("a response");
+        }
     }
     cut_power(&mut cluster, &[1, 2, 3]);
+    lose_pages(&cluster.node(1).data_dir(), MOVED, &[1]);
     lose_pages(&cluster.node(1).data_dir(), LOADED, &[1]);
+    lose_pages(&cluster.node(2).data_dir(), LOADED, &[2]);
 
-    (1..=3).for_each(|id| cluster.node(id).set_binary(None));
-    cluster.start_again(&[1, 2]);
+    (1..=2).for_each(|id| cluster.node(id).set_binary(None));
+    cluster.start_again(&[1, 2, 3]);
     wait_for_line("waiting for all nodes to be upgraded", || cluster.node(1).log());
+    // The previous release must read the empty ISRs, and write a snapshot that keeps them.
+    fill_metadata_log(&mut cluster, 3);
+    cluster.node(3).stop();
+    cluster.node(3).set_binary(None);
     cluster.start_again(&[3]);
-    wait_for_line("restored=1 lost=1", || cluster.node(1).log());
+    wait_for_line("restored=2 lost=1", || cluster.node(1).log());
+    wait_for_line("power loss partition=loaded-0 restored=2", || cluster.node(2).log());
 }
 
 #[test]
@@ -280,6 +289,53 @@ fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() 
 #[ignore = "needs the previous release: run .ci/upgrade"]
 fn a_commit_whose_marker_all_nodes_lost_waits_for_the_operator() {
     resolve_after_losing(&[LOADED], "commit", &["a", "c", "d"]);
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
+fn an_inherited_commit_is_completed_as_recorded() {
+    // The marker and the completion of c, as if the brokers had been killed just before them.
+    resolve_after_losing(&[LOADED, "__transaction_state"], "recorded", &["a", "c", "d"]);
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
+fn an_inherited_abort_waits_for_the_operator_only_where_it_may_hide_a_commit() {
+    let Some(python) = tools::or_skip(tools::Python::fetch()) else { return };
+    let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
+    let bootstrap = cluster.bootstrap();
+    let mut client = Client::start(python.program("confluent.py"), &bootstrap, &[]);
+    for topic in ["cut", "whole"] {
+        command_output(
+            &format!("topics --create --topic {topic} --replication-factor 3"),
+            &bootstrap,
+        );
+        client.init(topic, topic);
+        client.write(topic, &[topic], "a");
+        client.step(topic, "commit");
+        client.write(topic, &[topic], "open");
+        client.assert_reads("read_uncommitted", topic, &["a", "open"]);
+    }
+    cut_power(&mut cluster, &[1, 2, 3]);
+    for id in 1..=3 {
+        // The open record, and the marker of a.
+        (0..2).for_each(|_| cut_last_batch(&cluster.node(id).data_dir(), "cut"));
+        cluster.node(id).set_binary(None);
+    }
+    cluster.start_again(&[1, 2, 3]);
+    let mut go_on = |topic: &str| {
+        client.init("successor", topic);
+        client.write("successor", &[topic], "b");
+        client.step("successor", "commit");
+        client.assert_reads("read_committed", topic, &["a", "b"]);
+    };
+    go_on("whole");
+    thread::scope(|scope| {
+        scope.spawn(|| go_on("cut"));
+        let advice = advised_resolution(|| (1..=3).map(|id| cluster.node(id).log()).collect());
+        wait_for_line(&advice, || command_output("doctor", &bootstrap));
+        command_output(&advice, &bootstrap);
+    });
 }
 
 /// The previous release commits a, aborts b, commits c, and loses the last batch of each of `lost`.

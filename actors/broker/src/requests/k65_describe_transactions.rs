@@ -52,7 +52,7 @@ async fn serve(request: Request, body: DescribeTransactionsRequest) {
     let transactions = &request.node.transactions;
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
         let is_in_doubt = matches!(&reply, Some(Response::Described(it))
-            if it.state == transaction::TransactionState::PrepareCommit
+            if it.state.is_completing()
                 && it.partitions.iter().any(|at| transactions.is_in_doubt(at, it.producer)));
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
         state.unknown_tagged_fields.extend(is_in_doubt.then_some((IN_DOUBT_TAG, Bytes::new())));

@@ -1,12 +1,12 @@
 //! Finds the coordinator of a transactional id, and calls those of this broker.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::transaction::{
-    AddMode, Call, EndTransaction, InitProducer, ListFilter, Listing, MaxBatchBytes, Producer,
+    AddMode, Call, ClusterState, EndTransaction, InitProducer, ListFilter, Listing, Producer,
     Request, Response, TransactionVersion,
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
@@ -59,8 +59,8 @@ pub(super) struct Shared {
     has_logged_level: AtomicBool,
     /// The transactions that wait for the operator.
     pub(super) doubts: Mutex<HashSet<(Producer, TopicPartition)>>,
-    /// The limit that the coordinators were last told of.
-    max_batch_bytes: AtomicUsize,
+    /// What the coordinators were last told.
+    published: Mutex<ClusterState>,
 }
 
 impl TransactionsHandle {
@@ -73,7 +73,7 @@ impl TransactionsHandle {
             actors_started: Once::new(),
             has_logged_level: AtomicBool::new(false),
             doubts: Mutex::default(),
-            max_batch_bytes: AtomicUsize::new(0),
+            published: Mutex::default(),
         }))
     }
 
@@ -97,9 +97,11 @@ impl TransactionsHandle {
         }
         // The topic may be older than the level, if it came with a directory of Kafka.
         coordinators.on_image(host, image, delta.filter(|delta| !delta.features_changed));
-        let limit = coordinators.service().max_batch_bytes(image);
-        if self.0.max_batch_bytes.swap(limit, Ordering::Relaxed) != limit {
-            coordinators.publish(MaxBatchBytes(limit));
+        let max_batch_bytes = coordinators.service().max_batch_bytes(image);
+        let legacy_loss_below = image.has_legacy_loss().then(|| image.min_producer_id());
+        let state = ClusterState { max_batch_bytes, legacy_loss_below };
+        if std::mem::replace(&mut *self.0.published.lock(), state) != state {
+            coordinators.publish(state);
         }
     }
 

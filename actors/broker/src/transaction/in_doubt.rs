@@ -7,9 +7,11 @@ use ottla_wire::base::TopicPartition;
 use super::TransactionsHandle;
 
 impl TransactionsHandle {
-    /// Whether the operator has chosen to commit the transactions in doubt; `None` while they wait.
-    pub(super) fn choice(&self) -> Option<bool> {
+    /// Whether the operator has chosen to commit a transaction in doubt; `None` while it waits.
+    /// `recorded` is the outcome that is right unless a machine lost power, if there is one.
+    pub(super) fn choice(&self, recorded: Option<bool>) -> Option<bool> {
         match self.0.host.dynamic.load().ottla_transaction_in_doubt_resolution.as_str() {
+            "recorded" => recorded,
             "commit" => Some(true),
             "abort" => Some(false),
             _ => None,
@@ -23,16 +25,18 @@ impl TransactionsHandle {
         partition: &TopicPartition,
         producer: Producer,
         reason: &str,
+        recorded: Option<bool>,
     ) -> Option<bool> {
-        let (choice, mut doubts) = (self.choice(), self.0.doubts.lock());
+        let (choice, mut doubts) = (self.choice(recorded), self.0.doubts.lock());
         if choice.is_some() {
             doubts.remove(&(producer, partition.clone()));
         } else if doubts.insert((producer, partition.clone())) {
+            let hint = recorded.map_or("", |_| "; recorded is right if no machine lost power");
             tracing::warn!(
                 %partition, producer_id = %producer.id,
                 "a transaction is in doubt, because {reason}; `ottla configs --alter \
                  --broker-defaults --add-config ottla.transaction.in.doubt.resolution=commit`, or \
-                 the same with abort, ends it"
+                 the same with abort, ends it{hint}"
             );
         }
         choice

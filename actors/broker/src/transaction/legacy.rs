@@ -2,13 +2,16 @@
 //! partition may have lost the marker of one transaction, and the coordinator the start of another.
 //!
 //! Before transaction version 2 nothing but timestamps tells a producer's transactions apart, and
-//! only those of a single broker can be compared. Where the logs allow both outcomes, the operator
+//! only those of a single broker prove a commit. Where the logs allow both outcomes, the operator
 //! chooses.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use ottla_coordinator::transaction::{Decision, ListFilter, Producer, TransactionalId};
+use ottla_coordinator::transaction::{
+    ANY_TIME, Committed, Decision, FORGOTTEN_ID, ListFilter, Markers, Producer, TransactionalId,
+};
 use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::sleep;
@@ -18,7 +21,7 @@ use ottla_wire::record::Marker;
 use super::TransactionsHandle;
 use super::backlog::Order;
 use super::lookup::PRODUCERS_PER_LOOKUP;
-use super::markers::write_and_wait;
+use super::markers::{write_and_wait, write_anywhere};
 
 /// The pause before a marker that waits for the operator searches its partition again.
 const SEARCH_BACKOFF: Duration = Duration::from_secs(2);
@@ -47,8 +50,9 @@ impl TransactionsHandle {
             }
             for it in transactions {
                 let decision = match ids.get(&it.producer_id) {
-                    Some(id) if it.is_committed != Some(true) => {
-                        self.decision(id, partition, it).await?
+                    Some(id) if it.is_committed != Some(true) && **id != *FORGOTTEN_ID => {
+                        let known = self.committed_anywhere(id, producer_of(it), partition).await?;
+                        decision(known.as_ref(), it)
                     }
                     _ => Decision::Ambiguous,
                 };
@@ -58,51 +62,78 @@ impl TransactionsHandle {
                     (Some(false), other) if other != Decision::Commit => Some(false),
                     (_, Decision::Abort) => Some(false),
                     (None, Decision::Absent) if !it.may_have_commit => Some(false),
-                    _ => self.resolution(partition, producer_of(it), REASON),
+                    _ => self.resolution(partition, producer_of(it), REASON, None),
                 });
             }
         }
         Some(outcomes)
     }
 
-    async fn decision(
-        &self,
-        id: &TransactionalId,
-        partition: &TopicPartition,
-        it: &TransactionInDoubt,
-    ) -> Option<Decision> {
-        let committed = self.committed_anywhere(id, producer_of(it), partition).await?;
-        Some(committed.map_or(Decision::Ambiguous, |known| known.decision(&it.follows)))
-    }
-
-    /// Whether `order` is an inherited commit from a log that all replicas may have lost the end
-    /// of. Its marker could then end another transaction of the producer in `partition`.
+    /// Whether `order` is inherited, and its marker could end another transaction of the producer
+    /// in `partition`. That takes logs of which all replicas have lost the end.
     pub(super) fn is_ambiguous(
         &self,
         image: &MetadataImage,
         order: &Order,
         partition: &TopicPartition,
     ) -> bool {
-        order.markers.legacy_decision_ms.is_some()
-            && order.markers.commit
-            && order.markers.producer.id < image.min_producer_id()
+        order.markers.legacy.is_some()
+            && (!order.markers.commit || order.markers.producer.id < image.min_producer_id())
             && image.has_legacy_loss()
             && !self.has_one_clock(partition)
     }
 
-    /// Whether the marker of an [ambiguous](Self::is_ambiguous) order may be sent: if it would end
-    /// nothing, or once the operator has chosen its outcome.
+    /// Whether the marker of an [ambiguous](Self::is_ambiguous) order may be sent. A commit may if
+    /// it would end nothing, or once the operator has chosen its outcome.
     pub(super) async fn may_send(&self, order: &Order, partition: &TopicPartition) -> bool {
         let producer = order.markers.producer;
-        if self.choice().is_none() {
-            match self.has_open_transaction(partition, producer.id).await {
-                Some(true) => {}
-                is_open => return is_open.is_some(),
+        if !order.markers.commit {
+            return self.protect_earlier_commit(order, partition).await.is_some();
+        }
+        if self.choice(Some(true)).is_none() {
+            match self.open_transaction(partition, producer.id, false).await {
+                Some(Some(_)) => {}
+                response => return response.is_some(),
             }
         }
-        let Some(commit) = self.resolution(partition, producer, REASON) else { return false };
+        let Some(commit) = self.resolution(partition, producer, REASON, Some(true)) else {
+            return false;
+        };
         order.resolve(commit);
         true
+    }
+
+    /// Returns `None` while the abort of `order` could hide an earlier transaction of its producer,
+    /// whose commit marker `partition` has lost. It cannot if the producer's last marker there is
+    /// dated after all commits on record, and before the start of the aborted transaction.
+    async fn protect_earlier_commit(
+        &self,
+        order: &Order,
+        partition: &TopicPartition,
+    ) -> Option<()> {
+        let Markers { transactional_id: id, producer, legacy, .. } = &order.markers;
+        let Some(open) = self.open_transaction(partition, producer.id, false).await? else {
+            return Some(());
+        };
+        if !self.is_in_doubt(partition, *producer) {
+            let known = self.committed_here(id, open.producer, partition).await?;
+            let Some(known) = known.filter(|it| it.may_include(&ANY_TIME)) else { return Some(()) };
+            let timed = self.open_transaction(partition, producer.id, true).await?;
+            let is_own = |follows: RangeInclusive<i64>| {
+                !known.may_include(&follows)
+                    && legacy.is_some_and(|it| *follows.start() <= it.started_ms)
+            };
+            if timed.and_then(|it| it.follows).is_none_or(is_own) {
+                return Some(());
+            }
+        }
+        if self.resolution(partition, *producer, REASON, Some(false))? {
+            let marker =
+                Marker { producer_epoch: open.producer.epoch, commit: true, ..order.marker() };
+            write_anywhere(&self.0.host, open.leader, partition, marker).await?;
+            log_ended(partition, id, marker);
+        }
+        Some(())
     }
 
     /// On a single broker, ends the open transaction in `partition` if it has another outcome than
@@ -119,16 +150,20 @@ impl TransactionsHandle {
         let Some(open) = open.iter().find(|it| it.producer_id == next.producer_id) else {
             return Some(());
         };
-        let commit = match self.decision(id, partition, open).await? {
+        let known = self.committed_anywhere(id, producer_of(open), partition).await?;
+        let may_be_committed = known.as_ref().is_some_and(|it| it.may_include(&open.follows));
+        let commit = match decision(known.as_ref(), open) {
             Decision::Commit => Some(true),
             Decision::Abort | Decision::Absent => Some(false),
             // A transaction that follows the marker of this decision has no decision on record.
-            _ if !next.commit || decided_ms <= *open.follows.start() => Some(false),
-            _ if self.0.host.image.load().has_legacy_loss() => {
+            _ if decided_ms <= *open.follows.start() => Some(false),
+            _ if (next.commit || may_be_committed)
+                && self.0.host.image.load().has_legacy_loss() =>
+            {
                 let producer = Producer { id: next.producer_id, epoch: next.producer_epoch };
-                self.resolution(partition, producer, REASON)
+                self.resolution(partition, producer, REASON, Some(next.commit))
             }
-            _ => Some(true),
+            _ => Some(next.commit),
         };
         let Some(commit) = commit else {
             sleep(SEARCH_BACKOFF).await;
@@ -137,14 +172,22 @@ impl TransactionsHandle {
         if commit != next.commit {
             let marker = Marker { producer_epoch: open.producer_epoch, commit, ..next };
             write_and_wait(&self.0.host, partition, marker).await?;
-            tracing::warn!(
-                %partition, transactional_id = ?id, last_offset = %open.last_offset,
-                "{} a transaction whose marker or decision was lost under Kafka or version 0.1.0",
-                if commit { "committed" } else { "aborted" }
-            );
+            log_ended(partition, id, marker);
         }
         Some(())
     }
+}
+
+fn decision(known: Option<&Committed>, transaction: &TransactionInDoubt) -> Decision {
+    known.map_or(Decision::Ambiguous, |it| it.decision(&transaction.follows))
+}
+
+fn log_ended(partition: &TopicPartition, id: &TransactionalId, marker: Marker) {
+    tracing::warn!(
+        %partition, transactional_id = ?id, producer_id = %marker.producer_id,
+        "{} a transaction whose marker or decision was lost under Kafka or version 0.1.0",
+        if marker.commit { "committed" } else { "aborted" }
+    );
 }
 
 fn producer_of(transaction: &TransactionInDoubt) -> Producer {

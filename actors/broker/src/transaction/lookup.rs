@@ -3,6 +3,7 @@
 //! Each returns `None` if it got no valid response; the caller tries again later.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    ANY_TIME, CommitRange, Committed, Decision, InitProducer, ListFilter, Listing, MarkerBound,
-    Producer, Request, Response, TransactionState, TransactionalId,
+    ANY_TIME, CommitRange, Committed, Decision, FORGOTTEN_ID, InitProducer, ListFilter, Listing,
+    MarkerBound, Producer, Request, Response, TransactionState, TransactionalId,
 };
 use ottla_metadata::{MetadataLevel, TRANSACTION_STATE};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
@@ -32,6 +33,10 @@ const COORDINATORS_TAG: i32 = 1_000;
 /// partition, and that holds it in the response: a range, or an index into [`DECISIONS`] for the
 /// whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
+
+/// The tagged field of DescribeProducers that asks when the marker before each open transaction was
+/// written, and that holds the earliest and the latest such time in the response.
+pub(crate) const FOLLOWS_TAG: i32 = 1_005;
 
 const DECISIONS: [Decision; 5] =
     [Decision::Commit, Decision::Abort, Decision::Absent, Decision::Ambiguous, Decision::Forgotten];
@@ -82,6 +87,23 @@ fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
     Ok(Committed::Range(CommitRange { start, end: MarkerBound::read(&mut field)? }))
 }
 
+pub(crate) fn encode_follows(follows: &RangeInclusive<i64>) -> Bytes {
+    [follows.start(), follows.end()].into_iter().flat_map(|ms| ms.to_be_bytes()).collect()
+}
+
+fn decode_follows(field: &[u8]) -> Option<RangeInclusive<i64>> {
+    let mut field = Reader::<FieldError>::new(field);
+    Some(field.i64().ok()?..=field.i64().ok()?)
+}
+
+/// What the leader of a partition says about an open transaction.
+pub(super) struct OpenAtLeader {
+    pub(super) leader: BrokerId,
+    pub(super) producer: Producer,
+    /// See [`FOLLOWS_TAG`]. `None` unless it was asked for, and the leader has been upgraded.
+    pub(super) follows: Option<RangeInclusive<i64>>,
+}
+
 /// What the coordinator of an id says about it.
 pub(super) struct Description {
     pub(super) producer: Producer,
@@ -104,7 +126,8 @@ impl Description {
 }
 
 impl TransactionsHandle {
-    /// Returns the ids that pass `filter` at all coordinators of the cluster, by producer id.
+    /// Returns the ids that pass `filter` at all coordinators of the cluster, by producer id. A
+    /// producer id gets [`FORGOTTEN_ID`] only if no coordinator has a better answer.
     pub(super) async fn list_everywhere(
         &self,
         filter: ListFilter,
@@ -116,9 +139,14 @@ impl TransactionsHandle {
             by_leader.entry(state.has_leader().then_some(state.leader)?).or_default().push(index);
         }
         let mut found = BTreeMap::new();
+        let mut add = |producer_id, id: TransactionalId| {
+            if *id != *FORGOTTEN_ID || !found.contains_key(&producer_id) {
+                found.insert(producer_id, id);
+            }
+        };
         for index in by_leader.remove(&host.broker_id).unwrap_or_default() {
             let keep = |page: Vec<Listing>| {
-                found.extend(page.into_iter().map(|it| (it.producer_id, it.transactional_id)));
+                page.into_iter().for_each(|it| add(it.producer_id, it.transactional_id));
             };
             self.list(index, &filter, keep).await.ok()?;
         }
@@ -129,7 +157,7 @@ impl TransactionsHandle {
             let request = list_request(&filter, &indexes);
             let response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await;
             for it in response.ok().filter(|it| it.error_code == 0)?.transaction_states {
-                found.insert(ProducerId(it.producer_id.0), it.transactional_id.as_str().into());
+                add(ProducerId(it.producer_id.0), it.transactional_id.as_str().into());
             }
         }
         Some(found)
@@ -178,11 +206,12 @@ impl TransactionsHandle {
         let host = &self.0.host;
         let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
         if broker == host.broker_id {
-            let has_one_clock = self.has_one_clock(partition);
-            let (transactional_id, partition) = (Arc::clone(id), partition.clone());
-            let request = Request::Committed { transactional_id, producer, partition };
-            let Response::Committed(it) = self.ask(request.into()).await else { return None };
-            return Some(if has_one_clock { it } else { it.map(Committed::untimed) });
+            let it = self.committed_here(id, producer, partition).await?;
+            return Some(if self.has_one_clock(partition) {
+                it
+            } else {
+                it.map(Committed::untimed)
+            });
         }
         if !self.knows_outcomes(broker) {
             return None;
@@ -198,6 +227,19 @@ impl TransactionsHandle {
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
+    }
+
+    /// Like [`Self::committed_anywhere`], with the times of a coordinator of this broker.
+    pub(super) async fn committed_here(
+        &self,
+        id: &TransactionalId,
+        producer: Producer,
+        partition: &TopicPartition,
+    ) -> Option<Option<Committed>> {
+        let (transactional_id, partition) = (Arc::clone(id), partition.clone());
+        let request = Request::Committed { transactional_id, producer, partition };
+        let Response::Committed(it) = self.ask(request.into()).await else { return None };
+        Some(it)
     }
 
     /// Whether `broker` understands the tagged fields of these requests. Version 0.1.0 ignores
@@ -216,27 +258,34 @@ impl TransactionsHandle {
         })
     }
 
-    /// Whether a producer has an open transaction in `partition`. While that is merged, its log
-    /// lacks the pending batches, and so cannot tell.
-    pub(super) async fn has_open_transaction(
+    /// The open transaction of a producer in `partition`, if any. While that is merged, its log
+    /// lacks the pending batches, and so cannot tell. `with_times` makes the leader read its log.
+    pub(super) async fn open_transaction(
         &self,
         partition: &TopicPartition,
         producer_id: ProducerId,
-    ) -> Option<bool> {
+        with_times: bool,
+    ) -> Option<Option<OpenAtLeader>> {
         let (image, TopicPartition { topic, partition: index }) =
             (self.0.host.image.load_full(), partition);
         let topic_id = image.topic(topic)?.id;
         let state =
             image.partition(topic, *index).filter(|it| image.is_online(topic_id, *index, it))?;
         let topic = TopicRequest::default().with_name(wire_topic(topic));
-        let request = DescribeProducersRequest::default()
+        let mut request = DescribeProducersRequest::default()
             .with_topics(vec![topic.with_partition_indexes(vec![*index])]);
+        request.unknown_tagged_fields.extend(with_times.then_some((FOLLOWS_TAG, Bytes::new())));
         let response =
             self.0.host.brokers.call(state.leader, 0..=0, request, REQUEST_TIMEOUT).await;
         let found =
             response.ok()?.topics.pop()?.partitions.pop().filter(|it| it.error_code == 0)?;
         let mut open = found.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
-        Some(open.any(|it| it.producer_id.0 == producer_id.0))
+        let Some(it) = open.find(|it| it.producer_id.0 == producer_id.0) else { return Some(None) };
+        Some(Some(OpenAtLeader {
+            leader: state.leader,
+            producer: Producer::new(producer_id.0, it.producer_epoch.try_into().ok()?),
+            follows: it.unknown_tagged_fields.get(&FOLLOWS_TAG).and_then(|it| decode_follows(it)),
+        }))
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.

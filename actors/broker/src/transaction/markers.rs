@@ -15,7 +15,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use ottla_coordinator::transaction::MarkerBound;
+use ottla_coordinator::transaction::{LegacyTimes, MarkerBound};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
 use ottla_runtime::{
@@ -138,6 +138,23 @@ pub(super) async fn write_and_wait(
         reply.send(result.ok().map(drop));
     });
     written.await
+}
+
+/// Like [`write_and_wait`], for a partition that the broker `leader` leads.
+pub(super) async fn write_anywhere(
+    host: &TransactionHost,
+    leader: BrokerId,
+    partition: &TopicPartition,
+    marker: Marker,
+) -> Option<()> {
+    let topic = WritableTxnMarkerTopic::default()
+        .with_name(wire_topic(&partition.topic))
+        .with_partition_indexes(vec![partition.partition]);
+    let markers = vec![writable(marker, false).with_topics(vec![topic])];
+    let request = WriteTxnMarkersRequest::default().with_markers(markers);
+    let timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS.into());
+    let mut response = host.brokers.call(leader, 1..=1, request, timeout).await.ok()?;
+    (response.markers.pop()?.topics.pop()?.partitions.pop()?.error_code == 0).then_some(())
 }
 
 /// Sent by a transaction coordinator to the marker sender, with `tell`, once a decision is
@@ -300,9 +317,8 @@ impl MarkerSender {
                 tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
             }
         };
-        let decided_ms = order.markers.legacy_decision_ms;
-        let Some(decided_ms) = decided_ms.filter(|_| self.transactions.has_one_clock(&partition))
-        else {
+        let legacy = order.markers.legacy.filter(|_| self.transactions.has_one_clock(&partition));
+        let Some(LegacyTimes { decided_ms, .. }) = legacy else {
             let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
             return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
         };
@@ -374,7 +390,8 @@ fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
     // A response identifies a marker by its producer id, so each transaction must appear once.
     let mut markers = BTreeMap::new();
     for Delivery { order, partition, .. } in batch {
-        let entry = markers.entry(order.markers.producer.id).or_insert_with(|| writable(order));
+        let new = || writable(order.marker(), order.bumps_epoch());
+        let entry = markers.entry(order.markers.producer.id).or_insert_with(new);
         match entry.topics.last_mut().filter(|topic| topic.name.as_str() == &*partition.topic) {
             Some(topic) => topic.partition_indexes.push(partition.partition),
             None => entry.topics.push(
@@ -387,14 +404,13 @@ fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
     WriteTxnMarkersRequest::default().with_markers(markers.into_values().collect())
 }
 
-fn writable(order: &Order) -> WritableTxnMarker {
-    let marker = order.marker();
+fn writable(marker: Marker, bumps_epoch: bool) -> WritableTxnMarker {
     let mut writable = WritableTxnMarker::default()
         .with_producer_id(marker.producer_id.0.into())
         .with_producer_epoch(marker.producer_epoch.0)
         .with_transaction_result(marker.commit)
         .with_coordinator_epoch(marker.coordinator_epoch);
-    if order.bumps_epoch() {
+    if bumps_epoch {
         writable.unknown_tagged_fields.insert(TRANSACTION_VERSION_TAG, Bytes::from_static(&[2]));
     }
     writable

@@ -7,7 +7,7 @@
 //! A coordinator records a partition before the first write, and forgets it only after the marker.
 //! So a transaction hangs if it is open both before and after its coordinator has disowned it.
 //! It is committed if the coordinator remembers that decision, in doubt if its log allows both
-//! outcomes, and otherwise aborted.
+//! outcomes or may have forgotten the producer, and otherwise aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{
-    ANY_TIME, Committed, Decision, ListFilter, Producer, TransactionState, TransactionalId,
+    ANY_TIME, Committed, Decision, FORGOTTEN_ID, ListFilter, Producer, TransactionState,
+    TransactionalId,
 };
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
@@ -172,6 +173,8 @@ async fn end_if_hanging(
     is_early: bool,
 ) -> Option<()> {
     let (host, Open { partition, producer, .. }) = (Arc::clone(&transactions.0.host), suspect);
+    let is_forgotten = id.is_some_and(|id| **id == *FORGOTTEN_ID);
+    let id = id.filter(|_| !is_forgotten);
     let known = match id {
         Some(id) => Some(transactions.describe_anywhere(id, partition).await?),
         None => None,
@@ -199,11 +202,8 @@ async fn end_if_hanging(
     let hanging =
         open.find(|it| (it.producer, it.first_offset) == (*producer, suspect.first_offset))?;
     let commit = match id {
-        // The id may expire while the transaction waits.
-        _ if transactions.is_in_doubt(partition, *producer) => {
-            transactions.resolution(partition, *producer, REASON)?
-        }
         Some(id) => was_committed(transactions, id, &hanging).await?,
+        None if is_forgotten => transactions.resolution(partition, *producer, REASON, None)?,
         None => false,
     };
     let marker = Marker {
@@ -250,9 +250,10 @@ async fn was_committed(
                 Decision::Ambiguous if !transactions.0.host.image.load().has_legacy_loss() => {
                     Some(false)
                 }
-                Decision::Ambiguous | Decision::Forgotten => {
-                    transactions.resolution(partition, *producer, REASON)
+                Decision::Ambiguous => {
+                    transactions.resolution(partition, *producer, REASON, Some(false))
                 }
+                Decision::Forgotten => transactions.resolution(partition, *producer, REASON, None),
             };
         }
     };

@@ -78,13 +78,17 @@ impl OpenTransaction {
                  and fences its producer"
             ),
             Standing::Completing(known) if known.is_in_doubt => {
-                format!("{RESOLUTION}; commit is right if no machine lost power")
+                format!("{RESOLUTION}; use recorded instead if no machine lost power")
             }
             Standing::Completing(_) => "it ends by itself once each of its partitions has a \
                  leader and enough in-sync replicas"
                 .to_owned(),
+            Standing::Hanging(None) if self.producer.is_in_doubt => format!(
+                "{RESOLUTION}; commit is right if its producer got a response to the commit"
+            ),
             Standing::Hanging(_) if self.producer.is_in_doubt => format!(
-                "{RESOLUTION}; commit is right if a power loss under this version took the marker"
+                "{RESOLUTION}; commit is right if a power loss under this version took the marker, \
+                 and recorded if Kafka was killed but no machine lost power"
             ),
             Standing::Hanging(_) => "its leader ends it at one of its next checks, with the \
                  outcome that is on record. `ottla transactions --abort` aborts it now, even if it \

@@ -67,7 +67,8 @@ pub struct ListFilter {
     pub producer_ids: Option<BTreeSet<ProducerId>>,
     /// Accepts transactions that started more than this many milliseconds ago.
     pub older_than_ms: Option<i64>,
-    /// Whether an id is also listed under the replaced producer ids that it remembers.
+    /// Whether an id is also listed under the replaced producer ids that it remembers, and each of
+    /// `producer_ids` that may have been forgotten under [`FORGOTTEN_ID`](super::FORGOTTEN_ID).
     pub includes_replaced: bool,
 }
 
@@ -188,9 +189,18 @@ pub struct Markers {
     pub version: TransactionVersion,
     /// The partitions that need a marker; may be empty.
     pub partitions: Arc<[TopicPartition]>,
-    /// The time of the decision, if the transaction began under Kafka or version 0.1.0 and before
-    /// transaction version 2. A partition may then have another transaction of the producer open.
-    pub legacy_decision_ms: Option<i64>,
+    /// Set if the transaction began under Kafka or version 0.1.0 and before transaction version 2.
+    /// A partition may then have another transaction of the producer open.
+    pub legacy: Option<LegacyTimes>,
+}
+
+/// The times that tell a transaction from the others of its epoch, by the coordinator's clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LegacyTimes {
+    /// The time of its start.
+    pub started_ms: i64,
+    /// The time of its decision.
+    pub decided_ms: i64,
 }
 
 /// The end of the work on one [`Markers`].
@@ -212,9 +222,15 @@ pub enum MarkerOutcome {
     Dropped,
 }
 
-/// A new `max.message.bytes` of the transaction topic.
-#[derive(Clone, Copy, Debug)]
-pub struct MaxBatchBytes(pub usize);
+/// What the coordinator follows of the cluster's metadata.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterState {
+    /// See [`TransactionSettings::max_batch_bytes`](super::TransactionSettings::max_batch_bytes).
+    pub max_batch_bytes: usize,
+    /// Set if partitions may have lost markers under Kafka or version 0.1.0: the lowest producer id
+    /// that is not retired. Only such a loss retires ids without a new load of the coordinator.
+    pub legacy_loss_below: Option<ProducerId>,
+}
 
 /// Which records of one producer id and epoch are committed in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,12 +10,13 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, ProducerId, Tick, TimerId, TimerWheel};
 
 use super::commit_ranges::CommitRanges;
+use super::forgotten::{FORGOTTEN_ID, Forgotten};
 use super::legacy_commits::LegacyCommits;
 use super::outcomes::EarlierCommits;
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
-    Call, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, RecordError, Request, Response,
+    Call, ClusterState, MarkerOutcome, Markers, MarkersDone, RecordError, Request, Response,
     Transaction, TransactionRecord, TransactionVersion, TransactionalId, by_topic,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
@@ -48,6 +49,8 @@ pub struct TransactionSettings {
     pub max_batch_bytes: usize,
     /// Producer ids below this one are retired, because the log may have lost their last epochs.
     pub min_producer_id: ProducerId,
+    /// Whether partitions may have lost markers under Kafka or version 0.1.0.
+    pub has_legacy_loss: bool,
 }
 
 /// One transactional id.
@@ -103,6 +106,7 @@ pub struct TransactionCoordinator {
     pub(super) commit_ranges: CommitRanges,
     pub(super) earlier_commits: EarlierCommits,
     pub(super) legacy_commits: LegacyCommits,
+    pub(super) forgotten: Forgotten,
     pub(super) timers: TimerWheel<Timer>,
     pub(super) loaded_at: Tick,
     /// The number of parked requests.
@@ -126,6 +130,7 @@ impl TransactionCoordinator {
             commit_ranges: CommitRanges::default(),
             earlier_commits: EarlierCommits::default(),
             legacy_commits: LegacyCommits::default(),
+            forgotten: Forgotten::NONE,
             timers: TimerWheel::new(),
             loaded_at: Tick::default(),
             parked: 0,
@@ -185,6 +190,8 @@ impl TransactionCoordinator {
         out: &mut Outbox<Self>,
     ) -> Result<&mut Entry, ResponseError> {
         let id = Arc::clone(&record.transactional_id);
+        let change = self.transaction(&id).zip(record.transaction.as_ref());
+        self.forget(now, change.and_then(|(old, new)| old.dropped_by(new)), out);
         let sequence = out.apply(self, record)?;
         let entry = self.entries.get_mut(&id).expect("the record has been applied");
         entry.sequence = sequence;
@@ -223,7 +230,7 @@ impl Coordinator for TransactionCoordinator {
     type Completion = Infallible;
     type Effect = Markers;
     type Event = MarkersDone;
-    type Image = MaxBatchBytes;
+    type Image = ClusterState;
 
     fn error_response(_: &Call, error: ResponseError) -> Response {
         Response::Failed(error)
@@ -243,6 +250,9 @@ impl Coordinator for TransactionCoordinator {
             self.legacy_commits.replay(origin.offset, old, &record);
         }
         let TransactionRecord { transactional_id: id, transaction, bounds, may_be_legacy } = record;
+        if *id == *FORGOTTEN_ID {
+            return transaction.iter().for_each(|it| self.forgotten.replay(it));
+        }
         if let Some(transaction) = &transaction {
             self.commit_ranges.replay(transaction, bounds);
         }
@@ -292,6 +302,7 @@ impl Coordinator for TransactionCoordinator {
         for entry in self.open.keys().filter_map(|id| self.entries.get(id)) {
             self.legacy_commits.on_commit(&entry.transaction);
         }
+        self.note_legacy_ids(now, out);
         for id in self.open.keys().cloned().collect::<Vec<_>>() {
             if self.transaction(&id).is_some_and(|it| it.state.is_completing()) {
                 self.start_completing(now, &id, out);
@@ -336,8 +347,13 @@ impl Coordinator for TransactionCoordinator {
         }
     }
 
-    fn on_image(&mut self, _: Tick, MaxBatchBytes(limit): MaxBatchBytes, _: &mut Outbox<Self>) {
-        self.settings.max_batch_bytes = limit;
+    fn on_image(&mut self, now: Tick, state: ClusterState, out: &mut Outbox<Self>) {
+        self.settings.max_batch_bytes = state.max_batch_bytes;
+        if let Some(min) = state.legacy_loss_below {
+            self.settings.has_legacy_loss = true;
+            self.settings.min_producer_id = self.settings.min_producer_id.max(min);
+            self.note_legacy_ids(now, out);
+        }
     }
 
     fn on_time(&mut self, now: Tick, out: &mut Outbox<Self>) {

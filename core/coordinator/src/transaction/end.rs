@@ -13,8 +13,8 @@ use super::TransactionVersion::{V1, V2};
 use super::coordinator::Step;
 use super::records::{BOUND_BYTES, batch_bytes};
 use super::{
-    EndTransaction, MarkerBound, Markers, Producer, Response, Transaction, TransactionCoordinator,
-    TransactionRecord, TransactionVersion, TransactionalId,
+    EndTransaction, LegacyTimes, MarkerBound, Markers, Producer, Response, Transaction,
+    TransactionCoordinator, TransactionRecord, TransactionVersion, TransactionalId,
 };
 use crate::runtime::{MAX_RECORD_BYTES, Outbox};
 
@@ -165,16 +165,21 @@ impl TransactionCoordinator {
     pub(super) fn send_markers(&self, id: &TransactionalId, out: &mut Outbox<Self>) {
         let known = self.completing(id);
         // `check_may_commit` allows a new commit only if nothing is lost.
-        let is_new_commit = known.state == PrepareCommit
-            && self.entries.get(id).is_some_and(|it| it.written_at.is_some());
-        let is_legacy = self.open.get(id).is_some_and(|it| it.is_legacy) && !is_new_commit;
+        let is_loaded = self.entries.get(id).is_some_and(|it| it.written_at.is_none());
+        let is_new_commit = known.state == PrepareCommit && !is_loaded;
+        // The record of an abort may have outlasted those of the transaction's start.
+        let has_legacy_id =
+            known.producer.id <= self.forgotten.legacy && self.is_retired(known.producer.id);
+        let is_legacy = self.open.get(id).is_some_and(|it| it.is_legacy) && !is_new_commit
+            || known.state == PrepareAbort && is_loaded && has_legacy_id;
+        let times = LegacyTimes { started_ms: known.started_ms, decided_ms: known.updated_ms };
         out.emit(Markers {
             transactional_id: Arc::clone(id),
             producer: known.producer,
             commit: known.state == PrepareCommit,
             version: known.version,
             partitions: Arc::clone(&known.partitions),
-            legacy_decision_ms: is_legacy.then_some(known.updated_ms),
+            legacy: is_legacy.then_some(times),
         });
     }
 

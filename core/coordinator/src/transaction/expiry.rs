@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use ottla_wire::base::Tick;
 
 use super::coordinator::{Entry, Timer, entries_after};
-use super::{TransactionCoordinator, TransactionRecord, TransactionVersion, TransactionalId};
+use super::{
+    Transaction, TransactionCoordinator, TransactionRecord, TransactionVersion, TransactionalId,
+};
 use crate::runtime::Outbox;
 
 /// The timeout that marks a transaction of a two-phase commit, which never times out (KIP-939).
@@ -68,6 +70,8 @@ impl TransactionCoordinator {
                 resume_after = Some(Arc::clone(id));
             }
         }
+        let known = expired.iter().filter_map(|id| self.transaction(id));
+        self.forget(now, known.flat_map(Transaction::producer_ids).max(), out);
         for transactional_id in expired {
             tracing::debug!(?transactional_id, "removing an expired transactional id");
             out.apply(self, TransactionRecord::new(transactional_id, None))

@@ -87,6 +87,19 @@ impl Committed {
         }
     }
 
+    /// Whether a commit may be that of the transaction whose predecessor got its marker at one of
+    /// the times in `follows`.
+    #[must_use]
+    pub fn may_include(&self, follows: &RangeInclusive<i64>) -> bool {
+        let overlaps =
+            |it: &RangeInclusive<i64>| it.start() <= follows.end() && follows.start() <= it.end();
+        match self {
+            Self::Epoch(decision) => !matches!(decision, Decision::Abort | Decision::Absent),
+            Self::Periods(it) => it.committed.iter().any(overlaps),
+            Self::Range(_) => false,
+        }
+    }
+
     /// What remains of this for a partition whose markers have the time of another clock.
     #[must_use]
     pub fn untimed(self) -> Self {
@@ -101,6 +114,7 @@ impl Committed {
 #[derive(Debug, Default)]
 pub(super) struct LegacyCommits {
     next_offset: Offset,
+    highest_id: Option<ProducerId>,
     /// Whether a record of a later version has followed the last one of Kafka or 0.1.0.
     has_ended: bool,
     /// The producers that have records after the last offset gap.
@@ -136,6 +150,7 @@ impl LegacyCommits {
             std::mem::take(&mut self.open).into_iter().for_each(|(key, it)| self.close(key, it));
         }
         let Some(it) = &record.transaction else { return };
+        self.highest_id = self.highest_id.max(Some(it.producer.id));
         // The append of a PrepareAbort may time out after it was written, and have no effect.
         let is_revoked = |old: &&Transaction| {
             old.state == TransactionState::PrepareAbort && it.state.is_committed() != Some(false)
@@ -167,6 +182,11 @@ impl LegacyCommits {
                 }
             }
         }
+    }
+
+    /// The highest producer id in these records.
+    pub(super) fn highest_id(&self) -> Option<ProducerId> {
+        self.highest_id
     }
 
     /// Extends the spans if `decision`, the last record of its id, is a commit that takes effect.

@@ -21,6 +21,7 @@ mod commit_ranges;
 mod coordinator;
 mod end;
 mod expiry;
+mod forgotten;
 mod init;
 mod late_requests;
 mod legacy_commits;
@@ -37,11 +38,13 @@ mod validate;
 use std::sync::Arc;
 
 pub use calls::{
-    AddMode, AddPartitions, Call, Committed, EndTransaction, InitProducer, ListFilter, ListPage,
-    Listing, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
+    AddMode, AddPartitions, Call, ClusterState, Committed, EndTransaction, InitProducer,
+    LegacyTimes, ListFilter, ListPage, Listing, MarkerOutcome, Markers, MarkersDone, Request,
+    Response,
 };
 pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
+pub use forgotten::FORGOTTEN_ID;
 pub use legacy_commits::{ANY_TIME, Decision, Periods};
 pub use outcomes::Outcomes;
 pub use records::{RecordError, TransactionRecord, by_topic};

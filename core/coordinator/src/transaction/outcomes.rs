@@ -70,6 +70,11 @@ impl Outcomes {
         self.committed.iter().map(|run| run.id)
     }
 
+    /// The producer id that is dropped first.
+    pub(super) fn oldest_id(&self) -> Option<ProducerId> {
+        self.committed.last().map(|run| run.id)
+    }
+
     /// The size of the runs in memory, which is more than their encoding.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.committed)

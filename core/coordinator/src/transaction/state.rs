@@ -107,7 +107,8 @@ impl TransactionState {
     }
 
     /// Whether the transaction is decided and waits for its markers.
-    pub(super) fn is_completing(self) -> bool {
+    #[must_use]
+    pub fn is_completing(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
@@ -171,6 +172,18 @@ impl Transaction {
             epoch => Producer::new(self.producer.id.0, epoch - 1),
         };
         (continues && previous.id != ProducerId::NONE).then_some(previous)
+    }
+
+    /// The current producer id, and the replaced ones that the record still names.
+    pub(super) fn producer_ids(&self) -> impl Iterator<Item = ProducerId> {
+        let ids = self.outcomes.producer_ids().chain([self.previous_id, self.producer.id]);
+        ids.filter(|id| *id != ProducerId::NONE)
+    }
+
+    /// The highest of [`Self::producer_ids`] that the `next` record no longer names.
+    pub(super) fn dropped_by(&self, next: &Self) -> Option<ProducerId> {
+        let ids = self.outcomes.oldest_id().into_iter().chain([self.previous_id]);
+        ids.filter(|id| *id != ProducerId::NONE && next.producer_ids().all(|it| it != *id)).max()
     }
 
     /// Checks that `producer` is the one that may write.

@@ -74,6 +74,7 @@ fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
     let decisions = [19..=19, 20..=20, 19..=30, 30..=30, 40..=40].map(|it| periods.decision(&it));
     let (commit, abort, ambiguous) = (Decision::Commit, Decision::Abort, Decision::Ambiguous);
     assert_eq!(decisions, [commit, abort, ambiguous, commit, ambiguous]);
+    assert_eq!([19..=20, 20..=25].map(|it| periods.may_include(&it)), [true, false]);
     assert_eq!(periods.untimed(), Committed::Epoch(ambiguous));
 }
 
@@ -126,7 +127,7 @@ fn the_records_of_this_version_show_no_periods() {
             let next = h.producer(end(producer, true, version));
             h.jump(10);
             h.fail_over();
-            assert_eq!(h.write_markers().legacy_decision_ms, None);
+            assert_eq!(h.write_markers().legacy, None);
             h.fail_over();
             let partition = TopicPartition::new("t", 0);
             assert_eq!(h.machine().legacy_commits.get(producer, &partition), None);
@@ -140,13 +141,39 @@ fn the_records_of_this_version_show_no_periods() {
 fn the_markers_of_an_inherited_transaction_carry_the_time_of_its_decision() {
     let decision = stored(Producer::new(7, 0), PrepareCommit);
     let decision = Transaction { partitions: partitions(&[0]).into(), ..decision };
-    assert_eq!(Harness::loading(decision.clone()).write_markers().legacy_decision_ms, None);
+    assert_eq!(Harness::loading(decision.clone()).write_markers().legacy, None);
 
-    let mut record = TransactionRecord::new(ID.into(), Some(decision.clone())).encode().unwrap();
+    let mut h = Harness::new();
+    h.seed(&[legacy_record(decision.clone())]);
+    h.fail_over();
+    assert_eq!(h.write_markers().legacy.map(|it| it.decided_ms), Some(decision.updated_ms));
+}
+
+/// The record of `transaction` without the tagged fields of this version.
+fn legacy_record(transaction: Transaction) -> crate::runtime::EncodedRecord {
+    let mut record = TransactionRecord::new(ID.into(), Some(transaction)).encode().unwrap();
     let untagged = record.value.as_ref().and_then(|it| it.strip_suffix(b"\x01\x92\x4e\x01\0"));
     record.value = Some([untagged.unwrap(), b"\0"].concat().into());
-    let mut h = Harness::new();
-    h.seed(&[record]);
-    h.fail_over();
-    assert_eq!(h.write_markers().legacy_decision_ms, Some(decision.updated_ms));
+    record
+}
+
+#[test]
+fn after_a_loss_a_producer_stays_ambiguous_when_its_records_are_compacted() {
+    for has_legacy_loss in [false, true] {
+        let min_producer_id = ProducerId(8);
+        let settings = TransactionSettings { has_legacy_loss, min_producer_id, ..settings() };
+        let (producer, mut before) = (Producer::new(7, 0), Harness::with(settings.clone()));
+        let ongoing =
+            Transaction { partitions: partitions(&[0]).into(), ..stored(producer, Ongoing) };
+        before.seed(&[legacy_record(ongoing)]);
+        before.fail_over();
+        before.producer(end(producer, false, V1));
+        let mut h = Harness::with(settings);
+        h.seed(&before.records()[1..]);
+        h.fail_over();
+        assert_eq!(h.write_markers().legacy.is_some(), has_legacy_loss);
+        let known = h.machine().committed(ID, producer, &TopicPartition::new("t", 0));
+        let ambiguous = has_legacy_loss.then_some(Committed::Epoch(Decision::Ambiguous));
+        assert_eq!(known, Response::Committed(ambiguous));
+    }
 }

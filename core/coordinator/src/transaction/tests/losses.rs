@@ -155,6 +155,58 @@ fn the_last_commits_of_a_retired_id_outlast_its_successors_and_compaction() {
     assert_eq!(ask_committed(&mut h, retired[0], 0), Some(Committed::Epoch(Decision::Commit)));
 }
 
+/// The transactional ids under which a search for a hanging transaction finds `producer`.
+fn owners(h: &mut Harness, producer: Producer) -> Vec<String> {
+    let (producer_ids, includes_replaced) = (Some([producer.id].into()), true);
+    let filter = Arc::new(ListFilter { producer_ids, includes_replaced, ..ListFilter::default() });
+    let Response::Listed(page) = h.ask(Request::List { filter, after: None }) else { panic!() };
+    page.listings.iter().map(|it| it.transactional_id.to_string()).collect()
+}
+
+#[test]
+fn the_producer_of_an_expired_id_is_reported_as_forgotten() {
+    let mut before = Harness::new();
+    let mut producer = before.producer(init(ID, None));
+    let committed = decide_all(&mut before, &mut producer, &[true])[0];
+    assert_eq!(owners(&mut before, committed), [ID]);
+    before.advance(EXPIRATION_MS + 1_000);
+    let mut h = after_compaction(&before, 2);
+    assert_eq!((owners(&mut h, committed), h.stats.read().ids), (vec![FORGOTTEN_ID.into()], 0));
+    assert_eq!(ask_committed(&mut h, committed, 0), Some(Committed::Epoch(Decision::Forgotten)));
+    let later = Producer::new(committed.id.0 + 1, 0);
+    assert_eq!((owners(&mut h, later), ask_committed(&mut h, later, 0)), (vec![], None));
+}
+
+#[test]
+fn a_producer_id_that_leaves_the_outcomes_is_reported_as_forgotten() {
+    let commits = (1..=8).map(|id| Producer::new(id, 0));
+    let outcomes = commits.fold(Outcomes::default(), |all, it| all.after_commit(it));
+    let mut producer = Producer::new(9, 0);
+    let mut before = Harness::loading(Transaction { outcomes, ..stored(producer, Empty) });
+    decide_all(&mut before, &mut producer, &[true]);
+    let mut h = after_compaction(&before, 3);
+    assert_eq!(owners(&mut h, Producer::new(1, 0)), [FORGOTTEN_ID]);
+    let decisions = [1, 2].map(|id| ask_committed(&mut h, Producer::new(id, 0), 0));
+    let expected = [Decision::Forgotten, Decision::Commit];
+    assert_eq!(decisions, expected.map(|it| Some(Committed::Epoch(it))));
+}
+
+#[test]
+fn a_producer_id_that_is_replaced_twice_is_reported_as_forgotten() {
+    let replaced = Transaction { previous_id: ProducerId(6), ..stored(Producer::new(7, 0), Empty) };
+    let mut h = after_loss(&Harness::loading(replaced));
+    h.producer(init(ID, None));
+    assert_eq!([6, 7].map(|id| owners(&mut h, Producer::new(id, 0))), [[FORGOTTEN_ID], [ID]]);
+}
+
+#[test]
+fn a_loss_under_kafka_retires_ids_at_a_running_coordinator() {
+    let (mut h, producer) = Harness::ongoing(V1);
+    let state = ClusterState { max_batch_bytes: 1 << 20, legacy_loss_below: Some(ProducerId(500)) };
+    h.image(state);
+    h.rejects(add(producer, &[1], AddMode::Add(V1)), E::UnknownProducerId);
+}
+
 #[test]
 fn outcomes_are_bounded() {
     let commits = (0..20).flat_map(|id| (0..20).map(move |it| Producer::new(id, 2 * it)));

@@ -25,6 +25,7 @@ const ADDED: Response = Response::Added { missing: Vec::new() };
 
 fn settings() -> TransactionSettings {
     TransactionSettings {
+        has_legacy_loss: false,
         max_timeout_ms: 900_000,
         id_expiration_ms: EXPIRATION_MS,
         expiration_check_interval_ms: 1_000,
