@@ -116,7 +116,7 @@ impl BatchVisitor for Evidence {
 
     fn marker(&mut self, header: &BatchHeader, marker: Marker) {
         let (offset, timestamp) = (header.base_offset, header.max_timestamp);
-        if marker.coordinator_epoch == NO_COORDINATOR {
+        if marker.coordinator_epoch <= NO_COORDINATOR {
             // A merge has written it, so its timestamp says nothing.
             return self.on_gap(offset);
         }

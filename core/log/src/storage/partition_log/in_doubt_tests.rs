@@ -98,6 +98,15 @@ fn the_abort_of_an_idle_transaction_leaves_the_gap_to_a_commit() {
 }
 
 #[test]
+fn an_abort_that_another_one_follows_leaves_the_gap_to_a_commit() {
+    let steps = [(7, None), (8, None), (8, COMMIT), (7, None), (7, ABORT), (7, None), (7, COMMIT)];
+    let batches = interleaved(&[&steps[..], &[(8, None), (8, ABORT)]].concat());
+    let mut replica = without_index(&batches).lose(&[2, 4], without_journal());
+    replica.run_with(&merge_of(replica.lineage()), |it| it.producer_id.0 == 8).unwrap();
+    assert_eq!((replica.content(), replica.aborted()), ("00c0a0c0a".into(), vec![(0, 4), (7, 8)]));
+}
+
+#[test]
 fn an_open_transaction_follows_the_last_marker_of_its_producer() {
     let steps = [(7, None), (7, ABORT), (8, None), (7, None), (9, None), (9, COMMIT)];
     let open = Replica::with(&[&interleaved(&steps)]).log.open_in_doubt().unwrap();
@@ -163,51 +172,80 @@ fn interleaved(steps: &[(i64, Option<bool>)]) -> Vec<Bytes> {
     steps.iter().zip(1000..).map(batch).collect()
 }
 
+/// Merges `steps` without the `lost` offsets, and again after a failure of the disk. The bits of
+/// `known` are the offsets whose commits a coordinator knows; the operator aborts the rest.
+fn check_interrupted_merge(
+    steps: &[(i64, Option<bool>)],
+    lost: &[i64],
+    known: u32,
+    failing_call: u64,
+) -> Result<(), TestCaseError> {
+    // The last markers commit whatever is open.
+    let steps = [steps, &[7, 8, 9].map(|producer| (producer, COMMIT))].concat();
+    let outcome = |id, at| steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
+    let is_committed =
+        |it: &TransactionInDoubt| outcome(it.producer_id.0, it.last_offset.0 as usize) == COMMIT;
+    let mut replica = Replica::with(&[&interleaved(&steps)]).lose(lost, without_journal());
+    let merge = merge_of(replica.lineage());
+    for doubt in replica.log.merge_in_doubt(&replica.dir, &merge).unwrap() {
+        prop_assert!(doubt.is_committed != Some(!is_committed(&doubt)), "{doubt:?}");
+        let earlier = steps.iter().zip(1000..).take(doubt.last_offset.0 as usize);
+        let markers = earlier.filter(|(it, _)| it.0 == doubt.producer_id.0 && it.1.is_some());
+        let previous = markers.last().map_or(i64::MIN, |(_, timestamp)| timestamp);
+        prop_assert!(doubt.follows.contains(&previous), "{doubt:?}");
+    }
+    let is_known =
+        |it: &TransactionInDoubt| is_committed(it) && known & (1 << it.last_offset.0) != 0;
+    replica.disk.fault_at(replica.disk.calls() + failing_call, Fault::NoSpace);
+    drop(replica.run_with(&merge, is_known));
+    let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
+    replica.run_with(&merge, is_known).unwrap();
+
+    let content = replica.content().into_bytes();
+    let end = replica.log.log().log_end_offset();
+    prop_assert_eq!(content.len(), steps.len());
+    let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
+    let aborted = index.collect(Offset::ZERO, end).unwrap();
+    for ((at, &(id, step)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
+        let is_hidden = aborted.iter().any(|it| {
+            it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
+        });
+        let is_data = content.get(at) == Some(&b'0');
+        prop_assert_eq!(is_data, step.is_none() && !lost.contains(&offset.0));
+        prop_assert!(!is_data || outcome(id, at) == COMMIT || is_hidden, "{offset}");
+        let must_be_visible = is_data && outcome(id, at) == COMMIT && known == u32::MAX;
+        prop_assert!(!(must_be_visible && is_hidden), "{offset}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_repeated_merge_keeps_the_outcomes_at_the_gaps_that_are_already_filled() {
+    // A digit is a record of that producer; the letter after it makes it an abort or a commit.
+    let cases: [(&str, &[i64], u32); 4] = [
+        ("7 7 7 7 7 9 7 7 9 7 7 7 7 8 8a 7 9 8 7 7 7 7 7 7a", &[8, 14], 0),
+        ("7 7 7 7 7 7a 7 7 7 7 7 9 9a 7 7 7 7 7 7 8 7 7 7 7", &[1, 5, 12, 14], u32::MAX),
+        ("7 7 7 7 9 9a 8 9 7 7 9 7 9 8 7 7a 8 9c 8 7a 8 8 7 7", &[5, 12, 16], 2_991_179_776),
+        ("7 7 7 7 7 8 7 9 7 7a 8 8c 7 7 9 7 8a 7 7 7 7 7 7 7", &[9, 13], 472_045_312),
+    ];
+    for (text, lost, known) in cases {
+        let step = |it: &str| (it[..1].parse().unwrap(), (it.len() > 1).then(|| it.ends_with('c')));
+        let steps: Vec<_> = text.split(' ').map(step).collect();
+        (0..25).for_each(|call| check_interrupted_merge(&steps, lost, known, call).unwrap());
+    }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn no_aborted_record_is_committed(
+    fn no_aborted_record_is_committed_and_no_known_commit_is_aborted(
         steps in prop::collection::vec((7..10_i64, prop::option::weighted(0.3, any::<bool>())), 24),
         lost in prop::collection::vec(1..24_i64, 1..6),
-        known: u32,
-        failing_call in 0..80_u64,
+        known in prop_oneof![any::<u32>(), Just(u32::MAX)],
+        failing_call in prop_oneof![0..25_u64, 0..80_u64],
     ) {
-        // The last markers commit whatever is open.
-        let steps = [&steps[..], &[7, 8, 9].map(|producer| (producer, COMMIT))].concat();
-        let outcome = |id, at| steps.iter().skip(at).filter(|it| it.0 == id).find_map(|it| it.1);
-        let is_committed = |it: &TransactionInDoubt| {
-            outcome(it.producer_id.0, it.last_offset.0 as usize) == COMMIT
-        };
-        let mut replica = Replica::with(&[&interleaved(&steps)]).lose(&lost, without_journal());
-        let merge = merge_of(replica.lineage());
-        for doubt in replica.log.merge_in_doubt(&replica.dir, &merge).unwrap() {
-            prop_assert!(doubt.is_committed != Some(!is_committed(&doubt)), "{doubt:?}");
-            let earlier = steps.iter().zip(1000..).take(doubt.last_offset.0 as usize);
-            let markers = earlier.filter(|(it, _)| it.0 == doubt.producer_id.0 && it.1.is_some());
-            let previous = markers.last().map_or(i64::MIN, |(_, timestamp)| timestamp);
-            prop_assert!(doubt.follows.contains(&previous), "{doubt:?}");
-        }
-        let is_known =
-            |it: &TransactionInDoubt| is_committed(it) && known & (1 << it.last_offset.0) != 0;
-        replica.disk.fault_at(replica.disk.calls() + failing_call, Fault::NoSpace);
-        drop(replica.run_with(&merge, is_known));
-        let mut replica = Replica::on(replica.disk.restart(Survival::Written), LogState::default());
-        replica.run_with(&merge, is_known).unwrap();
-
-        let content = replica.content().into_bytes();
-        let end = replica.log.log().log_end_offset();
-        prop_assert_eq!(content.len(), steps.len());
-        let index = replica.log.aborted_index(Offset::ZERO, end).unwrap();
-        let aborted = index.collect(Offset::ZERO, end).unwrap();
-        for ((at, &(id, step)), offset) in steps.iter().enumerate().zip((0..).map(Offset)) {
-            let is_hidden = aborted.iter().any(|it| {
-                it.producer_id.0 == id && (it.first_offset..it.last_offset).contains(&offset)
-            });
-            let is_data = content.get(at) == Some(&b'0');
-            prop_assert_eq!(is_data, step.is_none() && !lost.contains(&offset.0));
-            prop_assert!(!is_data || outcome(id, at) == COMMIT || is_hidden, "{offset}");
-        }
+        check_interrupted_merge(&steps, &lost, known, failing_call)?;
     }
 }
 

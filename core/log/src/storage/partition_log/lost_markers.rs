@@ -20,7 +20,12 @@ pub(super) type Markers = BTreeMap<Offset, Marker>;
 /// recognises them.
 pub(super) const NO_COORDINATOR: i32 = -1;
 
+/// Replaces that epoch if a gap had no room for an abort that precedes a commit. A repeated merge
+/// no longer sees the gaps that are filled, but must still replace that commit marker.
+pub(super) const OVERFLOWED: i32 = -2;
+
 /// Adjacent offsets that no replica has.
+#[derive(Clone)]
 struct Gap {
     offsets: Range<Offset>,
     /// How many of them may have held a marker. Sequence numbers show that the others did not.
@@ -49,12 +54,51 @@ impl Missing {
     }
 }
 
+/// Why a marker needs an offset in a gap, from the strongest claim to the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    /// The producer's next marker would commit its aborted records.
+    AbortBeforeCommit,
+    /// The producer's next marker would abort its committed records.
+    CommitBeforeAbort,
+    /// A commit that no marker follows yet.
+    LastCommit,
+    /// The producer's next marker can stand in for it, if that one is written.
+    CommitBeforeCommit,
+    /// An abort that no marker follows yet. It can as well follow the batches.
+    LastAbort,
+    /// An abort that precedes another missing one, which can stand in for it.
+    AbortBeforeAbort,
+}
+
+/// Pairs the `missing` markers with their claims, and drops aborts that a surviving abort follows.
+fn with_claims(missing: Vec<Missing>) -> Vec<(Claim, Missing)> {
+    let mut later = BTreeMap::new();
+    let claim = |it: Missing| {
+        let next_commits = later.insert(it.series(), it.marker.commit);
+        let claim = match (it.marker.commit, next_commits.or(it.next.map(|(_, it)| it.commit))) {
+            (false, Some(true)) => Claim::AbortBeforeCommit,
+            (true, Some(false)) => Claim::CommitBeforeAbort,
+            (true, None) => Claim::LastCommit,
+            (true, Some(true)) => Claim::CommitBeforeCommit,
+            (false, None) => Claim::LastAbort,
+            (false, Some(false)) => next_commits.map(|_| Claim::AbortBeforeAbort)?,
+        };
+        Some((claim, it))
+    };
+    let mut claims: Vec<_> = missing.into_iter().rev().filter_map(claim).collect();
+    claims.reverse();
+    claims
+}
+
 /// Follows the producers through the batches of a merge.
 pub(super) struct LostMarkers {
     pub(super) producers: ProducerStates,
     may_lack_aborts: bool,
     gaps: Vec<Gap>,
     missing: Vec<Missing>,
+    /// The end of the last gap that is already in the log, after an interrupted merge.
+    pub(super) filled_end: Offset,
     /// The offset at which the batches end.
     end: Offset,
 }
@@ -66,6 +110,7 @@ impl LostMarkers {
             may_lack_aborts,
             gaps: Vec::new(),
             missing: Vec::new(),
+            filled_end: Offset::ZERO,
             end: Offset::ZERO,
         }
     }
@@ -98,7 +143,9 @@ impl LostMarkers {
     pub(super) fn before(&mut self, batch: &ProducerBatch, own: Option<&Marker>) -> Option<()> {
         let state = self.producers.get(batch.producer_id)?;
         let (epoch, spanned) = (state.epoch(), self.gaps_since(state)?);
-        if own.is_none() && batch.producer_epoch == epoch {
+        // Skipped records may as well have been in a gap that is already filled.
+        let follows_filled = self.filled_end <= state.last_batch()?.last_offset;
+        if own.is_none() && batch.producer_epoch == epoch && follows_filled {
             let skipped = i64::from(batch.base_sequence) - i64::from(state.last_sequence()) - 1;
             explain(self.gaps.get_mut(spanned.clone())?, skipped);
         }
@@ -130,7 +177,9 @@ impl LostMarkers {
         }
         let is_explained = |it: &Missing| {
             let gaps = self.gaps.get(it.gaps.clone()).unwrap_or_default();
-            !gaps.is_empty() && gaps.iter().all(|gap| gap.unexplained <= 0)
+            self.filled_end <= it.last_offset
+                && !gaps.is_empty()
+                && gaps.iter().all(|gap| gap.unexplained <= 0)
         };
         self.missing.retain(|it| it.marker.commit || !is_explained(it));
     }
@@ -149,42 +198,35 @@ impl LostMarkers {
     pub(super) fn finish(mut self, committed: &BTreeSet<Offset>) -> Markers {
         let mut missing = std::mem::take(&mut self.missing);
         missing.iter_mut().for_each(|it| it.marker.commit |= committed.contains(&it.last_offset));
-        let (mut commits, aborts): (Vec<_>, _) =
-            missing.into_iter().partition(|it| it.marker.commit);
-        let last_commits: BTreeMap<_, _> =
-            commits.iter().map(|it| (it.series(), it.last_offset)).collect();
-        let (mut markers, mut postponed, mut last) = (Markers::new(), BTreeMap::new(), Vec::new());
-        for it in aborts {
-            let precedes_commit = last_commits.get(&it.series()) > Some(&it.last_offset);
-            if !precedes_commit && it.next.is_none_or(|(_, next)| !next.commit) {
-                // Without a next marker it needs one, but that can as well follow the batches.
-                last.extend(it.next.is_none().then_some(it));
-            } else if let Some(offset) = self.take_offset(&it) {
+        let mut claims = with_claims(missing);
+        // The markers are in the order of their last gaps, in which they fit if they can at all.
+        let fit_together = |weakest: &Claim| {
+            let mut gaps = self.gaps.clone();
+            let mut wanted = claims.iter().filter(|it| it.0 <= *weakest && !it.1.gaps.is_empty());
+            wanted.all(|(_, it)| take_offset(&mut gaps, it).is_some())
+        };
+        let together = [Claim::LastCommit, Claim::CommitBeforeAbort].into_iter().find(fit_together);
+        claims.sort_by_key(|(claim, _)| together.max(Some(*claim)));
+        let (mut markers, mut postponed) = (Markers::new(), BTreeMap::new());
+        let mut has_overflow = false;
+        for (claim, it) in claims {
+            // A commit marker would also commit the records whose abort comes later.
+            let follows_abort = postponed.get(&it.series()).is_some_and(|at| *at <= it.last_offset);
+            if it.marker.commit && follows_abort {
+                continue;
+            }
+            if let Some(offset) = take_offset(&mut self.gaps, &it) {
                 markers.insert(offset, it.marker);
-            } else {
+            } else if matches!(claim, Claim::AbortBeforeCommit | Claim::LastAbort) {
+                has_overflow |= claim == Claim::AbortBeforeCommit;
                 postponed.entry(it.series()).or_insert(it.last_offset);
                 let (offset, next) = it.next.unwrap_or_else(|| (take(&mut self.end), it.marker));
                 markers.insert(offset, Marker { producer_epoch: next.producer_epoch, ..it.marker });
             }
         }
-        // A transaction that is followed by a commit marker can best do without its own.
-        commits.sort_by_key(|it| it.next.map(|(_, next)| next.commit) == Some(true));
-        for it in commits {
-            // The marker would also commit the records whose abort comes later.
-            if postponed.get(&it.series()).is_none_or(|aborted| it.last_offset < *aborted) {
-                markers.extend(self.take_offset(&it).map(|offset| (offset, it.marker)));
-            }
-        }
-        for it in last {
-            markers.insert(self.take_offset(&it).unwrap_or_else(|| take(&mut self.end)), it.marker);
-        }
+        let aborts = markers.values_mut().filter(|it| has_overflow && !it.commit);
+        aborts.for_each(|it| it.coordinator_epoch = OVERFLOWED);
         markers
-    }
-
-    /// The first free offset in the gaps of `missing`.
-    fn take_offset(&mut self, missing: &Missing) -> Option<Offset> {
-        let mut gaps = self.gaps.get_mut(missing.gaps.clone())?.iter_mut();
-        gaps.find(|gap| gap.free < gap.offsets.end).map(|gap| take(&mut gap.free))
     }
 
     /// The markers of the open transactions that began below `offset`, by producer id.
@@ -221,6 +263,12 @@ impl LostMarkers {
             gaps: self.gaps_since(state)?,
         })
     }
+}
+
+/// Takes the first free offset in the gaps of `missing`.
+fn take_offset(gaps: &mut [Gap], missing: &Missing) -> Option<Offset> {
+    let mut gaps = gaps.get_mut(missing.gaps.clone())?.iter_mut();
+    gaps.find(|gap| gap.free < gap.offsets.end).map(|gap| take(&mut gap.free))
 }
 
 /// Returns the offset `next`, and advances it.

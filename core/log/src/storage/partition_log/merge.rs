@@ -12,7 +12,7 @@ use ottla_wire::record::{
     Batch, BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
 };
 
-use super::lost_markers::{LostMarkers, Markers, NO_COORDINATOR};
+use super::lost_markers::{LostMarkers, Markers, OVERFLOWED};
 use super::{PartitionLog, StorageError, TransactionInDoubt};
 use crate::partition::{ProducerBatch, SequenceVerdict};
 use crate::storage::{
@@ -269,15 +269,16 @@ impl PartitionLog {
         self.log.sync_records()
     }
 
-    /// The end of the last gap that an interrupted merge has filled with abort markers.
-    fn last_full_gap(&mut self, reader: &Reader) -> Result<Option<Offset>, StorageError> {
-        let (start, mut found) = (self.log.log_start_offset(), None);
+    /// The ends of the gaps that an interrupted merge has filled with abort markers, if those did
+    /// not all fit.
+    fn full_gaps(&mut self, reader: &Reader) -> Result<Vec<Offset>, StorageError> {
+        let (start, mut found) = (self.log.log_start_offset(), Vec::new());
         for end in reader.pending.gap_ends().filter(|end| start < *end && *end <= reader.next) {
             let bytes = self.read(end.plus(-1), 1, end)?.read_to_vec();
             let bytes = bytes.map_err(|error| StorageError::io("read", self.log.dir(), error))?;
             let marker = BatchIter::new(&bytes).next().and_then(|it| Marker::parse(&it.ok()?));
-            if marker.is_some_and(|it| !it.commit && it.coordinator_epoch == NO_COORDINATOR) {
-                found = Some(end);
+            if marker.is_some_and(|it| it.coordinator_epoch == OVERFLOWED) {
+                found.push(end);
             }
         }
         Ok(found)
@@ -292,10 +293,10 @@ impl PartitionLog {
         committed: Offset,
     ) -> Result<Result<LostMarkers, Offset>, StorageError> {
         let mut review = LostMarkers::new(self.producers.clone(), reader.may_lack_aborts);
-        if reader.may_lack_aborts
-            && let Some(end) = self.last_full_gap(&reader)?
-        {
-            review.on_full_gap(end);
+        let filled = reader.pending.gap_ends().filter(|end| *end <= reader.next);
+        review.filled_end = filled.max().unwrap_or_default();
+        if reader.may_lack_aborts {
+            self.full_gaps(&reader)?.into_iter().for_each(|end| review.on_full_gap(end));
         }
         let mut end = reader.next;
         // A coordinator gives all its batches the same sequence.
