@@ -305,16 +305,18 @@ fn an_inherited_abort_waits_for_the_operator_only_where_it_may_hide_a_commit() {
     let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
     let bootstrap = cluster.bootstrap();
     let mut client = Client::start(python.program("confluent.py"), &bootstrap, &[]);
-    for topic in ["cut", "whole"] {
+    for (topic, committed) in [("cut", &["a"][..]), ("first", &[])] {
         command_output(
             &format!("topics --create --topic {topic} --replication-factor 3"),
             &bootstrap,
         );
         client.init(topic, topic);
-        client.write(topic, &[topic], "a");
-        client.step(topic, "commit");
+        for value in committed {
+            client.write(topic, &[topic], value);
+            client.step(topic, "commit");
+        }
         client.write(topic, &[topic], "open");
-        client.assert_reads("read_uncommitted", topic, &["a", "open"]);
+        client.assert_reads("read_uncommitted", topic, &[committed, &["open"]].concat());
     }
     cut_power(&mut cluster, &[1, 2, 3]);
     for id in 1..=3 {
@@ -323,15 +325,15 @@ fn an_inherited_abort_waits_for_the_operator_only_where_it_may_hide_a_commit() {
         cluster.node(id).set_binary(None);
     }
     cluster.start_again(&[1, 2, 3]);
-    let mut go_on = |topic: &str| {
+    let mut go_on = |topic: &str, expected: &[&str]| {
         client.init("successor", topic);
         client.write("successor", &[topic], "b");
         client.step("successor", "commit");
-        client.assert_reads("read_committed", topic, &["a", "b"]);
+        client.assert_reads("read_committed", topic, expected);
     };
-    go_on("whole");
+    go_on("first", &["b"]);
     thread::scope(|scope| {
-        scope.spawn(|| go_on("cut"));
+        scope.spawn(|| go_on("cut", &["a", "b"]));
         let advice = advised_resolution(|| (1..=3).map(|id| cluster.node(id).log()).collect());
         wait_for_line(&advice, || command_output("doctor", &bootstrap));
         command_output(&advice, &bootstrap);

@@ -6,15 +6,13 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use ottla_client::IN_DOUBT_TAG;
-use ottla_coordinator::transaction::{ANY_TIME, Producer};
-use ottla_metadata::acl::Operation;
-use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
+use ottla_coordinator::transaction::Producer;
+use ottla_wire::base::{HashSet, Offset, TopicPartition};
 
 use super::{Request, targets};
-use crate::node::Node;
 use crate::partition::messages::DescribeProducers;
 use crate::storage::replies::{DescribeProducersReply, ProducerInfo};
-use crate::transaction::{FOLLOWS_TAG, TransactionsHandle, encode_follows};
+use crate::transaction::TransactionsHandle;
 
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
@@ -40,9 +38,6 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     });
     let Some((request, replies)) = replies.await else { return };
     let mut replies = replies.into_iter();
-    // Only another broker may make this one read its logs.
-    let wants_times = body.unknown_tagged_fields.contains_key(&FOLLOWS_TAG)
-        && (request.node.access.is_none() || request.may_as_node(Operation::Describe));
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().zip(&mut replies);
         let partitions = partitions.map(|(index, outcome)| {
@@ -52,12 +47,7 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
         let partitions = partitions.collect();
         TopicResponse::default().with_partitions(partitions).with_name(topic.name)
     });
-    let mut response = DescribeProducersResponse::default().with_topics(topics.collect());
-    for topic in response.topics.iter_mut().filter(|_| wants_times) {
-        for it in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
-            add_times(&request.node, topic.name.as_str(), it).await;
-        }
-    }
+    let response = DescribeProducersResponse::default().with_topics(topics.collect());
     request.respond(&response);
 }
 
@@ -86,19 +76,6 @@ fn describe(
     match outcome {
         Ok(producers) => response.with_active_producers(producers.iter().map(producer).collect()),
         Err(refusal) => response.with_error_code(refusal.code().code()),
-    }
-}
-
-/// Adds the [`FOLLOWS_TAG`] of each open transaction.
-async fn add_times(node: &Node, topic: &str, response: &mut PartitionResponse) {
-    let partition = TopicPartition::new(topic, response.partition_index);
-    let open: HashMap<_, _> = match node.partitions.in_doubt(&partition, None).await {
-        Ok(open) => open.into_iter().map(|it| (it.producer_id.0, it.follows)).collect(),
-        Err(refusal) => return response.error_code = refusal.code().code(),
-    };
-    for state in &mut response.active_producers {
-        let follows = open.get(&state.producer_id.0).unwrap_or(&ANY_TIME);
-        state.unknown_tagged_fields.insert(FOLLOWS_TAG, encode_follows(follows));
     }
 }
 

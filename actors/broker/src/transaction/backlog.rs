@@ -160,7 +160,7 @@ mod tests {
                 commit: true,
                 version,
                 partitions: Arc::default(),
-                legacy: None,
+                legacy_decision_ms: None,
             };
             let order = |at| backlog.add(markers.clone(), Instance::detached(LeaderEpoch(at)));
             let in_flight = order(0);

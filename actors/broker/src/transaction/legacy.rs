@@ -6,7 +6,6 @@
 //! chooses.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ottla_coordinator::transaction::{
@@ -77,7 +76,7 @@ impl TransactionsHandle {
         order: &Order,
         partition: &TopicPartition,
     ) -> bool {
-        order.markers.legacy.is_some()
+        order.markers.legacy_decision_ms.is_some()
             && (!order.markers.commit || order.markers.producer.id < image.min_producer_id())
             && image.has_legacy_loss()
             && !self.has_one_clock(partition)
@@ -91,7 +90,7 @@ impl TransactionsHandle {
             return self.protect_earlier_commit(order, partition).await.is_some();
         }
         if self.choice(Some(true)).is_none() {
-            match self.open_transaction(partition, producer.id, false).await {
+            match self.open_transaction(partition, producer.id).await {
                 Some(Some(_)) => {}
                 response => return response.is_some(),
             }
@@ -104,26 +103,21 @@ impl TransactionsHandle {
     }
 
     /// Returns `None` while the abort of `order` could hide an earlier transaction of its producer,
-    /// whose commit marker `partition` has lost. It cannot if the producer's last marker there is
-    /// dated after all commits on record, and before the start of the aborted transaction.
+    /// whose commit marker `partition` has lost. It cannot if the coordinator's log has the whole
+    /// epoch of the open transaction, and no commit in this partition.
     async fn protect_earlier_commit(
         &self,
         order: &Order,
         partition: &TopicPartition,
     ) -> Option<()> {
-        let Markers { transactional_id: id, producer, legacy, .. } = &order.markers;
-        let Some(open) = self.open_transaction(partition, producer.id, false).await? else {
+        let Markers { transactional_id: id, producer, .. } = &order.markers;
+        let Some(open) = self.open_transaction(partition, producer.id).await? else {
             return Some(());
         };
         if !self.is_in_doubt(partition, *producer) {
-            let known = self.committed_here(id, open.producer, partition).await?;
-            let Some(known) = known.filter(|it| it.may_include(&ANY_TIME)) else { return Some(()) };
-            let timed = self.open_transaction(partition, producer.id, true).await?;
-            let is_own = |follows: RangeInclusive<i64>| {
-                !known.may_include(&follows)
-                    && legacy.is_some_and(|it| *follows.start() <= it.started_ms)
-            };
-            if timed.and_then(|it| it.follows).is_none_or(is_own) {
+            let known = self.committed_anywhere(id, open.producer, partition).await?;
+            let decision = known.map(|it| it.decision(&ANY_TIME));
+            if matches!(decision, Some(Decision::Abort | Decision::Absent)) {
                 return Some(());
             }
         }

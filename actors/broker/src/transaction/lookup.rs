@@ -3,7 +3,6 @@
 //! Each returns `None` if it got no valid response; the caller tries again later.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,10 +32,6 @@ const COORDINATORS_TAG: i32 = 1_000;
 /// partition, and that holds it in the response: a range, or an index into [`DECISIONS`] for the
 /// whole epoch.
 pub(crate) const COMMITTED_TAG: i32 = 1_001;
-
-/// The tagged field of DescribeProducers that asks when the marker before each open transaction was
-/// written, and that holds the earliest and the latest such time in the response.
-pub(crate) const FOLLOWS_TAG: i32 = 1_005;
 
 const DECISIONS: [Decision; 5] =
     [Decision::Commit, Decision::Abort, Decision::Absent, Decision::Ambiguous, Decision::Forgotten];
@@ -87,21 +82,10 @@ fn decode_committed(field: &[u8]) -> Result<Committed, FieldError> {
     Ok(Committed::Range(CommitRange { start, end: MarkerBound::read(&mut field)? }))
 }
 
-pub(crate) fn encode_follows(follows: &RangeInclusive<i64>) -> Bytes {
-    [follows.start(), follows.end()].into_iter().flat_map(|ms| ms.to_be_bytes()).collect()
-}
-
-fn decode_follows(field: &[u8]) -> Option<RangeInclusive<i64>> {
-    let mut field = Reader::<FieldError>::new(field);
-    Some(field.i64().ok()?..=field.i64().ok()?)
-}
-
 /// What the leader of a partition says about an open transaction.
 pub(super) struct OpenAtLeader {
     pub(super) leader: BrokerId,
     pub(super) producer: Producer,
-    /// See [`FOLLOWS_TAG`]. `None` unless it was asked for, and the leader has been upgraded.
-    pub(super) follows: Option<RangeInclusive<i64>>,
 }
 
 /// What the coordinator of an id says about it.
@@ -206,7 +190,9 @@ impl TransactionsHandle {
         let host = &self.0.host;
         let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
         if broker == host.broker_id {
-            let it = self.committed_here(id, producer, partition).await?;
+            let (transactional_id, at) = (Arc::clone(id), partition.clone());
+            let request = Request::Committed { transactional_id, producer, partition: at };
+            let Response::Committed(it) = self.ask(request.into()).await else { return None };
             return Some(if self.has_one_clock(partition) {
                 it
             } else {
@@ -229,19 +215,6 @@ impl TransactionsHandle {
         it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
     }
 
-    /// Like [`Self::committed_anywhere`], with the times of a coordinator of this broker.
-    pub(super) async fn committed_here(
-        &self,
-        id: &TransactionalId,
-        producer: Producer,
-        partition: &TopicPartition,
-    ) -> Option<Option<Committed>> {
-        let (transactional_id, partition) = (Arc::clone(id), partition.clone());
-        let request = Request::Committed { transactional_id, producer, partition };
-        let Response::Committed(it) = self.ask(request.into()).await else { return None };
-        Some(it)
-    }
-
     /// Whether `broker` understands the tagged fields of these requests. Version 0.1.0 ignores
     /// them, and would seem to deny every commit.
     fn knows_outcomes(&self, broker: BrokerId) -> bool {
@@ -259,12 +232,11 @@ impl TransactionsHandle {
     }
 
     /// The open transaction of a producer in `partition`, if any. While that is merged, its log
-    /// lacks the pending batches, and so cannot tell. `with_times` makes the leader read its log.
+    /// lacks the pending batches, and so cannot tell.
     pub(super) async fn open_transaction(
         &self,
         partition: &TopicPartition,
         producer_id: ProducerId,
-        with_times: bool,
     ) -> Option<Option<OpenAtLeader>> {
         let (image, TopicPartition { topic, partition: index }) =
             (self.0.host.image.load_full(), partition);
@@ -272,9 +244,8 @@ impl TransactionsHandle {
         let state =
             image.partition(topic, *index).filter(|it| image.is_online(topic_id, *index, it))?;
         let topic = TopicRequest::default().with_name(wire_topic(topic));
-        let mut request = DescribeProducersRequest::default()
+        let request = DescribeProducersRequest::default()
             .with_topics(vec![topic.with_partition_indexes(vec![*index])]);
-        request.unknown_tagged_fields.extend(with_times.then_some((FOLLOWS_TAG, Bytes::new())));
         let response =
             self.0.host.brokers.call(state.leader, 0..=0, request, REQUEST_TIMEOUT).await;
         let found =
@@ -284,7 +255,6 @@ impl TransactionsHandle {
         Some(Some(OpenAtLeader {
             leader: state.leader,
             producer: Producer::new(producer_id.0, it.producer_epoch.try_into().ok()?),
-            follows: it.unknown_tagged_fields.get(&FOLLOWS_TAG).and_then(|it| decode_follows(it)),
         }))
     }
 

@@ -15,7 +15,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use ottla_coordinator::transaction::{LegacyTimes, MarkerBound};
+use ottla_coordinator::transaction::MarkerBound;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
 use ottla_runtime::{
@@ -317,8 +317,9 @@ impl MarkerSender {
                 tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
             }
         };
-        let legacy = order.markers.legacy.filter(|_| self.transactions.has_one_clock(&partition));
-        let Some(LegacyTimes { decided_ms, .. }) = legacy else {
+        let decided_ms = order.markers.legacy_decision_ms;
+        let Some(decided_ms) = decided_ms.filter(|_| self.transactions.has_one_clock(&partition))
+        else {
             let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
             return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
         };

@@ -34,8 +34,7 @@ pub use handle::{TransactionsHandle, TransactionsView};
 use kafka_protocol::messages::{TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 pub(crate) use lookup::{
-    COMMITTED_TAG, FOLLOWS_TAG, encode_committed, encode_follows, requested_commits,
-    requested_coordinators,
+    COMMITTED_TAG, encode_committed, requested_commits, requested_coordinators,
 };
 pub(crate) use markers::{BOUND_TAG, TRANSACTION_VERSION_TAG, Written, write_local};
 use ottla_config::Settings;

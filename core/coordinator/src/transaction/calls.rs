@@ -189,18 +189,9 @@ pub struct Markers {
     pub version: TransactionVersion,
     /// The partitions that need a marker; may be empty.
     pub partitions: Arc<[TopicPartition]>,
-    /// Set if the transaction began under Kafka or version 0.1.0 and before transaction version 2.
-    /// A partition may then have another transaction of the producer open.
-    pub legacy: Option<LegacyTimes>,
-}
-
-/// The times that tell a transaction from the others of its epoch, by the coordinator's clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LegacyTimes {
-    /// The time of its start.
-    pub started_ms: i64,
-    /// The time of its decision.
-    pub decided_ms: i64,
+    /// The time of the decision, if the transaction began under Kafka or version 0.1.0 and before
+    /// transaction version 2. A partition may then have another transaction of the producer open.
+    pub legacy_decision_ms: Option<i64>,
 }
 
 /// The end of the work on one [`Markers`].

@@ -13,8 +13,8 @@ use super::TransactionVersion::{V1, V2};
 use super::coordinator::Step;
 use super::records::{BOUND_BYTES, batch_bytes};
 use super::{
-    EndTransaction, LegacyTimes, MarkerBound, Markers, Producer, Response, Transaction,
-    TransactionCoordinator, TransactionRecord, TransactionVersion, TransactionalId,
+    EndTransaction, MarkerBound, Markers, Producer, Response, Transaction, TransactionCoordinator,
+    TransactionRecord, TransactionVersion, TransactionalId,
 };
 use crate::runtime::{MAX_RECORD_BYTES, Outbox};
 
@@ -172,14 +172,13 @@ impl TransactionCoordinator {
             known.producer.id <= self.forgotten.legacy && self.is_retired(known.producer.id);
         let is_legacy = self.open.get(id).is_some_and(|it| it.is_legacy) && !is_new_commit
             || known.state == PrepareAbort && is_loaded && has_legacy_id;
-        let times = LegacyTimes { started_ms: known.started_ms, decided_ms: known.updated_ms };
         out.emit(Markers {
             transactional_id: Arc::clone(id),
             producer: known.producer,
             commit: known.state == PrepareCommit,
             version: known.version,
             partitions: Arc::clone(&known.partitions),
-            legacy: is_legacy.then_some(times),
+            legacy_decision_ms: is_legacy.then_some(known.updated_ms),
         });
     }
 

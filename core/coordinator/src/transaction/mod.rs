@@ -39,8 +39,7 @@ use std::sync::Arc;
 
 pub use calls::{
     AddMode, AddPartitions, Call, ClusterState, Committed, EndTransaction, InitProducer,
-    LegacyTimes, ListFilter, ListPage, Listing, MarkerOutcome, Markers, MarkersDone, Request,
-    Response,
+    ListFilter, ListPage, Listing, MarkerOutcome, Markers, MarkersDone, Request, Response,
 };
 pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};

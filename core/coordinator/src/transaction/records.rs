@@ -10,12 +10,15 @@ use ottla_wire::base::{ProducerEpoch, ProducerId, TopicName, TopicPartition};
 
 use super::state::LAST_PRODUCER_EPOCH;
 use super::{
-    MarkerBound, Outcomes, Producer, Transaction, TransactionState, TransactionVersion,
-    TransactionalId,
+    FORGOTTEN_ID, MarkerBound, Outcomes, Producer, Transaction, TransactionState,
+    TransactionVersion, TransactionalId,
 };
 use crate::runtime::EncodedRecord;
 
 const KEY_VERSION: i16 = 0;
+/// The key version of [`FORGOTTEN_ID`]. A coordinator of version 0.1.0 skips such a record, whereas
+/// it would expire an ordinary one like any idle id.
+const FORGOTTEN_KEY_VERSION: i16 = 10_000;
 const VALUE_VERSION: i16 = 1;
 
 const PREVIOUS_ID_TAG: u32 = 0;
@@ -98,7 +101,7 @@ impl TransactionRecord {
             return Err(RecordError::IdTooLong(id.len()));
         }
         let mut key = Writer::classic();
-        key.i16(KEY_VERSION);
+        key.i16(if **id == *FORGOTTEN_ID { FORGOTTEN_KEY_VERSION } else { KEY_VERSION });
         key.string(id);
         let value = self.transaction.as_ref().map(|it| encode_value(it, &self.bounds).into());
         Ok(EncodedRecord { key: key.into(), value })
@@ -107,7 +110,7 @@ impl TransactionRecord {
     pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
         let mut key = Reader::<RecordError>::classic(key);
         let version = key.i16()?;
-        if version != KEY_VERSION {
+        if ![KEY_VERSION, FORGOTTEN_KEY_VERSION].contains(&version) {
             return Err(RecordError::KeyVersion(version));
         }
         let transactional_id = key.text()?.ok_or(FieldError::UnexpectedNull)?.into();

@@ -127,7 +127,7 @@ fn the_records_of_this_version_show_no_periods() {
             let next = h.producer(end(producer, true, version));
             h.jump(10);
             h.fail_over();
-            assert_eq!(h.write_markers().legacy, None);
+            assert_eq!(h.write_markers().legacy_decision_ms, None);
             h.fail_over();
             let partition = TopicPartition::new("t", 0);
             assert_eq!(h.machine().legacy_commits.get(producer, &partition), None);
@@ -141,12 +141,12 @@ fn the_records_of_this_version_show_no_periods() {
 fn the_markers_of_an_inherited_transaction_carry_the_time_of_its_decision() {
     let decision = stored(Producer::new(7, 0), PrepareCommit);
     let decision = Transaction { partitions: partitions(&[0]).into(), ..decision };
-    assert_eq!(Harness::loading(decision.clone()).write_markers().legacy, None);
+    assert_eq!(Harness::loading(decision.clone()).write_markers().legacy_decision_ms, None);
 
     let mut h = Harness::new();
     h.seed(&[legacy_record(decision.clone())]);
     h.fail_over();
-    assert_eq!(h.write_markers().legacy.map(|it| it.decided_ms), Some(decision.updated_ms));
+    assert_eq!(h.write_markers().legacy_decision_ms, Some(decision.updated_ms));
 }
 
 /// The record of `transaction` without the tagged fields of this version.
@@ -171,7 +171,7 @@ fn after_a_loss_a_producer_stays_ambiguous_when_its_records_are_compacted() {
         let mut h = Harness::with(settings);
         h.seed(&before.records()[1..]);
         h.fail_over();
-        assert_eq!(h.write_markers().legacy.is_some(), has_legacy_loss);
+        assert_eq!(h.write_markers().legacy_decision_ms.is_some(), has_legacy_loss);
         let known = h.machine().committed(ID, producer, &TopicPartition::new("t", 0));
         let ambiguous = has_legacy_loss.then_some(Committed::Epoch(Decision::Ambiguous));
         assert_eq!(known, Response::Committed(ambiguous));

@@ -170,6 +170,8 @@ fn the_producer_of_an_expired_id_is_reported_as_forgotten() {
     let committed = decide_all(&mut before, &mut producer, &[true])[0];
     assert_eq!(owners(&mut before, committed), [ID]);
     before.advance(EXPIRATION_MS + 1_000);
+    let keys: Vec<_> = before.records().iter().map(|it| it.key.clone()).collect();
+    assert_eq!(*keys[keys.len() - 2], *b"\x27\x10\0\0", "version 0.1.0 must skip this key");
     let mut h = after_compaction(&before, 2);
     assert_eq!((owners(&mut h, committed), h.stats.read().ids), (vec![FORGOTTEN_ID.into()], 0));
     assert_eq!(ask_committed(&mut h, committed, 0), Some(Committed::Epoch(Decision::Forgotten)));
