@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, join_all};
 use ottla_log::storage::{Continuity, Incarnation, LogDir};
-use ottla_metadata::{BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel};
+use ottla_metadata::{
+    BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel, PartitionImage,
+};
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
@@ -85,7 +87,7 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
                 sole_replicas.push(partition.clone());
             }
             judged.push(match is_takeover {
-                true => Either::Left(kafka_log_condition(node, partition, &state.isr)),
+                true => Either::Left(kafka_log_condition(node, partition, state)),
                 false => Either::Right(log_condition(node, &dirs, partition, assigned)),
             });
         }
@@ -192,21 +194,24 @@ async fn lacks_records(node: &Node, dir: &LogDir, partition: &TopicPartition) ->
     dir.progress().is_incomplete(partition) || !extent.is_ok_and(|log| log.end >= reached)
 }
 
-/// The condition of a log that Kafka should have left. If Kafka's `isr` has other members, the logs
+/// The condition of a log that Kafka should have left. If Kafka's ISR had other members, the logs
 /// are compared as after a crash: one of them may have records that were written with `acks=1`.
 async fn kafka_log_condition(
     node: &Node,
     partition: TopicPartition,
-    isr: &[BrokerId],
+    state: &PartitionImage,
 ) -> (TopicPartition, Option<LogCondition>) {
     let dir = node.storage.dir_at_startup(&partition).map(|dir| dir.log_dir());
     let Some(dir) = dir.filter(|dir| dir.is_from_kafka(&partition)) else {
         return (partition, Some(LogCondition::Lost));
     };
+    let mut others = state.replicas.iter().filter(|id| **id != node.broker_id);
+    // Kafka leaves nothing that tells a crash from a power loss, or that from a restore.
     let condition = if lacks_records(node, dir, &partition).await {
-        // Kafka leaves nothing that tells a power loss from a restore.
         LogCondition::Restored
-    } else if dir.was_clean() && isr == [node.broker_id] {
+    } else if !dir.was_clean() {
+        LogCondition::Incomplete
+    } else if others.all(|id| state.is_stale_from_kafka(*id)) {
         LogCondition::Intact
     } else {
         LogCondition::Crashed

@@ -234,6 +234,13 @@ impl Stopped {
         properties
     }
 
+    /// Starts a broker on the files of a Kafka that was killed.
+    fn start_unclean(&self, id: usize, segment: &[u8]) -> ChildProcess {
+        let properties = self.broker(id, segment);
+        fs::remove_file(self.data(id).join(".kafka_cleanshutdown")).expect("removed");
+        ready(spawn(&properties, &["replica.lag.time.max.ms=2000"]))
+    }
+
     fn segment(&self, id: usize) -> Vec<u8> {
         fs::read(self.data(id).join(SEGMENT)).expect("a segment")
     }
@@ -329,6 +336,32 @@ fn a_partition_goes_on_without_a_late_isr_member_whose_tail_is_then_saved() {
         segments.flat_map(|(_, content)| content).collect::<Vec<_>>()
     };
     assert!(log(0) == log(1) && kafka.has_aside(1));
+}
+
+#[test]
+fn after_an_unclean_stop_a_partition_waits_for_a_late_isr_member() {
+    let kafka = Stopped::with_isr("0,1");
+    let whole = fixture(1);
+    // Broker 0 has lost committed records above its checkpoint, which its files cannot show.
+    let head = &whole[..head_len(&whole)];
+    let _first = kafka.start_unclean(0, head);
+    // After a mere crash the ISR would be empty, and broker 0 would lead within two seconds.
+    await_topic(&kafka.address(0), "t", |it| it.contains("Isr: 1") && !it.contains("Leader: 0"));
+    let _late = [kafka.start_unclean(1, &whole), kafka.start_unclean(2, head)];
+    await_topic(&kafka.address(0), "t", is_in_sync);
+    assert!((0..3).all(|id| kafka.segment(id) == whole && !kafka.has_aside(id)));
+}
+
+#[test]
+fn after_an_unclean_stop_an_unclean_election_ends_the_wait_for_a_replica() {
+    let kafka = Stopped::with_isr("0");
+    let (_only, address) = (kafka.start_unclean(0, &fixture(1)), kafka.address(0));
+    let election = "leader-election --election-type unclean --all-topic-partitions";
+    wait_for("the election", LIMIT, || {
+        ottla(&format!("{election} --bootstrap-server {address}")).ok()
+    });
+    await_topic(&address, "t", |it| it.contains("Leader: 0"));
+    assert!(kafka.segment(0) == fixture(1));
 }
 
 #[test]
