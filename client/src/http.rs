@@ -1,5 +1,6 @@
 //! Single HTTP requests: to an identity provider, for its tokens and its public keys, and to other
-//! services such as a schema registry.
+//! services such as a schema registry. They use hyper and the client's TLS settings; `ureq` would
+//! block a thread for each.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

@@ -352,7 +352,7 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     key(
         "share.coordinator.state.topic.segment.bytes",
         Kind::Int,
-        "The segment size of the share state topic.",
+        "The segment size of the share state topic. Ottla caps it at 16 MiB.",
     )
     .default("104857600")
     .at_least(1)

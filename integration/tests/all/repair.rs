@@ -122,6 +122,36 @@ fn three_damaged_replicas_heal_under_transactional_load() {
 }
 
 #[test]
+fn a_new_coordinator_repairs_a_damaged_marker_before_it_serves_offsets() {
+    let Some(python) = or_skip(Python::fetch()) else { return };
+    let mut cluster = with_topic(3);
+    let bootstrap = cluster.nodes.bootstrap();
+    let mut client = Client::start(python.program("confluent.py"), &bootstrap, &["in"]);
+    cluster.succeed("produce in", "first\nsecond\n");
+    assert_eq!(client.consume("copy"), "first");
+    client.step("copy", "commit");
+    client.step("copy", "close");
+
+    let topic = "__consumer_offsets";
+    cluster.nodes.wait_for_isr(topic, 3);
+    let described = cluster.succeed(&format!("topics --describe --topic {topic}"), "");
+    let replicas = described.split("Replicas: ").nth(1).and_then(|it| it.split('\t').next());
+    let mut replicas = replicas.expect("replicas").split(',').map(|id| id.parse().expect("an id"));
+    let (leader, _) = cluster.nodes.partitions(topic)[0];
+    let successor: u64 = replicas.find(|id| *id != leader).expect("a follower");
+    let segment = cluster.nodes.node(successor).data_dir().join(format!("{topic}-0/{:020}.log", 0));
+    let marker = wait_for("the marker", LIMIT, || {
+        let bytes = fs::read(&segment).ok()?;
+        BatchIter::new(&bytes).map_while(Result::ok).position(|it| it.header.is_control())
+    });
+    flip(&segment, marker, RECORD);
+    cluster.nodes.node(leader).stop();
+    wait_for_line("repaired the log from another replica", || cluster.nodes.node(successor).log());
+    cluster.nodes.start_again(&[leader]);
+    assert_eq!(client.consume("copy"), "second");
+}
+
+#[test]
 fn a_leader_that_cannot_repair_its_log_hands_over() {
     let mut cluster = with_topic(3);
     cluster.succeed("produce t", "first\n");

@@ -17,7 +17,10 @@ fn file(dir: &Path, len: usize) -> (Arc<dyn DiskFile>, Vec<u8>) {
 /// Returns `None` if the temporary directory's file system does not support direct I/O.
 fn held(file: &Arc<dyn DiskFile>, position: u64, end: u64) -> Option<BufferedFile> {
     let mut block = MmapMut::map_anon(4096).unwrap();
-    file.read_direct(&mut block, 0).ok()?;
+    let read = file.read_direct(&mut block, 0);
+    let is_required = std::env::var("CI").is_ok_and(|value| value == "true");
+    assert!(read.is_ok() || !is_required, "TMPDIR does not support direct I/O");
+    read.ok()?;
     Some(BufferedFile::read(file, position, end).expect("direct I/O is supported"))
 }
 

@@ -1,4 +1,6 @@
 //! The public keys of an identity provider, as a JSON web key set (RFC 7517).
+//!
+//! `jsonwebtoken` would add a second cryptography backend beside `ring`.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -44,6 +44,12 @@ fn help_succeeds_and_a_usage_error_has_two_lines() {
         assert!(slip.status.code() == Some(code) && what.contains(first), "{words}: {slip:?}");
         assert_eq!(rest, format!("try: ottla{command} --help\n"));
     }
+    for (name, expected) in
+        [("dev", "dev [BROKERS]"), ("dev", "9192 to 9194"), ("decommission", "decommission ID")]
+    {
+        let page = text(&run(&format!("cluster {name} --help")).stdout);
+        assert!(page.contains(expected), "{page}");
+    }
     let all = text(&run("--help").stdout);
     for heading in
         ["Broker:", "Topics and records:", "Groups:", "Diagnostics:", "Benchmarks and simulation:"]
@@ -102,6 +108,10 @@ fn everyday_tasks_have_short_commands() {
     assert_eq!(place.out("consume orders --max-messages 1", ""), "3\n");
     assert_eq!(place.run("trim orders --offset 99", "").status.code(), Some(1));
     assert!(place.out("trim orders --before 1d", "").starts_with("Deleted 0 records"));
+    place.out("topics --create --topic latest --config cleanup.policy=compact", "");
+    place.out("produce latest --key-separator :", "a:1\n");
+    let refusal = place.refused("trim latest --offset 1");
+    assert!(refusal.contains("its cleanup.policy does not include delete"), "{refusal}");
     let contexts = place.json("context list");
     assert_eq!((&contexts[0]["context"], &contexts[0]["inUse"]), (&"prod".into(), &true.into()));
 }

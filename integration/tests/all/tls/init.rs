@@ -53,6 +53,9 @@ fn init_writes_the_files_of_a_broker_and_of_its_clients() {
         topics.args(list.split(' ').skip(1)).arg(format!("--bootstrap-server=127.0.0.1:{port}"));
         assert_eq!(pki.run(&mut topics, "").unwrap(), "orders\n");
     }
+    // The context takes its address from the file.
+    pki.ottla("context add secure --command-config secure/admin.properties", "").unwrap();
+    assert_eq!(pki.ottla("topics --list --context secure", "").unwrap(), "orders\n");
 }
 
 /// Stops the nodes that a test has started with `--hosts`.

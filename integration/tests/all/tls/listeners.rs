@@ -104,6 +104,8 @@ fn a_client_that_does_not_match_the_listener_is_explained_on_both_sides() {
     let mismatch = "received a TLS handshake on a listener without TLS";
     wait_for_log(&plain, mismatch);
 
+    let without_tls = pki.ottla(&format!("topics --bootstrap-server {}", broker.bootstrap()), "");
+    assert_fails(without_tls, &["needs TLS: pass --command-config"]);
     pki.write_client("anonymous", "");
     assert_fails(list(broker.bootstrap(), "anonymous"), &["requires a client certificate"]);
     pki.write_client("foreign", &format!("ssl.keystore.location={}", stranger.path("ann.pem")));
