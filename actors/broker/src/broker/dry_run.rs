@@ -40,7 +40,10 @@ pub async fn dry_run(settings: Settings) -> Result<Takeover, StartError> {
     let crashed = scan.dirs.iter().filter(|dir| !dir.was_closed && !dir.partitions.is_empty());
     for dir in crashed.filter(|_| plan.role != Role::Unused) {
         let dir = dir.path.display();
-        plan.warnings.push(format!("{dir} has not been closed cleanly, so its logs need recovery"));
+        plan.warnings.push(format!(
+            "{dir} has not been closed cleanly, so its logs need recovery, and may wait for all \
+             their replicas"
+        ));
     }
     Ok(plan)
 }

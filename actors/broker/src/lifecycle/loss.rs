@@ -207,11 +207,10 @@ async fn kafka_log_condition(
     };
     let mut others = state.replicas.iter().filter(|id| **id != node.broker_id);
     // Kafka leaves nothing that tells a crash from a power loss, or that from a restore.
-    let condition = if lacks_records(node, dir, &partition).await {
+    // Its truncations are not fsynced either, so a power loss can bring back older records.
+    let condition = if dir.has_legacy_loss() || lacks_records(node, dir, &partition).await {
         LogCondition::Restored
-    } else if !dir.was_clean() {
-        LogCondition::Incomplete
-    } else if others.all(|id| state.is_stale_from_kafka(*id)) {
+    } else if dir.was_clean() && others.all(|id| state.is_stale_from_kafka(*id)) {
         LogCondition::Intact
     } else {
         LogCondition::Crashed
