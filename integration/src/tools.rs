@@ -219,7 +219,7 @@ pub fn old_python(file: &str) -> Result<Command, Missing> {
 /// A command that runs one of the console's test scripts, which drive the system's Chromium.
 pub fn browser_script(file: &str) -> Result<Command, Missing> {
     require("chromium", "--version", "chromium")?;
-    let from = workspace_dir().join("actors/http/console");
+    let from = workspace_dir().join("services/http/console");
     let mut all = files(&from.join("test"));
     all.extend(["package.json", "package-lock.json"].map(|name| from.join(name)));
     let mut command = Command::new("node");

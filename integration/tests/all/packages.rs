@@ -101,6 +101,6 @@ fn every_selection_of_packages_has_the_same_features() {
     let selections = std::iter::once(["--edges", "no-dev"]).chain(own.map(|name| ["-p", name]));
     for selection in selections {
         let different: Vec<_> = features(&selection).difference(&all).cloned().collect();
-        assert!(different.is_empty(), "{selection:?}: add to features/Cargo.toml: {different:#?}");
+        assert!(different.is_empty(), "{selection:?}: add to ottla-features: {different:#?}");
     }
 }

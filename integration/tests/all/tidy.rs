@@ -118,9 +118,9 @@ fn no_large_file_is_committed() {
     fail_on(problems);
 }
 
-/// Whether a file belongs to the broker's or the client's actors.
+/// Whether a file belongs to a crate that may define actors.
 fn has_actors(path: &str) -> bool {
-    path.starts_with("actors/") && path.contains("/src/") || path.starts_with("client/src/")
+    (path.starts_with("actors/") || path.starts_with("services/")) && path.contains("/src/")
 }
 
 #[test]

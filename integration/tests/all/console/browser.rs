@@ -1,4 +1,4 @@
-//! Runs the scripts of `actors/http/console/test` in headless Chromium.
+//! Runs the scripts of `services/http/console/test` in headless Chromium.
 
 use std::process::Command;
 use std::time::Duration;
