@@ -5,7 +5,6 @@
 //! small programs under `integration/clients/`. Every helper kills only the processes it started,
 //! in `Drop`.
 
-pub mod bare;
 pub mod binary;
 pub mod broker;
 pub mod child;
@@ -24,7 +23,6 @@ pub mod tools;
 pub mod wait;
 pub mod zookeeper;
 
-pub use bare::BareClient;
 pub use broker::Broker;
 pub use child::ChildProcess;
 pub use client::ClientProgram;
@@ -32,5 +30,6 @@ pub use cluster::OttlaCluster;
 pub use kafka::KafkaProcess;
 pub use old_kafka::{ApacheZooKeeper, OldBroker, OldKafka};
 pub use ottla::{OttlaOptions, OttlaProcess};
+pub use raw::RawClient;
 pub use wait::{poll_until, wait_for};
 pub use zookeeper::ZooKeeperProcess;

@@ -1,14 +1,9 @@
 //! Scrapes a broker's metrics page.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
 
 use crate::OttlaProcess;
-
-/// How long a scrape may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::http::Http;
 
 /// The samples of one metrics page, by name and labels as written.
 #[derive(Clone, Debug, Default)]
@@ -26,12 +21,7 @@ impl Page {
         let log = broker.log();
         let (_, rest) = log.rsplit_once("metrics at http://").expect("a metrics listener");
         let (address, _) = rest.split_once('/').expect("an address");
-        let mut stream = TcpStream::connect(address).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: test\r\n\r\n").expect("a request");
-        let mut response = String::new();
-        stream.read_to_string(&mut response).expect("a response");
-        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        let body = Http::new(format!("http://{address}")).get("/metrics").body;
         let sample = |line: &str| {
             let (series, value) = line.rsplit_once(' ').expect("a sample");
             (series.to_owned(), value.parse().expect("a number"))

@@ -2,7 +2,7 @@
 //! time or pipelined. It shares no code with the broker except the protocol message library.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpStream};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -98,6 +98,11 @@ impl RawClient {
     /// Sends a request without waiting; [`receive`](Self::receive) reads the response.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         self.correlation += 1;
+        self.send_bytes(&self.encode(version, request)?)
+    }
+
+    /// Encodes a request as a whole frame, with the correlation id of the last request sent.
+    pub fn encode<R: Request>(&self, version: i16, request: &R) -> io::Result<Vec<u8>> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
@@ -106,15 +111,32 @@ impl RawClient {
         let mut body = BytesMut::new();
         header.encode(&mut body, R::header_version(version)).map_err(invalid)?;
         request.encode(&mut body, version).map_err(invalid)?;
-        self.send_frame(&body)
+        Ok(framed(&body))
     }
 
     /// Sends arbitrary bytes as one frame.
     pub fn send_frame(&mut self, body: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(body.len()).map_err(invalid)?;
-        let mut frame = length.to_be_bytes().to_vec();
-        frame.extend_from_slice(body);
-        self.stream.write_all(&frame)
+        self.send_bytes(&framed(body))
+    }
+
+    /// Sends arbitrary bytes without framing.
+    pub fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.stream.write_all(bytes)
+    }
+
+    /// Closes the sending half of the connection.
+    pub fn shut_down_writes(&self) -> io::Result<()> {
+        self.stream.shutdown(Shutdown::Write)
+    }
+
+    /// Whether the broker closes the connection before the timeout without sending a byte.
+    pub fn is_closed(&mut self) -> bool {
+        match self.stream.read(&mut [0]) {
+            Ok(read) => read == 0,
+            Err(error) => {
+                !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+            }
+        }
     }
 
     /// Reads the next frame from the broker and returns it without its length prefix.
@@ -281,13 +303,19 @@ pub fn batch(producer: Option<Producer>, values: &[Bytes]) -> Bytes {
     buffer.freeze()
 }
 
+/// Returns `body` with its length prefix.
+pub fn framed(body: &[u8]) -> Vec<u8> {
+    let length = i32::try_from(body.len()).expect("a frame of less than 2 GiB");
+    [&length.to_be_bytes(), body].concat()
+}
+
 /// Milliseconds since the Unix epoch.
 pub fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.ok().and_then(|time| i64::try_from(time.as_millis()).ok()).unwrap_or_default()
 }
 
-fn name(topic: &str) -> TopicName {
+pub(crate) fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 

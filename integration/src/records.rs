@@ -1,40 +1,24 @@
-//! Topic and record helpers on a [`BareClient`]: writes one value per batch and reads records back.
+//! Topic and record helpers on a [`RawClient`]: writes one value per batch and reads records back.
 
 use std::io;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, FetchRequest, ProduceRequest, TopicName,
-};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest, FetchRequest, ProduceRequest};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
-use crate::BareClient;
-
-fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
-}
+use crate::RawClient;
+use crate::raw::{name, now_ms};
 
 /// Creates a topic.
 ///
 /// # Panics
 /// If the broker rejects the request.
 #[track_caller]
-pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
-    let request = CreateTopicsRequest::default().with_timeout_ms(10_000).with_topics(vec![
-        CreatableTopic::default()
-            .with_name(name(topic))
-            .with_num_partitions(partitions)
-            .with_replication_factor(1),
-    ]);
-    let response = client.call(7, &request).expect("create topics is answered");
-    let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
-    assert_eq!(codes, [0], "{response:?}");
+pub fn create_topic(client: &mut RawClient, topic: &str, partitions: i32) {
+    assert_eq!(client.create_topic(topic, partitions).expect("a response"), 0, "{topic}");
 }
 
 /// Deletes a topic.
@@ -42,7 +26,7 @@ pub fn create_topic(client: &mut BareClient, topic: &str, partitions: i32) {
 /// # Panics
 /// If the broker rejects the request.
 #[track_caller]
-pub fn delete_topic(client: &mut BareClient, topic: &str) {
+pub fn delete_topic(client: &mut RawClient, topic: &str) {
     let request =
         DeleteTopicsRequest::default().with_timeout_ms(10_000).with_topic_names(vec![name(topic)]);
     let response = client.call(5, &request).expect("delete topics is answered");
@@ -55,7 +39,7 @@ pub fn delete_topic(client: &mut BareClient, topic: &str) {
 /// # Errors
 /// The connection failed.
 pub fn produce(
-    client: &mut BareClient,
+    client: &mut RawClient,
     topic: &str,
     partition: i32,
     acks: i16,
@@ -83,7 +67,7 @@ pub fn produce(
 /// # Panics
 /// If the broker rejects a fetch or its response does not parse.
 #[track_caller]
-pub fn read_all(client: &mut BareClient, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
+pub fn read_all(client: &mut RawClient, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
     let mut all: Vec<(i64, Bytes)> = Vec::new();
     loop {
         let from = all.last().map_or(0, |(offset, _)| offset + 1);
@@ -108,7 +92,7 @@ pub fn read_all(client: &mut BareClient, topic: &str, partition: i32) -> Vec<(i6
 }
 
 #[track_caller]
-fn fetch(client: &mut BareClient, topic: &str, partition: i32, from: i64) -> Bytes {
+fn fetch(client: &mut RawClient, topic: &str, partition: i32, from: i64) -> Bytes {
     let partition = FetchPartition::default()
         .with_partition(partition)
         .with_current_leader_epoch(-1)
@@ -129,9 +113,4 @@ fn fetch(client: &mut BareClient, topic: &str, partition: i32, from: i64) -> Byt
     let answer = answer.expect("the partition is in the answer");
     assert_eq!((response.error_code, answer.error_code), (0, 0), "{topic} from {from}");
     answer.records.clone().unwrap_or_default()
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(0)
 }

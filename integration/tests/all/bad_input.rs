@@ -2,22 +2,24 @@
 //! one log line, use bounded memory, and not affect other clients.
 
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
-use ottla_integration::bare::{framed, request_frame};
+use ottla_integration::raw::framed;
 use ottla_integration::records::{create_topic, produce, read_all};
-use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, wait_for};
+use ottla_integration::{OttlaOptions, OttlaProcess, RawClient, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-fn address(broker: &OttlaProcess) -> SocketAddr {
-    broker.bootstrap().parse().expect("an address")
+/// A valid Metadata request with its length prefix.
+fn metadata_frame(port: u16) -> Vec<u8> {
+    let client = RawClient::connect(port).expect("a connection");
+    client.encode(4, &MetadataRequest::default().with_topics(None)).expect("a valid request")
 }
 
-fn assert_responds(client: &mut BareClient) {
+fn assert_responds(client: &mut RawClient) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("raw"))
         .with_client_software_version(StrBytes::from_static_str("1"));
@@ -56,8 +58,8 @@ fn malformed_bodies() -> Vec<(i16, i16, Vec<u8>)> {
 #[test]
 fn bad_requests_close_their_own_connection_only() {
     let broker = OttlaOptions::default().start();
-    let address = address(&broker);
-    let mut good = BareClient::connect(address).expect("a connection");
+    let port = broker.port();
+    let mut good = RawClient::connect(port).expect("a connection");
     assert_responds(&mut good);
 
     let mut bad: Vec<Vec<u8>> = vec![
@@ -65,38 +67,38 @@ fn bad_requests_close_their_own_connection_only() {
         (-1_i32).to_be_bytes().to_vec(),
         i32::MIN.to_be_bytes().to_vec(),
         // Unknown API keys, unsupported API keys and unknown versions.
-        framed(&[0x7f, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
-        framed(&[0xff, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
-        framed(&[0, 4, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
-        framed(&[0, 3, 0x7f, 0xff, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
-        framed(&[0, 3, 0xff, 0xff, 0, 0, 0, 1, 0xff, 0xff]).to_vec(),
+        framed(&[0x7f, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]),
+        framed(&[0xff, 0xff, 0, 0, 0, 0, 0, 1, 0xff, 0xff]),
+        framed(&[0, 4, 0, 0, 0, 0, 0, 1, 0xff, 0xff]),
+        framed(&[0, 3, 0x7f, 0xff, 0, 0, 0, 1, 0xff, 0xff]),
+        framed(&[0, 3, 0xff, 0xff, 0, 0, 0, 1, 0xff, 0xff]),
         // Truncated headers, and a client id that is not UTF-8.
-        framed(&[]).to_vec(),
-        framed(&[0, 3, 0]).to_vec(),
-        framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff, b'x']).to_vec(),
-        framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0, 2, 0xff, 0xfe]).to_vec(),
+        framed(&[]),
+        framed(&[0, 3, 0]),
+        framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff, b'x']),
+        framed(&[0, 3, 0, 1, 0, 0, 0, 1, 0, 2, 0xff, 0xfe]),
     ];
     for (key, version, body) in malformed_bodies() {
         let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
         frame.extend_from_slice(&[0, 0, 0, 1, 0xff, 0xff]);
         frame.extend_from_slice(&body);
-        bad.push(framed(&frame).to_vec());
+        bad.push(framed(&frame));
     }
     for (index, bytes) in bad.iter().enumerate() {
-        let mut client = BareClient::connect(address).expect("a connection");
-        client.send(bytes).expect("it is sent");
-        client.stream().shutdown(std::net::Shutdown::Write).expect("no more");
+        let mut client = RawClient::connect(port).expect("a connection");
+        client.send_bytes(bytes).expect("it is sent");
+        client.shut_down_writes().expect("no more");
         // An error response is acceptable too, as long as the broker keeps serving.
-        while client.receive().is_ok() {}
-        assert_responds(&mut BareClient::connect(address).expect("a connection"));
+        while client.receive_frame().is_ok() {}
+        assert_responds(&mut RawClient::connect(port).expect("a connection"));
         assert!(!bytes.is_empty(), "case {index}");
     }
     for seed in 1..200 {
-        let mut client = BareClient::connect(address).expect("a connection");
+        let mut client = RawClient::connect(port).expect("a connection");
         let length = usize::try_from(seed * 7).expect("small");
-        client.send(&framed(&noise(seed, length))).expect("it is sent");
-        client.stream().shutdown(std::net::Shutdown::Write).expect("no more");
-        while client.receive().is_ok() {}
+        client.send_frame(&noise(seed, length)).expect("it is sent");
+        client.shut_down_writes().expect("no more");
+        while client.receive_frame().is_ok() {}
     }
     assert_responds(&mut good);
 }
@@ -104,21 +106,21 @@ fn bad_requests_close_their_own_connection_only() {
 #[test]
 fn truncated_frames_hold_no_memory() {
     let broker = OttlaOptions::default().start();
-    let address = address(&broker);
-    let frame = request_frame(4, 1, &MetadataRequest::default().with_topics(None));
+    let port = broker.port();
+    let frame = metadata_frame(port);
     for length in 0..frame.len() {
-        let mut client = BareClient::connect(address).expect("a connection");
-        client.send(&frame[..length]).expect("it is sent");
+        let mut client = RawClient::connect(port).expect("a connection");
+        client.send_bytes(&frame[..length]).expect("it is sent");
         drop(client);
     }
-    assert_responds(&mut BareClient::connect(address).expect("a connection"));
+    assert_responds(&mut RawClient::connect(port).expect("a connection"));
 }
 
 #[test]
 fn declared_lengths_and_slow_peers_do_not_affect_others() {
     let broker = OttlaOptions::default().start();
-    let address = address(&broker);
-    let mut good = BareClient::connect(address).expect("a connection");
+    let port = broker.port();
+    let mut good = RawClient::connect(port).expect("a connection");
     create_topic(&mut good, "calm", 1);
     assert!(produce(&mut good, "calm", 0, 1, b"warm").expect("an answer").is_ok());
     let before = broker.resident_bytes();
@@ -126,29 +128,29 @@ fn declared_lengths_and_slow_peers_do_not_affect_others() {
     // Two hundred connections that each announce a frame of 99 MB.
     let mut promises = Vec::new();
     for _ in 0..200 {
-        let mut client = BareClient::connect(address).expect("a connection");
-        client.send(&99_000_000_i32.to_be_bytes()).expect("it is sent");
-        client.send(&[0, 0, 0, 9]).expect("it is sent");
+        let mut client = RawClient::connect(port).expect("a connection");
+        client.send_bytes(&99_000_000_i32.to_be_bytes()).expect("it is sent");
+        client.send_bytes(&[0, 0, 0, 9]).expect("it is sent");
         promises.push(client);
     }
     // Peers that keep sending requests and never read the responses.
-    let question = request_frame(4, 1, &MetadataRequest::default().with_topics(None));
+    let question = metadata_frame(port);
     let deaf: Vec<TcpStream> = (0..5)
         .map(|_| {
-            let mut stream = TcpStream::connect(address).expect("a connection");
+            let mut stream = TcpStream::connect(broker.bootstrap()).expect("a connection");
             stream.set_write_timeout(Some(Duration::from_millis(50))).expect("a timeout");
             while stream.write_all(&question.repeat(100)).is_ok() {}
             stream
         })
         .collect();
     // a peer that sends a byte at a time
-    let mut slow = BareClient::connect(address).expect("a connection");
+    let mut slow = RawClient::connect(port).expect("a connection");
     for byte in &question[..question.len() - 1] {
-        slow.send(&[*byte]).expect("it is sent");
+        slow.send_bytes(&[*byte]).expect("it is sent");
         assert!(produce(&mut good, "calm", 0, 1, b"next").expect("an answer").is_ok());
     }
-    slow.send(&question[question.len() - 1..]).expect("it is sent");
-    slow.receive().expect("the answer comes when the request is whole");
+    slow.send_bytes(&question[question.len() - 1..]).expect("it is sent");
+    slow.receive_frame().expect("the answer comes when the request is whole");
 
     let after = broker.resident_bytes();
     assert!(after < before + 50 * 1024 * 1024, "{before} bytes grew to {after}");
@@ -159,11 +161,10 @@ fn declared_lengths_and_slow_peers_do_not_affect_others() {
 #[test]
 fn idle_connections_are_closed_and_limits_hold() {
     let limited = OttlaOptions::default().set("max.connections.per.ip", 5).start();
-    let at = address(&limited);
-    let mut five: Vec<BareClient> =
-        (0..5).map(|_| BareClient::connect(at).expect("a connection")).collect();
+    let mut five: Vec<RawClient> =
+        (0..5).map(|_| RawClient::connect(limited.port()).expect("a connection")).collect();
     five.iter_mut().for_each(assert_responds);
-    match BareClient::connect(at) {
+    match RawClient::connect(limited.port()) {
         Ok(mut sixth) => assert!(sixth.is_closed()),
         Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
     }
@@ -173,13 +174,13 @@ fn idle_connections_are_closed_and_limits_hold() {
         .set("connections.max.idle.ms", 2_000)
         .set("max.connections.per.ip", 5)
         .start();
-    let address = address(&broker);
-    let mut idle: Vec<BareClient> =
-        (0..5).map(|_| BareClient::connect(address).expect("a connection")).collect();
+    let port = broker.port();
+    let mut idle: Vec<RawClient> =
+        (0..5).map(|_| RawClient::connect(port).expect("a connection")).collect();
     idle.iter_mut().for_each(assert_responds);
-    assert!(idle.iter_mut().all(BareClient::is_closed));
+    assert!(idle.iter_mut().all(RawClient::is_closed));
     wait_for("room for a new connection", LIMIT, || {
-        let mut client = BareClient::connect(address).ok()?;
+        let mut client = RawClient::connect(port).ok()?;
         let request = MetadataRequest::default().with_topics(None);
         client.call(4, &request).ok().map(drop)
     });

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_broker::broker::Broker;
 use ottla_config::Settings;
 use ottla_integration::records::{create_topic, produce, read_all};
-use ottla_integration::{BareClient, wait_for};
+use ottla_integration::{RawClient, wait_for};
 use ottla_log::storage::RealDisk;
 use ottla_runtime::fault::{self, Moment};
 
@@ -82,7 +82,7 @@ fn load(
     while !stop.load(Ordering::Relaxed) {
         let connection = match &mut client {
             Some(connection) => connection,
-            none => match BareClient::connect(address) {
+            none => match RawClient::connect(address.port()) {
                 Ok(connection) => none.insert(connection),
                 Err(_) => continue,
             },
@@ -147,7 +147,7 @@ impl Load {
 
 #[track_caller]
 fn assert_nothing_lost(address: SocketAddr, seen: &[Seen]) {
-    let mut client = BareClient::connect(address).expect("the broker serves");
+    let mut client = RawClient::connect(address.port()).expect("the broker serves");
     for (partition, seen) in (0..PARTITIONS).zip(seen) {
         let stored = read_all(&mut client, "load", partition);
         let offsets: Vec<i64> = stored.iter().map(|(offset, _)| *offset).collect();
@@ -171,7 +171,7 @@ fn every_kind_of_actor_may_panic_under_load() {
     _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
     let data = tempfile::tempdir().expect("a directory");
     let broker = InProcess::start(data.path());
-    let mut admin = BareClient::connect(broker.address).expect("the broker serves");
+    let mut admin = RawClient::connect(broker.address.port()).expect("the broker serves");
     create_topic(&mut admin, "load", PARTITIONS);
 
     // When one partition panics, the others see no errors and no delay.
@@ -196,8 +196,8 @@ fn every_kind_of_actor_may_panic_under_load() {
             // An idle actor panics only when it gets a message, so send requests that reach it.
             let topic = format!("{}-{moment:?}", name.replace(' ', "-"));
             wait_for(&format!("{name} to be struck {moment:?}"), LIMIT, || {
-                if let Ok(mut client) = BareClient::connect(broker.address) {
-                    let _may_fail = try_create(&mut client, &topic);
+                if let Ok(mut client) = RawClient::connect(broker.address.port()) {
+                    let _may_fail = client.create_topic(&topic, 1);
                 }
                 fault::all_triggered().then_some(())
             });
@@ -210,9 +210,9 @@ fn every_kind_of_actor_may_panic_under_load() {
     assert_nothing_lost(broker.address, &seen);
 
     // The controller still works after all these faults.
-    let mut admin = BareClient::connect(broker.address).expect("the broker serves");
+    let mut admin = RawClient::connect(broker.address.port()).expect("the broker serves");
     wait_for("the controller to come back", LIMIT, || {
-        try_create(&mut admin, "afterwards").filter(|code| *code == 0)
+        admin.create_topic("afterwards", 1).ok().filter(|code| *code == 0)
     });
     assert!(produce(&mut admin, "afterwards", 0, -1, b"x").expect("an answer").is_ok());
     broker.stop();
@@ -223,22 +223,9 @@ fn every_kind_of_actor_may_panic_under_load() {
     broker.stop();
 }
 
-/// Tries to create a topic and returns the error code, or `None` without a response.
-fn try_create(client: &mut BareClient, topic: &str) -> Option<i16> {
-    use kafka_protocol::messages::CreateTopicsRequest;
-    use kafka_protocol::messages::create_topics_request::CreatableTopic;
-    let topic = CreatableTopic::default()
-        .with_name(topic_name(topic))
-        .with_num_partitions(1)
-        .with_replication_factor(1);
-    let request = CreateTopicsRequest::default().with_timeout_ms(5_000).with_topics(vec![topic]);
-    let response = client.call(7, &request).ok()?;
-    response.topics.first().map(|topic| topic.error_code)
-}
-
 /// The group coordinator panics twice between an offset commit and the fetch of that offset.
 fn group_survives(address: SocketAddr) {
-    let mut client = BareClient::connect(address).expect("the broker serves");
+    let mut client = RawClient::connect(address.port()).expect("the broker serves");
     wait_for("the coordinator to take a commit", LIMIT, || commit(&mut client, 42));
     for moment in [Moment::Before, Moment::After] {
         fault::panic_next("groups", moment);
@@ -252,7 +239,7 @@ fn group_survives(address: SocketAddr) {
 }
 
 /// Commits an offset as a group without members.
-fn commit(client: &mut BareClient, offset: i64) -> Option<()> {
+fn commit(client: &mut RawClient, offset: i64) -> Option<()> {
     use kafka_protocol::messages::OffsetCommitRequest;
     use kafka_protocol::messages::offset_commit_request::{
         OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -277,7 +264,7 @@ fn commit(client: &mut BareClient, offset: i64) -> Option<()> {
 }
 
 /// The group's committed offset, if its coordinator responds without an error.
-fn committed(client: &mut BareClient) -> Option<i64> {
+fn committed(client: &mut RawClient) -> Option<i64> {
     use kafka_protocol::messages::OffsetFetchRequest;
     use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
     let topic = OffsetFetchRequestTopic::default()

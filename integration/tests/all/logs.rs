@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::records::produce;
-use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, binary, wait_for};
+use ottla_integration::{OttlaOptions, OttlaProcess, RawClient, binary, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -45,8 +45,7 @@ fn each_change_logs_one_line_with_its_requester() {
     tool(&broker, &[&group[..], &reset].concat());
     tool(&broker, &[&group[..], &["--delete-offsets", "--topic", "orders:2"]].concat());
     tool(&broker, &[&group[..], &["--delete"]].concat());
-    let mut client =
-        BareClient::connect(([127, 0, 0, 1], broker.port()).into()).expect("it serves");
+    let mut client = RawClient::connect(broker.port()).expect("it serves");
     produce(&mut client, "orders", 0, 1, b"a value").expect("an answer").expect("taken");
     tool(&broker, &["trim", "orders", "--offset", "1"]);
     tool(&broker, &["topics", "--delete", "--topic", "orders"]);

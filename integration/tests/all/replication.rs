@@ -311,8 +311,8 @@ fn a_new_coordinator_drops_the_offsets_of_a_topic_whose_deletion_nobody_applied(
     let has_offset = |text: String| text.lines().any(|line| line.starts_with("g "));
     assert!(has_offset(offsets()), "{}", offsets());
     cluster.node(3).signal(Signal::STOP);
-    let mut client = ottla_integration::BareClient::connect(bootstrap.parse().expect("an address"))
-        .expect("it listens");
+    let mut client =
+        ottla_integration::RawClient::connect(cluster.node(1).port()).expect("it listens");
     ottla_integration::records::delete_topic(&mut client, "t");
     cluster.node(3).kill();
     create(&mut cluster, "t", "1:2");

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_integration::records::{create_topic, delete_topic, produce, read_all};
 use ottla_integration::tools::{Missing, or_skip};
-use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, wait_for};
+use ottla_integration::{OttlaOptions, OttlaProcess, RawClient, wait_for};
 use rustix::process::getuid;
 use tempfile::TempDir;
 
@@ -22,18 +22,18 @@ fn address(broker: &OttlaProcess) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], broker.port()))
 }
 
-fn connect(broker: &OttlaProcess) -> BareClient {
-    BareClient::connect(address(broker)).expect("the broker serves")
+fn connect(broker: &OttlaProcess) -> RawClient {
+    RawClient::connect(broker.port()).expect("the broker serves")
 }
 
 /// Produces a value, retrying after an error as clients do.
 #[track_caller]
-fn append(client: &mut BareClient, topic: &str, value: &[u8]) {
+fn append(client: &mut RawClient, topic: &str, value: &[u8]) {
     wait_for("an append", LIMIT, || produce(client, topic, 0, -1, value).expect("an answer").ok());
 }
 
 #[track_caller]
-fn values(client: &mut BareClient, topic: &str) -> Vec<Vec<u8>> {
+fn values(client: &mut RawClient, topic: &str) -> Vec<Vec<u8>> {
     read_all(client, topic, 0).into_iter().map(|(_, value)| value.to_vec()).collect()
 }
 
@@ -61,7 +61,7 @@ fn idle_connections_leave_file_descriptors_to_the_logs() {
     assert_eq!(count(&broker.log(), "ERROR"), 0, "{}", broker.log());
     drop(held);
     let again = wait_for("a connection", LIMIT, || {
-        let mut client = BareClient::connect(address(&broker)).ok()?;
+        let mut client = RawClient::connect(broker.port()).ok()?;
         produce(&mut client, "t0", 0, 1, b"another").ok()?.ok()
     });
     assert_eq!(again, 1);

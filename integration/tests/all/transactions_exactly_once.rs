@@ -8,8 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -17,6 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ottla_integration::cluster::free_ports;
+use ottla_integration::http::Http;
 use ottla_integration::tools::{self, Java, or_skip};
 use ottla_integration::{ChildProcess, OttlaCluster, binary, wait_for};
 use serde_json::json;
@@ -163,18 +163,10 @@ fn start_connect(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProces
         "transaction.boundary.interval.ms": 1500,
     })
     .to_string();
-    let request = format!(
-        "PUT /connectors/lines/config HTTP/1.0\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{config}",
-        config.len()
-    );
+    let http = Http::new(format!("http://127.0.0.1:{port}"));
     wait_slowly("Connect to accept the connector", || {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(PROGRESS_TIMEOUT)).ok()?;
-        stream.write_all(request.as_bytes()).ok()?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).ok()?;
-        response.split(' ').nth(1)?.starts_with('2').then_some(())
+        let response = http.try_send("PUT", "/connectors/lines/config", config.as_bytes()).ok()?;
+        (200..300).contains(&response.status).then_some(())
     });
     worker
 }
