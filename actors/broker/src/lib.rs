@@ -3,7 +3,7 @@
 //!
 //! Arbiters and supervision are in `ottla-runtime`. [`protocol`] does network I/O, and `requests`
 //! has one file per API key. A module with one kind of actor usually has `mod.rs` (the actor),
-//! `messages.rs`, `handlers.rs` and `outputs.rs`. ARCHITECTURE.md gives the import order.
+//! `messages.rs`, `handlers.rs` and `outputs.rs`. docs/internals/broker.md gives the import order.
 
 pub mod access;
 pub mod broker;

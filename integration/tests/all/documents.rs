@@ -50,6 +50,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 #[test]
 fn links_lead_somewhere() {
     let documents = documents();
+    let workspace = root().canonicalize().expect("the workspace exists");
     let mut problems = Vec::new();
     for (path, text) in &documents {
         let folder = Path::new(path).parent().expect("a folder");
@@ -57,9 +58,11 @@ fn links_lead_somewhere() {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { path.into() } else { folder.join(file) };
             let there = root().join(&target).exists();
+            let target = root().join(target).canonicalize().unwrap_or_default();
+            let target = target.strip_prefix(&workspace).unwrap_or(&target);
             // The published book contains only the files in `docs/`, so a link from there to a
             // parent folder would be broken.
-            let outside = path.starts_with("docs/") && file.starts_with("..");
+            let outside = path.starts_with("docs/") && !target.starts_with("docs");
             let known = anchor.is_empty()
                 || documents
                     .get(&target.to_string_lossy().into_owned())
