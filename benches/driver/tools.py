@@ -82,7 +82,7 @@ def wait(what: str, ready: Callable[[], object], limit: float = 180, pause: floa
 @cache
 def cargo(file: str, arguments: str) -> Path:
     """Builds a file of target/release."""
-    command = f"cargo build --release --locked {arguments}"
+    command = f"cargo build --release --locked --config release/symbols.toml {arguments}"
     require(subprocess.call(command.split(), cwd=ROOT) == 0, f"{command} failed")
     return TARGET / "release" / file
 
