@@ -14,11 +14,19 @@
 //! `format-3.tar.gz` is such a cluster too. Its topic `transacted` has the numbers 1 to 10 between
 //! aborted transactions and an open one, and `compacted` has been cleaned down to 1 to 3. The user
 //! `alice` has a password, a quota and an ACL, and the directory `zookeeper` the znode `/kept`.
+//!
+//! In the cluster of `format-4.tar.gz`, `readers` uses the consumer protocol of KIP-848, and
+//! `transacted` is as in format 3. The share group `workers` has accepted 1 to 5 of the numbers 1
+//! to 8 in `jobs`, `orders` has one Avro record, and the stopped connector `lines` has copied the
+//! numbers 1 to 4 from a file.
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, ZooKeeperProcess, binary};
+use ottla_integration::{
+    OttlaCluster, OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for,
+};
 use tempfile::TempDir;
 
 use crate::cli::ottla;
@@ -175,5 +183,37 @@ fn transactions_users_acls_and_znodes_of_format_3_open_intact() {
         let zookeeper = ZooKeeperProcess::start_in(dir);
         let words = [zookeeper.address(), "get".to_owned(), "/kept".to_owned()];
         assert!(ottla("zookeeper-shell", &words, "").out.contains("released"));
+    }
+}
+
+#[test]
+fn schemas_connectors_queues_and_groups_of_format_4_open_intact() {
+    for state in ["stopped", "killed"] {
+        let dir = unpack("format-4.tar.gz");
+        let options = OttlaOptions::default()
+            .with_http()
+            .set("offsets.retention.minutes", i32::MAX)
+            .set("group.initial.rebalance.delay.ms", 0);
+        let data = |id| dir.path().join(format!("{state}/node-{id}"));
+        let mut cluster =
+            OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+        for topic in ["plain", "packed", "jobs", "_schemas", "__consumer_offsets"] {
+            cluster.wait_for_isr(topic, 3);
+        }
+        let node = cluster.node(1);
+        assert_intact(node);
+        numbers(node, "transacted", 10);
+        numbers(node, "lines", 4);
+        let jobs = "console-share-consumer --topic jobs --group workers --max-messages 3";
+        assert_eq!(tool(node, jobs), "6\n7\n8\n");
+        assert_eq!(tool(node, "consume orders --decode --max-messages 1"), "{\"cents\":250}\n");
+        let offsets = wait_for("the connector's offsets", Duration::from_secs(60), || {
+            Some(node.http().get("/connectors/lines/offsets")).filter(|it| it.status == 200)
+        });
+        assert_eq!(offsets.json()["offsets"][0]["offset"]["position"], 8, "{offsets:?}");
+        for id in 1..=3 {
+            let log = cluster.node(id).log();
+            assert!(!log.contains("ERROR") && !log.contains("quarantin"), "{log}");
+        }
     }
 }
