@@ -51,7 +51,8 @@ def failover(run: Run, of_kafka: bool = False) -> None:
 
 def http(run: Run) -> None:
     """Startup, schema lookups, searches and the topic list of the HTTP API, by `http_bench`."""
-    once(run, "http", run.program("http_bench", "-p ottla-integration --bin http_bench"))
+    arguments = "-p ottla-integration --features measurements --bin http_bench"
+    once(run, "http", run.program("http_bench", arguments))
 
 
 def handles(run: Run) -> None:
