@@ -9,5 +9,5 @@ use std::time::Instant;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    cli::run(Instant::now())
+    ottla_cli::run(Instant::now(), cli::LIBRARY)
 }

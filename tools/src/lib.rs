@@ -1,5 +1,5 @@
 //! The commands that act as clients of a cluster, or read its files. Commands that run a broker
-//! belong to the `ottla` binary.
+//! belong to `ottla-cli`, so that this crate compiles in parallel with the broker.
 //!
 //! Internal to Ottla: this crate has no stable API.
 

@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 28] = [
+const CRATES: [&str; 29] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -36,9 +36,15 @@ const CRATES: [&str; 28] = [
     "ottla-benches",
     "ottla-broker",
     "ottla-sim",
+    "ottla-cli",
     "ottla",
     "ottla-integration",
 ];
+
+/// The top folders in dependency order: a crate may depend only on crates in its own folder and in
+/// those before it.
+const FOLDERS: [&str; 9] =
+    ["config", "core", "actors", "services", "benches", "sim", "tools", "src", "integration"];
 
 /// The crates with a stable API.
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
@@ -126,11 +132,12 @@ const MODULES: [Layers; 5] = [
         ],
     },
     Layers {
-        folder: "src/cli/",
-        path: "crate::cli::",
+        folder: "tools/cli/src/",
+        path: "crate::",
         modules: &[
             "called",
             "failure",
+            "library",
             "output",
             "log_targets",
             "logging",
@@ -139,7 +146,6 @@ const MODULES: [Layers; 5] = [
             "server",
             "tools",
             "own",
-            "demo",
             "headings",
             "slip",
             "completions",
@@ -147,15 +153,28 @@ const MODULES: [Layers; 5] = [
     },
 ];
 
-/// The dependencies of each crate of the workspace, without those that only its tests have.
-fn dependencies() -> BTreeMap<String, Vec<Value>> {
+/// A crate of the workspace.
+struct Crate {
+    /// The top folder that holds its code.
+    folder: String,
+    /// Its dependencies, without those that only its tests have.
+    dependencies: Vec<Value>,
+}
+
+/// The crates of the workspace, by name.
+fn crates() -> BTreeMap<String, Crate> {
     let words = ["metadata", "--no-deps", "--format-version", "1"];
     let output = cargo().args(words).output().expect("cargo runs");
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
     let packages = metadata["packages"].as_array().expect("a list of packages").iter();
+    let root = metadata["workspace_root"].as_str().expect("a path");
     let of = |package: &Value| {
         let all = package["dependencies"].as_array().expect("a list of dependencies").iter();
-        (name(package).to_owned(), all.filter(|it| it["kind"] != "dev").cloned().collect())
+        let dependencies = all.filter(|it| it["kind"] != "dev").cloned().collect();
+        let manifest = package["manifest_path"].as_str().and_then(|it| it.strip_prefix(root));
+        let manifest = manifest.expect("a path in the workspace").trim_start_matches('/');
+        let folder = manifest.split_once('/').map_or("src", |(folder, _)| folder).to_owned();
+        (name(package).to_owned(), Crate { folder, dependencies })
     };
     packages.filter(|package| package["name"] != "ottla-features").map(of).collect()
 }
@@ -168,7 +187,7 @@ fn name(package: &Value) -> &str {
 fn crates_depend_only_on_those_before_them() {
     let rank = |name: &str| CRATES.iter().position(|it| *it == name);
     let mut problems = Vec::new();
-    for (package, dependencies) in dependencies() {
+    for (package, Crate { dependencies, .. }) in crates() {
         let own = rank(&package).unwrap_or_else(|| panic!("add {package} to CRATES"));
         for dependency in &dependencies {
             let used = name(dependency);
@@ -187,6 +206,41 @@ fn crates_depend_only_on_those_before_them() {
         }
     }
     fail_on(problems);
+}
+
+#[test]
+fn imports_between_top_folders_run_one_way() {
+    let rank = |folder: &str| {
+        let rank = FOLDERS.iter().position(|it| *it == folder);
+        rank.unwrap_or_else(|| panic!("add {folder} to FOLDERS"))
+    };
+    let crates = crates();
+    let mut problems = Vec::new();
+    for (package, Crate { folder, dependencies }) in &crates {
+        for used in dependencies.iter().filter_map(|it| crates.get(name(it))) {
+            if rank(&used.folder) > rank(folder) {
+                problems.push(format!("{package}: {folder} must not import from {}", used.folder));
+            }
+        }
+    }
+    fail_on(problems);
+}
+
+/// Whether `package` depends on the broker, directly or through other crates.
+fn needs_broker(crates: &BTreeMap<String, Crate>, package: &str) -> bool {
+    let mut used = crates.get(package).into_iter().flat_map(|it| &it.dependencies).map(name);
+    used.any(|used| used == "ottla-broker" || needs_broker(crates, used))
+}
+
+/// Services work against any Kafka, and the client tools compile in parallel with the broker.
+#[test]
+fn services_and_client_tools_do_not_depend_on_the_broker() {
+    let crates = crates();
+    assert!(needs_broker(&crates, "ottla-cli"));
+    let services = crates.iter().filter(|(_, it)| it.folder == "services");
+    for package in services.map(|(package, _)| package.as_str()).chain(["ottla-tools"]) {
+        assert!(!needs_broker(&crates, package), "{package} must not depend on the broker");
+    }
 }
 
 /// The code of a file without its comments and its inline test module.

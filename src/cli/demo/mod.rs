@@ -5,24 +5,10 @@ mod shop;
 use std::net::{Ipv4Addr, TcpListener};
 
 use ottla::Engine;
-
-use super::failure::Failure;
-use super::output;
-use super::server::start::Signals;
-
-#[derive(Debug, clap::Args)]
-#[group(skip)]
-pub(crate) struct Arguments {
-    /// The port for Kafka clients [default: 9092, or a free one]
-    #[arg(long, value_name = "N")]
-    port: Option<u16>,
-    /// The port of the console [default: 8081, or a free one]
-    #[arg(long, value_name = "N")]
-    http_port: Option<u16>,
-}
+use ottla_cli::{DemoArguments, Failure, Signals, print};
 
 /// Runs the shop until a signal arrives.
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
     actix::System::new().block_on(async {
         let mut signals = Signals::new()?;
         let engine = Engine::ephemeral()
@@ -51,7 +37,7 @@ async fn serve(engine: &Engine) -> Result<(), Failure> {
     let _shop = shop::open(engine).await.map_err(|it| Failure::Fatal { why: it.to_string() })?;
     let url = engine.http_url().unwrap_or_default();
     let kafka: String = engine.listeners().iter().map(|it| it.bound.to_string()).collect();
-    output::print(&format!(
+    print(&format!(
         "The shop is open: three tills write Avro to `orders`, a stream job sums up `revenue`,\n\
          `billing` sends declined cards to `orders.dlq`, `shipping` falls behind, and the queue\n\
          `receipts` retries jammed prints and gives up to `dlq.receipts`.\n\n\

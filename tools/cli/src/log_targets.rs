@@ -1,0 +1,106 @@
+//! Maps the logger names that the manual documents to the Rust modules that write the log lines.
+//!
+//! Logger names appear in users' settings and scripts, so they must stay the same when code moves
+//! between crates.
+
+/// Each logger name with the Rust modules that it stands for; the first matching entry applies. A
+/// longer name, such as `LOGGER::x`, resolves only to the entry's first module, with `::x`
+/// appended.
+const LOGGERS: &[(&str, &[&str])] = &[
+    ("ottla::cli", &["ottla_cli", "ottla::cli", "ottla_tools"]),
+    ("ottla::audit", &["ottla_broker::changes", "ottla_http::guard"]),
+    ("ottla::authorizer", &["ottla_broker::access"]),
+    ("ottla::broker", &["ottla_broker::broker", "ottla_broker::lifecycle"]),
+    ("ottla::cleaner", &["ottla_broker::cleaner", "ottla_log::compaction"]),
+    ("ottla::client", &["ottla_client"]),
+    ("ottla::connect", &["ottla_connect", "ottla_postgres"]),
+    ("ottla::controller", &["ottla_broker::controller", "ottla_metadata", "ottla_cluster"]),
+    ("ottla::coordinator", &["ottla_broker::coordinator", "ottla_coordinator::runtime"]),
+    ("ottla::group", &["ottla_coordinator::group", "ottla_broker::group"]),
+    ("ottla::metrics", &["ottla_broker::metrics"]),
+    ("ottla::network", &["ottla_broker::protocol", "ottla_broker::interbroker"]),
+    ("ottla::partition", &["ottla_broker::partition", "ottla_log::partition"]),
+    ("ottla::quorum", &["ottla_quorum"]),
+    ("ottla::repair", &["ottla_broker::repair"]),
+    ("ottla::replication", &["ottla_broker::replica", "ottla_log::follower"]),
+    ("ottla::requests", &["ottla_broker::requests"]),
+    ("ottla::runtime", &["ottla_runtime"]),
+    ("ottla::sasl", &["ottla_broker::login", "ottla_sasl"]),
+    ("ottla::storage", &["ottla_log::storage", "ottla_broker::storage", "ottla_broker::repair"]),
+    ("ottla::tls", &["ottla_broker::tls", "ottla_tls"]),
+    ("ottla::transaction", &["ottla_coordinator::transaction", "ottla_broker::transaction"]),
+    ("ottla::zookeeper", &["ottla_bridge", "ottla_broker::zookeeper", "ottla_zookeeper"]),
+    // The names of earlier releases.
+    ("ottla_actors::client", &["ottla_client"]),
+    ("ottla_actors::controller::consensus", &["ottla_quorum"]),
+    (
+        "ottla_actors::controller",
+        &["ottla_broker::controller", "ottla_broker::lifecycle", "ottla_quorum"],
+    ),
+    ("ottla_actors::runtime", &["ottla_runtime"]),
+    ("ottla_actors", &["ottla_broker", "ottla_client", "ottla_quorum", "ottla_runtime"]),
+    ("ottla_core::base", &["ottla_wire::base"]),
+    ("ottla_core::client", &["ottla_client::machine"]),
+    ("ottla_core::controller", &["ottla_metadata"]),
+    ("ottla_core::group", &["ottla_coordinator::group"]),
+    ("ottla_core::partition", &["ottla_log::partition"]),
+    ("ottla_core::record", &["ottla_wire::record"]),
+    ("ottla_core::storage", &["ottla_log::storage"]),
+    ("ottla_core", &["ottla_wire", "ottla_coordinator", "ottla_log", "ottla_metadata"]),
+];
+
+/// Replaces the logger names in a comma-separated list of `tracing` directives with the module
+/// paths that they stand for.
+pub(super) fn resolve(directives: &str) -> String {
+    // Two logger names can resolve to the same module, and `tracing` then applies the later
+    // directive. Sort the more specific name last so that it wins.
+    let mut directives: Vec<&str> = directives.split(',').collect();
+    if !directives.iter().any(|directive| directive.contains('{')) {
+        directives.sort_by_key(|directive| name_of(directive).matches("::").count());
+    }
+    directives.into_iter().flat_map(resolve_one).collect::<Vec<_>>().join(",")
+}
+
+fn name_of(directive: &str) -> &str {
+    directive.split(['=', '[']).next().unwrap_or(directive)
+}
+
+fn resolve_one(directive: &str) -> Vec<String> {
+    let found = LOGGERS.iter().find_map(|(logger, modules)| {
+        let below = name_of(directive).strip_prefix(logger)?;
+        let modules = match below {
+            "" => *modules,
+            _ if below.starts_with("::") => &modules[..1],
+            _ => return None,
+        };
+        let rest = &directive[logger.len()..];
+        Some(modules.iter().map(|module| format!("{module}{rest}")).collect())
+    });
+    found.unwrap_or_else(|| vec![directive.to_owned()])
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_runtime::LOGGERS as DOCUMENTED;
+
+    use super::*;
+
+    #[test]
+    fn logger_names_reach_their_modules() {
+        assert_eq!(resolve("info,ottla_core::group=debug"), "info,ottla_coordinator::group=debug");
+        assert_eq!(resolve("ottla_actors::storage::jobs"), "ottla_broker::storage::jobs");
+        assert_eq!(resolve("ottla_core_x=warn,ottla_log=off"), "ottla_core_x=warn,ottla_log=off");
+        assert_eq!(resolve("ottla::cli::server=off"), "ottla_cli::server=off");
+        let nested = resolve("ottla_actors::client=trace,ottla_actors=warn");
+        assert!(nested.ends_with("ottla_runtime=warn,ottla_client=trace"), "{nested}");
+    }
+
+    #[test]
+    fn no_documented_logger_is_left_unresolved() {
+        for logger in DOCUMENTED {
+            let modules = resolve(&logger.replace('.', "::"));
+            assert!(!modules.contains("ottla_core") && !modules.contains("ottla_actors"));
+            assert!(!logger.contains('.') || modules.contains("ottla_"), "{logger}");
+        }
+    }
+}

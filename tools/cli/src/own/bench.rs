@@ -1,0 +1,125 @@
+//! `ottla bench`: generates load against any broker that speaks Kafka's protocol.
+
+use std::process::ExitCode;
+
+use ottla_benches::{
+    BareOptions, Bench, BenchError, CompareOptions, Comparison, EnginesOptions, FloorsOptions,
+    INTERRUPTED, PathsOptions, bare, compare, engines, engines_text, floors, paths,
+};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::library::Library;
+use crate::output::{Output, print};
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    kind: Kind,
+    /// Output format; json is the same as --json
+    #[arg(long, global = true, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Kind {
+    #[command(flatten)]
+    One(Box<Bench>),
+    Floors(FloorsOptions),
+    Bare(BareOptions),
+    Compare(Box<CompareOptions>),
+    Paths(PathsOptions),
+    Engines(EnginesOptions),
+}
+
+/// Runs the benchmark and prints the result.
+///
+/// The exit code is 0 if nothing failed and every record was verified, and 130 if Ctrl-C
+/// interrupted the run.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let as_json = arguments.output == Output::Json;
+    match &arguments.kind {
+        Kind::One(bench) => {
+            let mut bench = bench.clone();
+            bench.common_mut().json |= as_json;
+            run_one(&bench)
+        }
+        Kind::Floors(options) => {
+            let report = floors(options).map_err(Failure::Bench)?;
+            line(&if as_json || options.json { report.json().to_string() } else { report.text() })?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Kind::Bare(options) => {
+            let outcome = actix::System::new().block_on(bare(options));
+            outcome.map_err(Failure::Bench)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Kind::Engines(options) => {
+            let outcome =
+                actix::System::new().block_on(engines(options, Library::get().bench_engines));
+            let report = outcome.map_err(Failure::Bench)?;
+            let json = || report.json().to_string();
+            line(&if as_json || options.json { json() } else { engines_text(&report) })?;
+            Ok(if report.is_valid() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        Kind::Paths(options) => {
+            let outcome =
+                actix::System::new().block_on(paths(options, Library::get().bench_engines));
+            let paths = outcome.map_err(Failure::Bench)?;
+            if as_json || options.json {
+                paths.lines.iter().try_for_each(|one| line(&one.to_string()))?;
+            } else {
+                print(&paths.table)?;
+            }
+            Ok(if paths.valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        Kind::Compare(options) => {
+            let outcome = actix::System::new().block_on(compare(options));
+            let comparison = outcome.map_err(Failure::Bench)?;
+            let Comparison { table, page, valid, interrupted } = comparison;
+            let (lines, page) = (page.with_extension("jsonl"), page.display().to_string());
+            let lines = lines.display().to_string();
+            let result =
+                json!({"page": page, "lines": lines, "sound": valid, "interrupted": interrupted});
+            arguments.output.print(&format!("{table}\nwrote {page}\n"), &result)?;
+            Ok(match (interrupted, valid) {
+                (true, _) => ExitCode::from(INTERRUPTED),
+                (false, true) => ExitCode::SUCCESS,
+                (false, false) => ExitCode::FAILURE,
+            })
+        }
+    }
+}
+
+fn line(text: &str) -> Result<(), Failure> {
+    print(&format!("{text}\n"))
+}
+
+fn run_one(bench: &Bench) -> Result<ExitCode, Failure> {
+    let outcome = actix::System::new().block_on(bench.run(Some(Library::get().bench_engines)));
+    let common = bench.common();
+    let report = match outcome {
+        Ok(report) => report,
+        Err(BenchError::Interrupted) => {
+            eprintln!("ottla: {}", BenchError::Interrupted);
+            return Ok(ExitCode::from(INTERRUPTED));
+        }
+        Err(error) => {
+            if common.json {
+                line(&bench.failure(&error).to_string())?;
+            }
+            return Err(Failure::Bench(error));
+        }
+    };
+    line(&if common.json { report.json().to_string() } else { report.text() })?;
+    if let Some(path) = &common.plot {
+        std::fs::write(path, report.svg())
+            .map_err(|source| Failure::Write { what: path.display().to_string(), source })?;
+    }
+    Ok(match (report.was_interrupted(), report.is_valid()) {
+        (true, _) => ExitCode::from(INTERRUPTED),
+        (false, true) => ExitCode::SUCCESS,
+        (false, false) => ExitCode::FAILURE,
+    })
+}

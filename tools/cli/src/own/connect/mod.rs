@@ -1,0 +1,224 @@
+//! `ottla connect`: manages connectors through Connect's REST API, in a broker or any worker.
+
+mod rest;
+mod show;
+
+use std::path::{Path, PathBuf};
+
+use ottla_connect::{Properties, Submission};
+use serde_json::{Value, json};
+
+use self::rest::{Rest, path_of};
+use crate::failure::Failure;
+use crate::output::Output;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    server: rest::Options,
+    /// The output format
+    #[arg(long, global = true, value_enum, default_value = "table")]
+    output: Output,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// List the connectors and their states
+    List,
+    /// Create a connector from a .properties or .json file, or from --set alone
+    Create {
+        /// The connector's file
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        new: New,
+    },
+    /// Capture every change of a PostgreSQL database
+    Postgres {
+        /// postgres://USER:PASSWORD@HOST:PORT/DATABASE; PGPASSWORD may hold the password
+        #[arg(value_name = "URL")]
+        database: String,
+        /// Only these tables, as TABLE or SCHEMA.TABLE
+        #[arg(long, value_delimiter = ',')]
+        table: Vec<String>,
+        #[command(flatten)]
+        new: New,
+    },
+    /// Show what a connector is doing, why, and its settings
+    #[command(aliases = ["describe", "status"])]
+    Explain(Named),
+    /// Change settings of a connector; an empty value removes one
+    Set {
+        #[command(flatten)]
+        named: Named,
+        /// The settings
+        #[arg(required = true, value_name = "KEY=VALUE", value_parser = pair)]
+        settings: Vec<(String, String)>,
+    },
+    /// Wait until a connector runs and has finished its snapshot
+    Wait(Named),
+    /// Pause a connector
+    Pause(Named),
+    /// Resume a paused or stopped connector
+    Resume(Named),
+    /// Stop a connector, so that its offsets can be reset
+    Stop(Named),
+    /// Restart a connector's tasks
+    Restart(Named),
+    /// Show a connector's offsets
+    Offsets {
+        #[command(flatten)]
+        named: Named,
+        /// Delete them, so that the stopped connector starts from the beginning
+        #[arg(long)]
+        reset: bool,
+    },
+    /// Delete a connector; its topics and offsets remain
+    Delete(Named),
+    /// List the connector classes, or the settings of one
+    Plugins {
+        /// A class, such as FileStreamSource
+        class: Option<String>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// The connector's name
+    name: String,
+}
+
+#[derive(Debug, clap::Args)]
+struct New {
+    /// The connector's name [default: that in the file, or the database's]
+    #[arg(long)]
+    name: Option<String>,
+    /// A setting; repeatable
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    set: Vec<(String, String)>,
+    /// Return before the connector runs
+    #[arg(long)]
+    no_wait: bool,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.into(), value.into())).ok_or("write KEY=VALUE")
+}
+
+/// A result as text and as JSON, or why there is none.
+type Outcome = Result<(String, Value), String>;
+
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let action = arguments.action.as_ref().unwrap_or(&Action::List);
+    let outcome =
+        actix::System::new().block_on(async { act(&Rest::new(&arguments.server)?, action).await });
+    let (text, json) = outcome.map_err(|reason| Failure::Connector(show::printable(&reason)))?;
+    arguments.output.print(&show::printable(&text), &json)
+}
+
+async fn act(rest: &Rest, action: &Action) -> Outcome {
+    let change = async |method, Named { name }: &Named, route, done| {
+        rest.call(method, &path_of(name, route), None).await?;
+        Ok((format!("{done} connector {name}.\n"), json!({"name": name})))
+    };
+    match action {
+        Action::List => show::list(rest).await,
+        Action::Create { file, new } => {
+            let read = |path: &Path| {
+                Submission::read(path).map_err(|it| format!("{}: {it}", path.display()))
+            };
+            create(rest, file.as_deref().map(read).transpose()?.unwrap_or_default(), new).await
+        }
+        Action::Postgres { database, table, new } => {
+            let properties = postgres(database, table, new.name.as_deref())?;
+            create(rest, Submission { properties, ..Submission::default() }, new).await
+        }
+        Action::Explain(Named { name }) => show::explain(rest, name).await,
+        Action::Set { named: Named { name }, settings } => {
+            let changes =
+                settings.iter().map(|(key, it)| (key, Some(&**it).filter(|it| !it.is_empty())));
+            let info =
+                rest.call("PATCH", &path_of(name, "/config"), Some(changes.collect())).await?;
+            Ok((format!("Changed connector {name}.\n"), info))
+        }
+        Action::Wait(Named { name }) => show::wait(rest, name).await,
+        Action::Pause(named) => change("PUT", named, "/pause", "Paused").await,
+        Action::Resume(named) => change("PUT", named, "/resume", "Resumed").await,
+        Action::Stop(named) => change("PUT", named, "/stop", "Stopped").await,
+        Action::Restart(named) => {
+            change("POST", named, "/restart?includeTasks=true", "Restarted").await
+        }
+        Action::Offsets { named, reset: true } => {
+            change("DELETE", named, "/offsets", "Reset").await
+        }
+        Action::Offsets { named, .. } => {
+            let found = rest.get(&path_of(&named.name, "/offsets")).await?;
+            Ok((show::table(&["partition", "offset"], show::items(&found["offsets"])), found))
+        }
+        Action::Delete(named) => {
+            let config = rest.get(&path_of(&named.name, "/config")).await?;
+            let (text, json) = change("DELETE", named, "", "Deleted").await?;
+            Ok((text + &slot_advice(&config).unwrap_or_default(), json))
+        }
+        Action::Plugins { class } => show::plugins(rest, class.as_deref()).await,
+    }
+}
+
+fn slot_advice(config: &Value) -> Option<String> {
+    config["connector.class"].as_str()?.trim_end_matches("Connector").strip_suffix("Postgres")?;
+    let slot = config["slot.name"].as_str().unwrap_or("debezium").replace('\'', "''");
+    Some(format!(
+        "PostgreSQL keeps its WAL until you run: SELECT pg_drop_replication_slot('{slot}');\n"
+    ))
+}
+
+async fn create(rest: &Rest, submission: Submission, new: &New) -> Outcome {
+    let Submission { mut properties, create_as, .. } = submission;
+    properties
+        .extend(new.set.iter().cloned().chain(new.name.clone().map(|it| ("name".into(), it))));
+    let name = properties.get("name").ok_or("the connector needs a name: pass --name")?.trim();
+    let body = json!({"name": name, "config": properties, "initial_state": create_as});
+    let info = rest.call("POST", "/connectors", Some(body)).await?;
+    if new.no_wait {
+        return Ok((format!("Created connector {name}.\n"), info));
+    }
+    eprintln!("Created connector {name}. It continues if you press Ctrl-C.");
+    show::wait(rest, name).await
+}
+
+/// The settings for change events as plain JSON, in topics that are named after the database.
+fn postgres(url: &str, tables: &[String], name: Option<&str>) -> Result<Properties, String> {
+    let mut settings = ottla_postgres::source_config_from_url(url)?;
+    if let Ok(password) = std::env::var("PGPASSWORD") {
+        settings.entry("database.password".to_owned()).or_insert(password);
+    }
+    let name =
+        name.map(str::to_owned).or(settings.get("database.dbname").cloned()).unwrap_or_default();
+    let prefix = name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '-', "_");
+    let slot = format!("ottla_{:.50}", prefix.replace('-', "_").to_lowercase());
+    let own = [
+        ("name", &*name),
+        ("topic.prefix", &prefix),
+        ("slot.name", &slot),
+        ("publication.name", &slot),
+        // Only under `all_tables` does the event trigger publish a table before its first change.
+        ("publication.autocreate.mode", if tables.is_empty() { "all_tables" } else { "filtered" }),
+        ("skipped.operations", "none"),
+        ("decimal.handling.mode", "string"),
+        ("time.precision.mode", "isostring"),
+        ("interval.handling.mode", "string"),
+        ("key.converter", "org.apache.kafka.connect.json.JsonConverter"),
+        ("key.converter.schemas.enable", "false"),
+        ("value.converter", "org.apache.kafka.connect.json.JsonConverter"),
+        ("value.converter.schemas.enable", "false"),
+    ];
+    settings.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    if !tables.is_empty() {
+        let whole =
+            |it: &String| if it.contains('.') { it.clone() } else { format!("public.{it}") };
+        let patterns = Vec::from_iter(tables.iter().map(|it| regex_lite::escape(&whole(it))));
+        settings.insert("table.include.list".to_owned(), patterns.join(","));
+    }
+    Ok(settings)
+}

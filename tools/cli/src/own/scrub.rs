@@ -1,0 +1,121 @@
+//! `ottla scrub`: makes brokers check all their logs now, and reports what they found and repaired.
+//!
+//! The exit code is 1 if damage remains or a broker did not complete its pass, otherwise 0.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ottla_client::{Admin, Route};
+use ottla_metadata::reports::{DamageReport, ReportedDamage};
+use ottla_tools::kit::{block_on, remember_cluster};
+use ottla_wire::base::BrokerId;
+
+use super::connection::Connection;
+use crate::failure::Failure;
+use crate::output::print;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// For how many polls after a pass, or after the last repair, further repairs are awaited.
+const REPAIR_POLLS: u32 = 120;
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    /// Scrub only these brokers [default: all that are running]
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    broker: Vec<i32>,
+    /// Start the scrub and exit; `ottla doctor` shows the results later
+    #[arg(long)]
+    no_wait: bool,
+}
+
+/// Starts a pass on each broker, and waits for the results.
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let mut config = arguments.connection.client()?;
+    remember_cluster(&config);
+    config.client_id = "ottla-scrub".to_owned();
+    config.api_timeout = Duration::from_secs(10);
+    block_on(async {
+        let admin = Admin::start(config).map_err(Failure::Client)?;
+        let cluster = admin.describe_cluster().await.map_err(Failure::Client)?;
+        let running: Vec<i32> = cluster.brokers.iter().map(|it| it.broker_id.0).collect();
+        let mut ids =
+            if arguments.broker.is_empty() { &running } else { &arguments.broker }.clone();
+        ids.sort_unstable();
+        ids.dedup();
+        let (mut started, mut is_whole) = (Vec::new(), true);
+        for id in ids {
+            let report = match running.contains(&id) {
+                true => report(&admin, id, true).await,
+                false => Err("no such broker is running".to_owned()),
+            };
+            is_whole &= report.is_ok();
+            print(&match &report {
+                Ok(_) => format!("broker {id}: scrub started\n"),
+                Err(reason) => format!("broker {id}: cannot start a scrub: {reason}\n"),
+            })?;
+            started.extend(report.ok().filter(|_| !arguments.no_wait).map(|it| (id, it)));
+        }
+        for (id, before) in started {
+            let after = result(&admin, id, &before).await;
+            is_whole &= after.as_ref().is_ok_and(|it| it.damaged_logs == 0);
+            print(&match after {
+                Ok(after) => summary(id, &before, &after),
+                Err(reason) => format!("broker {id}: the result is unknown: {reason}\n"),
+            })?;
+        }
+        Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    })
+}
+
+async fn report(admin: &Admin, id: i32, starts_scrub: bool) -> Result<DamageReport, String> {
+    let mut request = DamageReport::request();
+    if starts_scrub {
+        request.unknown_tagged_fields.insert(DamageReport::SCRUB_TAG, bytes::Bytes::new());
+    }
+    let response = admin.ask(Route::Broker(BrokerId(id)), request).await;
+    let response = response.map_err(|error| error.to_string())?;
+    if response.error_code != 0 {
+        return Err("access is denied: it needs Alter on the cluster".to_owned());
+    }
+    DamageReport::of_response(&response).ok_or_else(|| "its release has no scrubber".to_owned())
+}
+
+/// Waits for the end of the pass that began at `before`, and for the repairs that follow it.
+async fn result(admin: &Admin, id: i32, before: &DamageReport) -> Result<DamageReport, String> {
+    let (mut last, mut idle_polls) = (before.clone(), 0);
+    loop {
+        let now = report(admin, id, false).await?;
+        let is_complete = now.passes > before.passes;
+        if now.scrubbed_bytes < last.scrubbed_bytes || !is_complete && !now.is_scrubbing {
+            return Err("the broker has restarted".to_owned());
+        }
+        idle_polls = if is_complete && now.repairs == last.repairs { idle_polls + 1 } else { 0 };
+        let is_repairing = now.damage.iter().any(|it| it.awaits_repair);
+        if is_complete && (!is_repairing || idle_polls > REPAIR_POLLS) {
+            return Ok(now);
+        }
+        last = now;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn summary(id: i32, before: &DamageReport, after: &DamageReport) -> String {
+    let since = |count: fn(&DamageReport) -> u64| count(after).saturating_sub(count(before));
+    let head = format!(
+        "broker {id}: checked {:.1} MiB; damaged ranges found: {}, repairs: {}, logs still \
+         damaged: {}\n",
+        since(|it| it.scrubbed_bytes) as f64 / f64::from(1 << 20),
+        since(|it| it.found_ranges),
+        since(|it| it.repairs),
+        after.damaged_logs
+    );
+    let ranges = after.damage.iter().map(|it| {
+        let ReportedDamage { partition, from, next, cause, awaits_repair } = it;
+        let state = if *awaits_repair { "not repaired yet" } else { "no other replica has them" };
+        format!("  {partition}: offsets {from} to {}: {cause}; {state}\n", next - 1)
+    });
+    std::iter::once(head).chain(ranges).collect()
+}

@@ -1,0 +1,100 @@
+//! The settings sources, shared by all commands that read broker settings.
+
+use std::path::{Path, PathBuf};
+
+use ottla_config::{Layer, Loaded, Settings, Sources};
+
+use crate::failure::Failure;
+
+/// The settings sources given on the command line.
+#[derive(Clone, Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// A Kafka properties file (server.properties) [default: none, all settings have defaults]
+    #[arg(value_name = "server.properties")]
+    file: Option<PathBuf>,
+    /// Set one property; overrides the file and the environment
+    #[arg(long = "override", value_name = "key=value")]
+    overrides: Vec<String>,
+}
+
+impl Arguments {
+    /// Creates the arguments from a file and overrides.
+    pub(crate) fn new(file: PathBuf, overrides: Vec<String>) -> Self {
+        Self { file: Some(file), overrides }
+    }
+
+    /// The properties file, if given.
+    pub(crate) fn file(&self) -> Option<&PathBuf> {
+        self.file.as_ref()
+    }
+
+    /// Whether neither a file nor an override is given.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.file.is_none() && self.overrides.is_empty()
+    }
+
+    /// Whether the HTTP listener opens by default. A configuration that may be older than that
+    /// listener must get no new port, so only its own options may be set.
+    pub(crate) fn leaves_http_to_default(&self, loaded: &Settings) -> bool {
+        let variables = loaded.values().fixed().filter(|(_, it)| it.layer == Layer::Environment);
+        let mut keys = variables.map(|(key, _)| key).chain(self.overrides.iter().map(|it| &**it));
+        self.file.is_none()
+            && loaded.values().given("ottla.http.listener").is_none()
+            && keys.all(|key| key.starts_with("ottla.http."))
+    }
+
+    /// Adds an override, as `--override` does.
+    pub(crate) fn set(&mut self, key: &str, value: &str) {
+        self.overrides.push(format!("{key}={value}"));
+    }
+
+    /// Returns a copy with `log.dirs` set to `data`, if given.
+    pub(crate) fn with_data(&self, data: Option<&Path>) -> Self {
+        let mut settings = self.clone();
+        if let Some(data) = data {
+            settings.set("log.dirs", &data.display().to_string());
+        }
+        settings
+    }
+
+    /// Loads the settings from the defaults, the properties file, this process's environment and
+    /// the overrides.
+    pub(crate) fn load(&self) -> Result<Loaded, Failure> {
+        self.load_in(&ProcessEnv::current())
+    }
+
+    /// Loads the settings as a process with the working directory and environment variables in
+    /// `there` would.
+    pub(crate) fn load_in(&self, there: &ProcessEnv) -> Result<Loaded, Failure> {
+        let file = self.file.as_ref().map(|file| there.dir.join(file));
+        let (environment, overrides) = (there.environment.clone(), self.overrides.clone());
+        Settings::load(&Sources { file, environment, overrides }).map_err(Failure::Settings)
+    }
+}
+
+/// A process's working directory and environment variables.
+#[derive(Clone, Debug)]
+pub(crate) struct ProcessEnv {
+    /// The base of relative paths; empty for this process.
+    pub(crate) dir: PathBuf,
+    /// The environment variables.
+    pub(crate) environment: Vec<(String, String)>,
+}
+
+impl ProcessEnv {
+    /// Returns the environment of this process.
+    pub(crate) fn current() -> Self {
+        let variables = std::env::vars_os();
+        let texts = variables.filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Self { dir: PathBuf::new(), environment: texts.collect() }
+    }
+
+    /// The value of a variable.
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
+        let found = self.environment.iter().find(|(known, _)| known == name);
+        found.map(|(_, value)| value.as_str())
+    }
+}
