@@ -4,18 +4,19 @@
 //! and asks what that user may do. Nor can it vouch for a user, as a broker does, so a connector
 //! logs in with its creator's password too.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::describe_acls_response::AclDescription;
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeClusterRequest};
 use ottla_client::{BoxError, Client, ClientConfig, Route, Security, Tcp};
 use ottla_http::{ApiError, ApiResult, Identity, Node, Operation, Proof, Resource, Verified};
-use ottla_metadata::acl::{PatternFilter, Permission};
+use ottla_inspect::acls::describe_if_enabled;
+use ottla_metadata::acl::{
+    Acl, AclFilter, Acls, Authorizer, PatternFilter, Permission, Subject, Verdict,
+};
 use ottla_sasl::{Credentials, Secret};
 use ottla_wire::base::Principal;
 use parking_lot::Mutex;
@@ -54,7 +55,7 @@ impl Logins {
     async fn rights(&self, user: &str, password: &str) -> Result<Rights, BoxError> {
         let config = ClientConfig { api_timeout: LOGIN_TIMEOUT, ..self.config(user, password) };
         let client = Client::from_config(config);
-        let rights = Rights::ask(&client, user).await;
+        let rights = Rights::ask(&client).await;
         client.close().await;
         rights
     }
@@ -65,56 +66,47 @@ impl Logins {
 struct Rights {
     /// The operations that are allowed from the worker's address, as bits of their codes (KIP-430).
     operations: i32,
-    /// The user's ACLs, which tell whether the same holds for the caller's address.
-    acls: Vec<AclDescription>,
+    /// The cluster's ACLs, which tell whether the same holds for the caller's address.
+    acls: Acls,
+    /// Those that allow something, as if they applied to every host.
+    grants_anywhere: Acls,
 }
 
 impl Rights {
-    async fn ask(client: &Client, user: &str) -> Result<Self, BoxError> {
+    fn new(operations: i32, acls: BTreeSet<Acl>) -> Self {
+        let grants = acls.iter().filter(|acl| acl.permission == Permission::Allow);
+        let grants_anywhere =
+            grants.map(|acl| Acl { host: "*".to_owned(), ..acl.clone() }).collect();
+        Self { operations, acls: acls.into_iter().collect(), grants_anywhere }
+    }
+
+    async fn ask(client: &Client) -> Result<Self, BoxError> {
         let admin = client.admin().await?;
         let request =
             DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
         let operations = admin.ask(Route::Any, request).await?.cluster_authorized_operations.max(0);
-        let request = DescribeAclsRequest::default()
-            .with_resource_type_filter(Resource::CLUSTER.kind.code())
-            .with_resource_name_filter(Some(Resource::CLUSTER.name.into()))
-            .with_pattern_type_filter(PatternFilter::Match.code())
-            .with_principal_filter(None)
-            .with_host_filter(None)
-            .with_operation(ANY)
-            .with_permission_type(ANY);
-        let response = admin.ask(Route::Any, request).await?;
-        if ![0, ResponseError::SecurityDisabled.code()].contains(&response.error_code) {
-            return Ok(Self::default());
-        }
-        let acls = response.resources.into_iter().flat_map(|it| it.acls);
-        let is_own = |it: &AclDescription| {
-            it.principal.strip_prefix("User:").is_some_and(|name| name == user || name == "*")
+        let filter = AclFilter {
+            kind: Some(Resource::CLUSTER.kind),
+            name: Some(Resource::CLUSTER.name.to_owned()),
+            pattern: PatternFilter::Match,
+            ..AclFilter::default()
         };
-        Ok(Self { operations, acls: acls.filter(is_own).collect() })
+        match describe_if_enabled(&admin, filter).await {
+            Err(ottla_inspect::Error::AclRefused(_)) => Ok(Self::default()),
+            acls => Ok(Self::new(operations, acls?)),
+        }
     }
 
-    fn allow(&self, operation: Operation, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        let is_here = |acl: &AclDescription| {
-            &*acl.host == "*"
-                || acl.host.parse::<IpAddr>().is_ok_and(|it| it.to_canonical() == address)
-                || acl.host.parse::<IpNet>().is_ok_and(|it| it.contains(&address))
+    fn allow(&self, who: &Identity, operation: Operation) -> bool {
+        let subject = Subject { principal: &who.principal, host: who.address };
+        let decide =
+            |acls| Authorizer::default().decide(acls, subject, operation, Resource::CLUSTER);
+        let holds_for_caller = match decide(&self.acls) {
+            // A right that no ACL grants is a super user's or the default, and holds anywhere.
+            Verdict::NotGranted => !decide(&self.grants_anywhere).is_allowed(),
+            verdict => verdict.is_allowed(),
         };
-        let hosts = |permission: Permission, implying: Operation| -> Vec<bool> {
-            let codes = [operation, implying, Operation::All].map(Operation::code);
-            let acls = self.acls.iter().filter(|it| it.permission_type == permission.code());
-            acls.filter(|it| codes.contains(&it.operation)).map(is_here).collect()
-        };
-        let implying = match operation {
-            Operation::DescribeConfigs => Operation::AlterConfigs,
-            _ => operation,
-        };
-        let grants = hosts(Permission::Allow, implying);
-        // A right that no ACL grants is a super user's or the default, and holds at any address.
-        self.operations & (1 << operation.code()) != 0
-            && (grants.is_empty() || grants.contains(&true))
-            && !hosts(Permission::Deny, operation).contains(&true)
+        self.operations & (1 << operation.code()) != 0 && holds_for_caller
     }
 }
 
@@ -195,7 +187,7 @@ impl Node for Access {
     }
 
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {
-        let is_granted = |it: &Session| it.rights.allow(operation, who.address);
+        let is_granted = |it: &Session| it.rights.allow(who, operation);
         self.is_super_user(who)
             || resource == Resource::CLUSTER && self.session(who, is_granted) == Some(true)
     }
@@ -211,5 +203,45 @@ impl Node for Access {
         }
         let password = self.session(who, |it| it.password.clone());
         password.map(Some).ok_or_else(|| ApiError::new(40101, "the login has expired"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::acl::PatternType;
+
+    use super::*;
+
+    fn acl(permission: Permission, user: &str, operation: Operation, host: &str) -> Acl {
+        Acl {
+            kind: Resource::CLUSTER.kind,
+            name: Resource::CLUSTER.name.to_owned(),
+            pattern: PatternType::Literal,
+            principal: format!("User:{user}"),
+            host: host.to_owned(),
+            operation,
+            permission,
+        }
+    }
+
+    #[test]
+    fn a_right_must_hold_at_the_addresses_of_both_worker_and_caller() {
+        use Operation::{All, AlterConfigs, DescribeConfigs};
+        use Permission::{Allow, Deny};
+        let ann = Identity { principal: Principal::user("ann"), address: [127, 0, 0, 2].into() };
+        for (acls, expected) in [
+            (vec![], true),
+            (vec![acl(Allow, "bob", All, "127.0.0.1")], true),
+            (vec![acl(Allow, "ann", AlterConfigs, "127.0.0.0/24")], true),
+            (vec![acl(Allow, "ann", AlterConfigs, "127.0.0.1")], false),
+            (vec![acl(Allow, "*", All, "127.0.0.1"), acl(Deny, "ann", All, "127.0.0.3")], false),
+            (vec![acl(Allow, "ann", All, "*"), acl(Deny, "*", All, "127.0.0.2")], false),
+        ] {
+            let allows = |at_worker| {
+                Rights::new(at_worker, acls.iter().cloned().collect()).allow(&ann, DescribeConfigs)
+            };
+            assert_eq!(allows(1 << DescribeConfigs.code()), expected, "{acls:?}");
+            assert!(!allows(0), "{acls:?}");
+        }
     }
 }
