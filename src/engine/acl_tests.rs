@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use actix::System;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::CreateAclsRequest;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{AlterClientQuotasRequest, CreateAclsRequest};
 use ottla_client::{Admin, ClientConfig, Route};
 use ottla_config::AuthorizerSettings;
 use ottla_metadata::acl::{Operation, Resource};
@@ -78,6 +79,40 @@ fn an_engine_acts_as_its_principal() {
         grant(&engine, Operation::Read, Resource::group("g")).await;
         group.commit("t", &offsets).await.unwrap();
         assert_eq!(code(group.delete().await), Some(E::GroupAuthorizationFailed));
+        engine.stop().await;
+    });
+}
+
+#[test]
+fn administration_is_exempt_from_the_quotas_of_the_principal() {
+    System::new().block_on(async {
+        let builder = Engine::ephemeral()
+            .principal("app")
+            .config("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
+            .config("super.users", "User:app");
+        let engine = builder.start().await.unwrap();
+        let user = EntityData::default()
+            .with_entity_type(text("user"))
+            .with_entity_name(Some(text("app")));
+        let quota = OpData::default().with_key(text("controller_mutation_rate")).with_value(0.001);
+        let entry = EntryData::default().with_entity(vec![user]).with_ops(vec![quota]);
+        let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+        let client = engine.client().admin().await.unwrap();
+        assert_eq!(client.ask(Route::Any, request).await.unwrap().entries[0].error_code, 0);
+
+        let admin = engine.admin();
+        // The spawn also shows that the futures of these calls are `Send`.
+        let group = engine.group("g");
+        let calls = tokio::spawn(async move {
+            for name in ["a", "b", "c"] {
+                admin.create_topic(NewTopic::new(name)).await.unwrap();
+            }
+            admin.alter_topic("a", [("retention.ms", None)]).await.unwrap();
+            assert_eq!(admin.groups().await, Ok(Vec::new()));
+            assert_eq!(code(group.describe().await), Some(ResponseError::GroupIdNotFound));
+            assert_eq!(code(group.delete().await), Some(ResponseError::GroupIdNotFound));
+        });
+        calls.await.unwrap();
         engine.stop().await;
     });
 }

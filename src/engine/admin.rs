@@ -1,4 +1,4 @@
-//! Administers topics and settings through the controller's messages.
+//! Administers topics and settings. Changes are requests to this node, and reads use its metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,20 +6,26 @@ use std::sync::Arc;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName as WireName,
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::setting;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest,
+};
 use ottla_broker::controller::topic_settings;
+use ottla_client::Route;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::{
-    ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
-};
+use ottla_metadata::{ConfigResource, ResourceType};
 
 use super::EngineError;
+use super::group::text;
 use super::shared::Shared;
+
+/// Kafka's codes for operations on a setting.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
 
 /// Administers an engine's topics and settings. Each change returns once it has taken effect: a
 /// created topic can be appended to at once.
@@ -91,14 +97,6 @@ impl NewTopic {
     }
 }
 
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
-
-fn wire_name(name: &str) -> WireName {
-    text(name).into()
-}
-
 impl Admin {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
@@ -119,13 +117,12 @@ impl Admin {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };
         let requested = CreatableTopic::default()
-            .with_name(wire_name(&topic.name))
+            .with_name(text(&topic.name).into())
             .with_num_partitions(topic.partitions)
             .with_replication_factor(-1)
             .with_configs(topic.configs.iter().map(config).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![requested]);
-        let response = self.0.node()?.controller.create_topics(request).await?;
-        self.0.requester().created(&response);
+        let response = self.0.ask(Route::Any, request).await?;
         let result = response.topics.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -136,16 +133,10 @@ impl Admin {
     /// Fails if the topic does not exist, `delete.topic.enable` is false, or the controller is
     /// unavailable.
     pub async fn delete_topic(&self, name: &str) -> Result<(), EngineError> {
-        let node = self.0.node()?;
-        if !node.dynamic.load().delete_topic_enable {
-            let code = kafka_protocol::error::ResponseError::TopicDeletionDisabled;
-            return Err(EngineError::Refused { code, message: None });
-        }
         self.0.check_topic_or_cluster(Operation::Delete, name)?;
-        let requested = DeleteTopicState::default().with_name(Some(wire_name(name)));
+        let requested = DeleteTopicState::default().with_name(Some(text(name).into()));
         let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
-        let response = node.controller.delete_topics(request).await?;
-        self.0.requester().deleted(&response);
+        let response = self.0.ask(Route::Any, request).await?;
         let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -158,12 +149,11 @@ impl Admin {
     pub async fn add_partitions(&self, name: &str, total: i32) -> Result<(), EngineError> {
         self.0.check(Operation::Alter, Resource::topic(name))?;
         let requested = CreatePartitionsTopic::default()
-            .with_name(wire_name(name))
+            .with_name(text(name).into())
             .with_count(total)
             .with_assignments(None);
         let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
-        let response = self.0.node()?.controller.create_partitions(request.clone()).await?;
-        self.0.requester().added_partitions(&request, &response);
+        let response = self.0.ask(Route::Any, request).await?;
         let result = response.results.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -202,18 +192,24 @@ impl Admin {
     ) -> Result<(), EngineError> {
         let kind = kind.code();
         self.0.check(Operation::AlterConfigs, Resource::of_settings(kind, &name))?;
-        let mut logged = Vec::new();
-        let operations = settings.into_iter().map(|(key, value)| {
-            logged.push(setting(kind, key, i8::from(value.is_none()), value));
-            let set = |value: &str| ConfigOperation::Set(value.to_owned());
-            (key.to_owned(), value.map_or(ConfigOperation::Delete, set))
-        });
-        let alteration = Ok(ConfigAlteration::Incremental(operations.collect()));
-        let resource = ResourceAlteration { kind, name: name.clone(), alteration };
-        let response = self.0.node()?.controller.alter_configs(vec![resource], false).await?;
-        response.into_iter().try_for_each(|result| result)?;
-        self.0.requester().altered(kind, &name, logged.into_iter());
-        Ok(())
+        let mut configs: Vec<AlterableConfig> = Vec::new();
+        for (key, value) in settings {
+            // A request may name a key only once. Here the last value counts.
+            configs.retain(|earlier| earlier.name.as_str() != key);
+            let config = AlterableConfig::default()
+                .with_name(text(key))
+                .with_config_operation(if value.is_some() { SET } else { DELETE })
+                .with_value(value.map(text));
+            configs.push(config);
+        }
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(&name))
+            .with_configs(configs);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let response = self.0.ask(Route::Any, request).await?;
+        let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
+        EngineError::check(result.error_code, result.error_message.as_deref())
     }
 
     /// Returns a topic's effective settings, under Kafka's names.

@@ -27,6 +27,19 @@ impl Write for Lines {
 
 #[test]
 fn each_change_by_the_program_itself_is_a_line() {
+    assert_changes_are_logged(Engine::ephemeral(), "");
+}
+
+#[test]
+fn each_line_names_the_principal_of_the_engine() {
+    let builder = Engine::ephemeral()
+        .principal("app")
+        .config("authorizer.class.name", ottla_config::AuthorizerSettings::CLASS_NAME)
+        .config("super.users", "User:app");
+    assert_changes_are_logged(builder, " principal=\"User:app\"");
+}
+
+fn assert_changes_are_logged(builder: EngineBuilder, suffix: &str) {
     let lines = Lines::default();
     let to = lines.clone();
     let log = tracing_subscriber::fmt().with_ansi(false).with_target(false);
@@ -36,11 +49,14 @@ fn each_change_by_the_program_itself_is_a_line() {
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let of_this_thread = tracing::subscriber::set_default(log);
     System::new().block_on(async {
-        let engine = Engine::ephemeral().without_listener().start().await.expect("started");
+        // The request handlers must run on the thread that has the subscriber.
+        let engine =
+            builder.on_current_arbiter().without_listener().start().await.expect("started");
         let admin = engine.admin();
         admin.create_topic(NewTopic::new("a").partitions(1)).await.expect("created");
         admin.add_partitions("a", 2).await.expect("added");
-        admin.alter_topic("a", [("retention.ms", Some("5"))]).await.expect("altered");
+        let settings = [("retention.ms", None), ("retention.ms", Some("600000"))];
+        admin.alter_topic("a", settings).await.expect("altered");
         let again = admin.create_topic(NewTopic::new("a")).await;
         assert!(again.is_err(), "a rejected request changes nothing");
         let part = engine.topic("a").partition(0);
@@ -62,12 +78,12 @@ fn each_change_by_the_program_itself_is_a_line() {
     let expected = [
         "topic created topic=a partitions=1 replicas=1",
         "partitions added topic=a partitions=2",
-        "settings changed of=\"topic a\" settings=\"retention.ms=5\"",
+        "settings changed of=\"topic a\" settings=\"retention.ms=600000\"",
         "records deleted before=\"a-0=1\"",
         "offsets of a group set group=g offsets=\"a-0=2\"",
         "group deleted with its offsets group=g",
         "topic deleted topic=a",
     ];
-    assert_eq!(changes, expected, "{text}");
+    assert_eq!(changes, expected.map(|change| format!("{change}{suffix}")), "{text}");
     assert!(asked.iter().all(|(_, who)| *who == "\"engine\" address=in-process"), "{text}");
 }

@@ -117,6 +117,16 @@ impl Clients {
         }
     }
 
+    /// Like [`Self::internal_config`], with a principal that only the audit log shows. Like any
+    /// node, the client has no quotas.
+    pub(super) fn config_in_name_of(&self, principal: Option<&Principal>) -> ClientConfig {
+        let node = principal.cloned().unwrap_or(Principal::ANONYMOUS).into_node();
+        ClientConfig {
+            transport: Arc::new(self.transport.acting_as(node)),
+            ..self.internal_config()
+        }
+    }
+
     /// The client of the schema registry.
     #[cfg(feature = "schemas")]
     pub(super) fn for_registry(&self) -> &Client {

@@ -123,6 +123,11 @@ impl EngineError {
         }
     }
 
+    /// The error for a group whose coordinator cannot be reached.
+    pub(super) fn no_coordinator() -> Self {
+        Self::Refused { code: ResponseError::CoordinatorNotAvailable, message: None }
+    }
+
     /// The error for a response that does not match the request.
     pub(super) fn unexpected() -> Self {
         Self::Refused { code: ResponseError::UnknownServerError, message: None }

@@ -16,9 +16,7 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitRespons
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::changes::EMBEDDED;
 use ottla_client::IsolationLevel;
-use ottla_coordinator::group::{
-    Caller, OFFSETS_TOPIC, Request, Response, ShareRequest, ShareResponse,
-};
+use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Offset;
@@ -213,7 +211,7 @@ impl Group {
 
     /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
     /// topic or moves to another broker.
-    pub(super) async fn call(&self, request: &Request) -> Result<Response, EngineError> {
+    async fn call(&self, request: &Request) -> Result<Response, EngineError> {
         self.check(request)?;
         self.ensure_coordinator().await?;
         let is_in_cluster = self.shared.router().is_some();
@@ -287,12 +285,7 @@ impl Group {
     /// Checks the right to send `request` to the group's coordinator.
     fn check(&self, request: &Request) -> Result<(), EngineError> {
         let operation = match request {
-            Request::Fetch { .. }
-            | Request::Describe(_)
-            | Request::ConsumerDescribe(_)
-            | Request::StreamsDescribe(_)
-            | Request::Share(_, ShareRequest::Describe) => Operation::Describe,
-            Request::Delete(_) | Request::DeleteOffsets(_) => Operation::Delete,
+            Request::Fetch { .. } => Operation::Describe,
             _ => Operation::Read,
         };
         self.shared.check(operation, Resource::group(&self.id))
@@ -319,7 +312,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 }
 
 /// Whether an error code means that the group has no coordinator that can serve it yet.
-fn is_coordinator_error(code: i16) -> bool {
+pub(super) fn is_coordinator_error(code: i16) -> bool {
     use ResponseError as E;
     matches!(
         E::try_from_code(code),
@@ -339,11 +332,6 @@ fn is_coordinator_missing(response: &Response) -> bool {
             partitions.any(|partition| is_coordinator_error(partition.error_code))
         }
         Response::Fetch(response) => is_coordinator_error(response.error_code),
-        Response::Describe(response) => is_coordinator_error(response.error_code),
-        Response::ConsumerDescribe(response) => is_coordinator_error(response.error_code),
-        Response::StreamsDescribe(response) => is_coordinator_error(response.error_code),
-        Response::Share(ShareResponse::Describe(it)) => is_coordinator_error(it.error_code),
-        Response::Delete(Err(error)) => is_coordinator_error(error.code()),
         _ => false,
     }
 }

@@ -1,16 +1,19 @@
 //! Group administration: list, describe and delete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest};
+use kafka_protocol::protocol::Request;
 use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
-use ottla_coordinator::group::{Request, Response};
+use ottla_client::{ClientError, Route};
 use ottla_metadata::acl::{Operation, Resource};
-use tokio::sync::oneshot;
+use ottla_wire::base::BrokerId;
 
-use super::group::{COORDINATOR_TIMEOUT, caller};
+use super::group::{COORDINATOR_TIMEOUT, is_coordinator_error};
 use super::routing::{Retry, Router};
 use super::{Admin, EngineError, Group};
 
@@ -108,7 +111,7 @@ impl Admin {
     pub async fn groups(&self) -> Result<Vec<GroupListing>, EngineError> {
         let listed = match self.shared().router() {
             Some(router) => self.cluster_groups(router).await?,
-            None => self.local_groups().await?,
+            None => self.groups_of(self.shared().node()?.broker_id).await?,
         };
         let mut groups: Vec<GroupListing> = listed
             .into_iter()
@@ -131,9 +134,11 @@ impl Admin {
     async fn cluster_groups(&self, router: &Router) -> Result<Vec<ListedGroup>, EngineError> {
         let mut retry = Retry::new(COORDINATOR_TIMEOUT);
         loop {
-            let attempt = async { tokio::try_join!(self.local_groups(), router.list_groups()) };
+            let attempt = router.at_coordinators(|brokers: BTreeSet<BrokerId>| {
+                try_join_all(brokers.into_iter().map(|broker| self.groups_of(broker)))
+            });
             let error = match tokio::time::timeout_at(retry.deadline(), attempt).await {
-                Ok(Ok((local, remote))) => return Ok([local, remote].concat()),
+                Ok(Ok(listed)) => return Ok(listed.concat()),
                 Ok(Err(error)) => error,
                 Err(_) => {
                     EngineError::Refused { code: ResponseError::RequestTimedOut, message: None }
@@ -146,14 +151,11 @@ impl Admin {
         }
     }
 
-    async fn local_groups(&self) -> Result<Vec<ListedGroup>, EngineError> {
-        let caller = caller(self.shared());
-        let (sender, receiver) = oneshot::channel();
-        // The send result is ignored because the caller may have stopped waiting.
-        let done = move |listed| drop(sender.send(listed));
-        self.shared().node()?.groups.list(caller, Vec::new(), Vec::new(), done);
-        let listed = receiver.await.map_err(|_| EngineError::Stopped)?;
-        listed.map_err(|code| EngineError::Refused { code, message: None })
+    async fn groups_of(&self, broker: BrokerId) -> Result<Vec<ListedGroup>, EngineError> {
+        let response =
+            self.shared().ask(Route::Broker(broker), ListGroupsRequest::default()).await?;
+        EngineError::check(response.error_code, None)?;
+        Ok(response.groups)
     }
 }
 
@@ -172,8 +174,10 @@ impl Group {
     }
 
     pub(super) async fn describe_classic(&self) -> Result<GroupDescription, EngineError> {
-        let response = self.call(&Request::Describe(self.id().into())).await?;
-        let Response::Describe(group) = response else { return Err(EngineError::unexpected()) };
+        let request = DescribeGroupsRequest::default().with_groups(vec![self.wire_id()]);
+        let response =
+            self.ask(Operation::Describe, request, |it| Some(it.groups.first()?.error_code));
+        let group = response.await?.groups.pop().ok_or_else(EngineError::unexpected)?;
         EngineError::check(group.error_code, group.error_message.as_deref())?;
         Ok(GroupDescription::of(group))
     }
@@ -183,11 +187,40 @@ impl Group {
     /// # Errors
     /// Fails if the group does not exist or has members, or its coordinator is unavailable.
     pub async fn delete(&self) -> Result<(), EngineError> {
-        let response = self.call(&Request::Delete(self.id().into())).await?;
-        let Response::Delete(result) = response else { return Err(EngineError::unexpected()) };
-        result.map_err(|code| EngineError::Refused { code, message: None })?;
-        self.shared().requester().deleted_group(self.id());
+        let request = DeleteGroupsRequest::default().with_groups_names(vec![self.wire_id()]);
+        let response =
+            self.ask(Operation::Delete, request, |it| Some(it.results.first()?.error_code));
+        let result = response.await?.results.pop().ok_or_else(EngineError::unexpected)?;
+        EngineError::check(result.error_code, None)?;
+        // Another broker logs the deletion too, but does not know the engine's principal.
+        if self.shared().router().is_some_and(|it| it.remote_coordinator(self.id()).is_some()) {
+            self.shared().requester().deleted_group(self.id());
+        }
         Ok(())
+    }
+
+    /// Sends an administrative request that needs `operation` on the group. `code` finds the error
+    /// code in a response, so that the request is retried while the coordinator loads or moves.
+    pub(super) async fn ask<R>(
+        &self,
+        operation: Operation,
+        request: R,
+        code: fn(&R::Response) -> Option<i16>,
+    ) -> Result<R::Response, EngineError>
+    where
+        R: Request<Response: Send + 'static> + Clone + Send + 'static,
+    {
+        self.shared().check(operation, Resource::group(self.id()))?;
+        self.ensure_coordinator().await?;
+        let admin = self.shared().admin_client().await?;
+        let route = Route::Coordinator(self.id().to_owned());
+        let retried =
+            move |it: &R::Response| code(it).filter(|it| is_coordinator_error(*it)).unwrap_or(0);
+        let response = admin.request_with(route, i16::MAX, move |_| request.clone(), retried).await;
+        response.map_err(|error| match error {
+            ClientError::TimedOut | ClientError::Connect { .. } => EngineError::no_coordinator(),
+            error => self.shared().request_error(&error),
+        })
     }
 }
 

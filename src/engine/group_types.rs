@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ShareGroupDescribeRequest,
     consumer_group_describe_response as consumer, share_group_describe_response as share,
 };
-use ottla_coordinator::group::{GroupType, Request, Response, ShareRequest, ShareResponse};
+use ottla_coordinator::group::GroupType;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::messages::streams_group_describe_response as streams;
+use ottla_wire::messages::{
+    StreamsGroupDescribeRequest, streams_group_describe_response as streams,
+};
 
 use super::{EngineError, Group, GroupDescription, GroupMemberDescription};
 
@@ -20,28 +23,46 @@ impl Group {
         if !self.shared().node()?.image.load().supports_group_protocols() {
             return Ok(None);
         }
-        for request in [
-            Request::ConsumerDescribe(self.id().into()),
-            Request::Share(self.id().into(), ShareRequest::Describe),
-            Request::StreamsDescribe(self.id().into()),
-        ] {
-            let (code, group) = match self.call(&request).await? {
-                Response::ConsumerDescribe(it) => (it.error_code, of_consumers(&it)),
-                Response::Share(ShareResponse::Describe(it)) => (it.error_code, of_share(&it)),
-                Response::StreamsDescribe(it) => (it.error_code, of_streams(&it)),
-                _ => return Err(EngineError::unexpected()),
-            };
+        for kind in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
             let absent = [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion];
-            if absent.iter().any(|error| error.code() == code) {
-                continue;
-            }
-            EngineError::check(code, None)?;
+            let group = match self.describe_as(kind).await {
+                Err(error) if absent.contains(&error.code()) => continue,
+                result => result?,
+            };
             for topic in group.members.iter().flat_map(|member| member.assignment.keys()) {
                 self.shared().check(Operation::Describe, Resource::topic(topic))?;
             }
             return Ok(Some(group));
         }
         Ok(None)
+    }
+
+    async fn describe_as(&self, kind: GroupType) -> Result<GroupDescription, EngineError> {
+        use Operation::Describe;
+        let ids = vec![self.wire_id()];
+        let found = match kind {
+            GroupType::Classic => return self.describe_classic().await,
+            GroupType::Consumer => {
+                let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+                let response =
+                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
+                response.await?.groups.first().map(|it| (it.error_code, of_consumers(it)))
+            }
+            GroupType::Share => {
+                let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
+                let response =
+                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
+                response.await?.groups.first().map(|it| (it.error_code, of_share(it)))
+            }
+            GroupType::Streams => {
+                let request = StreamsGroupDescribeRequest::default().with_group_ids(ids);
+                let response =
+                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
+                response.await?.groups.first().map(|it| (it.error_code, of_streams(it)))
+            }
+        };
+        let (code, group) = found.ok_or_else(EngineError::unexpected)?;
+        EngineError::check(code, None).map(|()| group)
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `group`, `member` | committed offsets; consumer group membership |
 //! | `transaction` | appends and offsets that are committed together |
 //! | `admin`, `group_admin`, `log_dirs` | topics and settings; groups; log directories |
+//! | `admin_client` | sends administrative calls as Kafka requests |
 //! | `routing` | in a cluster: reaches leaders and coordinators on other brokers |
 //! | `cluster` | several engines that form a cluster, for tests |
 //! | `clock` | the engine's clock, which tests can advance |
@@ -22,6 +23,7 @@
 //! once the subscribing actor has handled the previous `Delivery`.
 
 mod admin;
+mod admin_client;
 mod append;
 mod batch;
 mod builder;

@@ -2,31 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::list_groups_response::ListedGroup;
-use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
-    OffsetFetchRequest, ShareGroupDescribeRequest,
-};
+use kafka_protocol::messages::OffsetFetchRequest;
 use ottla_client::ClientError;
 use ottla_client::brokers::Brokers;
-use ottla_coordinator::group::{
-    OFFSETS_TOPIC, Request, Response, ShareRequest, ShareResponse, partition_for,
-};
+use ottla_coordinator::group::{OFFSETS_TOPIC, Request, Response, partition_for};
 use ottla_wire::base::{BrokerId, TopicPartition};
-use ottla_wire::messages::StreamsGroupDescribeRequest;
 use uuid::Uuid;
 
 use super::{Router, Target, failed_at};
 use crate::engine::EngineError;
-use crate::engine::group::text;
 
 // The versions that have the same fields and errors as a call to a local coordinator.
 const HEARTBEAT_VERSION: i16 = 4;
 const OFFSETS_VERSION: i16 = 8;
-const DESCRIBE_VERSION: i16 = 6;
-const LIST_VERSION: i16 = 4;
-const DELETE_VERSION: i16 = 2;
 
 impl Router {
     /// Returns a group's partition of the offsets topic, if another broker leads it.
@@ -59,40 +50,36 @@ impl Router {
         }
     }
 
-    /// Lists the groups of all other brokers. Fails if some groups have no coordinator.
-    pub(in crate::engine) async fn list_groups(&self) -> Result<Vec<ListedGroup>, EngineError> {
+    /// Runs `call` with the brokers that coordinate groups. Fails if some groups have no
+    /// coordinator, or get another meanwhile, because the result may then lack them.
+    pub(in crate::engine) async fn at_coordinators<T, F>(
+        &self,
+        call: impl FnOnce(BTreeSet<BrokerId>) -> F,
+    ) -> Result<T, EngineError>
+    where
+        F: Future<Output = Result<T, EngineError>>,
+    {
         let coordinators = self.coordinators()?;
-        let remote = coordinators.iter().filter(|target| !target.leader.is_local);
-        let brokers: BTreeSet<BrokerId> = remote.map(|target| target.leader.broker).collect();
-        let listed = self.call(move |connections| async move {
-            let mut groups = Vec::new();
-            for broker in brokers {
-                let request = ListGroupsRequest::default();
-                let response = connections.call(broker, LIST_VERSION, &request).await;
-                let response = response.map_err(failed_at(broker))?;
-                EngineError::check(response.error_code, None)?;
-                groups.extend(response.groups);
-            }
-            Ok(groups)
-        });
-        let groups = listed.await?;
-        // Groups whose coordinator has moved meanwhile may be missing.
+        let brokers = coordinators.iter().map(Target::broker).collect();
+        let mut changes: FuturesUnordered<_> =
+            coordinators.iter().map(|it| self.leaders.changed(it.id, Some(it.leader))).collect();
+        let result = tokio::select! {
+            biased;
+            result = call(brokers) => result,
+            Some(()) = changes.next() => Err(EngineError::no_coordinator()),
+        };
         let stayed = |target: &Target| self.leaders.of(target.id) == Ok(Some(target.leader));
-        if coordinators.iter().all(stayed) { Ok(groups) } else { Err(no_coordinator()) }
+        if coordinators.iter().all(stayed) { result } else { Err(EngineError::no_coordinator()) }
     }
 
     fn coordinators(&self) -> Result<Vec<Target>, EngineError> {
         let count = self.leaders.image().topic(OFFSETS_TOPIC).map_or(0, |it| it.partitions.len());
         let coordinator = |index| {
             let partition = TopicPartition::new(OFFSETS_TOPIC, index);
-            self.leaders.target(&partition)?.ok_or_else(no_coordinator)
+            self.leaders.target(&partition)?.ok_or_else(EngineError::no_coordinator)
         };
         (0..).take(count).map(coordinator).collect()
     }
-}
-
-fn no_coordinator() -> EngineError {
-    EngineError::Refused { code: ResponseError::CoordinatorNotAvailable, message: None }
 }
 
 /// Sends a coordinator's request as the Kafka request that it stands for.
@@ -116,37 +103,6 @@ async fn send(
                 OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(stable);
             let mut response = connections.call(broker, OFFSETS_VERSION, &request).await?;
             response.groups.pop().map(Response::Fetch)
-        }
-        Request::Describe(group) => {
-            let request = DescribeGroupsRequest::default().with_groups(vec![text(&group).into()]);
-            let mut response = connections.call(broker, DESCRIBE_VERSION, &request).await?;
-            response.groups.pop().map(Response::Describe)
-        }
-        Request::ConsumerDescribe(group) => {
-            let ids = vec![text(&group).into()];
-            let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
-            let mut response = connections.call(broker, 1, &request).await?;
-            response.groups.pop().map(Response::ConsumerDescribe)
-        }
-        Request::Share(group, ShareRequest::Describe) => {
-            let ids = vec![text(&group).into()];
-            let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
-            let mut response = connections.call(broker, 1, &request).await?;
-            response.groups.pop().map(ShareResponse::Describe).map(Response::Share)
-        }
-        Request::StreamsDescribe(group) => {
-            let ids = vec![text(&group).into()];
-            let request = StreamsGroupDescribeRequest::default().with_group_ids(ids);
-            let mut response = connections.call(broker, 0, &request).await?;
-            response.groups.pop().map(Response::StreamsDescribe)
-        }
-        Request::Delete(group) => {
-            let groups = vec![text(&group).into()];
-            let request = DeleteGroupsRequest::default().with_groups_names(groups);
-            let mut response = connections.call(broker, DELETE_VERSION, &request).await?;
-            let error =
-                response.results.pop().map(|it| ResponseError::try_from_code(it.error_code));
-            error.map(|error| Response::Delete(error.map_or(Ok(()), Err)))
         }
         // The engine sends no other request to the coordinator of one group.
         _ => None,
