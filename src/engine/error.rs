@@ -1,6 +1,6 @@
 //! Why a call to the engine failed.
 
-use std::{fmt, io};
+use std::io;
 
 use kafka_protocol::error::ResponseError;
 use ottla_broker::controller::ControllerError;
@@ -25,14 +25,17 @@ use ottla_wire::record::RecordError;
 /// # })
 /// # }
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EngineError {
     /// The engine was stopped, either before the call or before it completed.
+    #[error("the engine has been stopped")]
     Stopped,
     /// The memory budget for in-flight requests is exhausted.
+    #[error("the engine's memory budget for requests is exhausted")]
     Busy,
     /// The batch exceeds the maximum request size (`socket.request.max.bytes`).
+    #[error("a batch of {bytes} bytes exceeds socket.request.max.bytes, {limit}")]
     TooLarge {
         /// The size of the batch in bytes.
         bytes: usize,
@@ -40,8 +43,10 @@ pub enum EngineError {
         limit: usize,
     },
     /// The partition rejected the call or is unavailable.
-    Partition(PartitionError),
+    #[error("{0}")]
+    Partition(#[from] PartitionError),
     /// The records were rejected.
+    #[error("{}", explain(*.code, .message.as_deref(), "the records were rejected: "))]
     Records {
         /// The Kafka error code.
         code: ResponseError,
@@ -52,6 +57,7 @@ pub enum EngineError {
     },
     /// The controller, a group coordinator or another broker rejected the call, or could not be
     /// reached.
+    #[error("{}", explain(*.code, .message.as_deref(), ""))]
     Refused {
         /// The Kafka error code.
         code: ResponseError,
@@ -59,14 +65,21 @@ pub enum EngineError {
         message: Option<String>,
     },
     /// The engine uses the system clocks, which cannot be advanced.
+    #[error(
+        "the engine uses the system clock, which cannot be advanced; build it with a held clock, \
+         or use an ephemeral engine"
+    )]
     ClockNotHeld,
     /// The data read is not a valid record batch.
-    Unreadable(RecordError),
+    #[error("{0}")]
+    Unreadable(#[from] RecordError),
     /// The segment's file could not be read.
+    #[error("the log could not be read: {0}")]
     Disk(io::ErrorKind),
     /// A conditional append found that the partition does not end at the expected offset. Nothing
     /// was written.
     #[non_exhaustive]
+    #[error("the partition ends at offset {end}, not at {expected}")]
     OffsetMismatch {
         /// The offset that the caller expected.
         expected: Offset,
@@ -76,6 +89,7 @@ pub enum EngineError {
     /// A transaction may or may not be committed. Once a new producer with the same id has started,
     /// the log and the committed offsets show which.
     #[non_exhaustive]
+    #[error("the transaction may or may not be committed: {code}")]
     CommitUnknown {
         /// The Kafka error code of the last attempt.
         code: ResponseError,
@@ -134,48 +148,11 @@ impl EngineError {
     }
 }
 
-impl fmt::Display for EngineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stopped => f.write_str("the engine has been stopped"),
-            Self::Busy => f.write_str("the engine's memory budget for requests is exhausted"),
-            Self::TooLarge { bytes, limit } => {
-                write!(f, "a batch of {bytes} bytes exceeds socket.request.max.bytes, {limit}")
-            }
-            Self::Partition(refusal) => refusal.fmt(f),
-            Self::Records { code, message: Some(text), .. }
-            | Self::Refused { code, message: Some(text) } => write!(f, "{text} ({code})"),
-            Self::Records { code, .. } => write!(f, "the records were rejected: {code}"),
-            Self::Refused { code, .. } => code.fmt(f),
-            Self::ClockNotHeld => f.write_str(
-                "the engine uses the system clock, which cannot be advanced; build it with a \
-                 held clock, or use an ephemeral engine",
-            ),
-            Self::Unreadable(error) => error.fmt(f),
-            Self::Disk(kind) => write!(f, "the log could not be read: {kind}"),
-            Self::OffsetMismatch { expected, end } => {
-                write!(f, "the partition ends at offset {end}, not at {expected}")
-            }
-            Self::CommitUnknown { code } => {
-                write!(f, "the transaction may or may not be committed: {code}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for EngineError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Partition(refusal) => Some(refusal),
-            Self::Unreadable(error) => Some(error),
-            _ => None,
-        }
-    }
-}
-
-impl From<PartitionError> for EngineError {
-    fn from(refusal: PartitionError) -> Self {
-        Self::Partition(refusal)
+/// Formats an error code with the broker's message, or else after `prefix`.
+fn explain(code: ResponseError, message: Option<&str>, prefix: &str) -> String {
+    match message {
+        Some(text) => format!("{text} ({code})"),
+        None => format!("{prefix}{code}"),
     }
 }
 
@@ -198,12 +175,6 @@ impl From<ControllerError> for EngineError {
 impl From<ottla_metadata::ApiError> for EngineError {
     fn from(refusal: ottla_metadata::ApiError) -> Self {
         Self::Refused { code: refusal.code, message: refusal.message }
-    }
-}
-
-impl From<RecordError> for EngineError {
-    fn from(error: RecordError) -> Self {
-        Self::Unreadable(error)
     }
 }
 

@@ -2,7 +2,6 @@
 //! has processed the previous batch.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,24 +148,15 @@ pub enum StartAt {
 /// # })
 /// # }
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubscriptionEnd {
     /// The subscriber actor has stopped or panicked.
+    #[error("the subscriber is gone")]
     SubscriberGone,
     /// The log cannot be read, or the engine has been stopped.
+    #[error("{0}")]
     Failed(EngineError),
 }
-
-impl fmt::Display for SubscriptionEnd {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SubscriberGone => f.write_str("the subscriber is gone"),
-            Self::Failed(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for SubscriptionEnd {}
 
 /// The offset at which each partition's next delivery starts.
 type Positions = Arc<Mutex<BTreeMap<i32, Offset>>>;

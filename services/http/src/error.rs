@@ -1,6 +1,6 @@
 //! The error of every route, in the form that Confluent's servers and Kafka Connect share.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
 use actix_web::error::BlockingError;
 use actix_web::http::StatusCode;
@@ -16,7 +16,8 @@ use utoipa::ToSchema;
 pub type ApiResult<T> = Result<T, ApiError>;
 
 /// Why a request failed.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema, thiserror::Error)]
+#[error("{message}")]
 pub struct ApiError {
     /// The HTTP status, which two more digits may follow.
     pub error_code: u32,
@@ -66,14 +67,6 @@ impl ApiError {
         Self::new(self.error_code, format_args!("{place}: {self}"))
     }
 }
-
-impl Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for ApiError {}
 
 impl ResponseError for ApiError {
     fn status_code(&self) -> StatusCode {

@@ -1,41 +1,56 @@
 //! Errors of Ottla's own commands, and their exit codes.
 
-use std::fmt;
 use std::process::ExitCode;
 
 use ottla_benches::BenchError;
 use ottla_broker::broker::StartError;
 
 /// The reason a command failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's comment covers its fields")]
 pub enum Failure {
     /// A setting is invalid.
+    #[error("{0}")]
     Settings(ottla_config::LoadError),
     /// RUST_LOG or `ottla.log.level` is not a valid log filter.
+    #[error(
+        "Invalid value {value} for {place}: {reason}; use error, warn, info, debug, trace, or \
+         directives such as info,ottla::group=debug"
+    )]
     LogLevel { place: &'static str, value: String, reason: String },
     /// The broker failed to start. `hints` adds context: where relative directories resolve to, and
     /// which source set the offending key.
+    #[error("{error}{}", .hints.iter().flat_map(|hint| [" (", hint, ")"]).collect::<String>())]
     Start { error: StartError, hints: Vec<String> },
     /// Dynamic settings could not be reset.
+    #[error("cannot reset the settings: {0}")]
     Reset(String),
     /// A benchmark produced no result.
+    #[error("{0}")]
     Bench(BenchError),
     /// The local broker cannot be found or stopped, or its files cannot be read.
+    #[error("{0}")]
     LocalBroker(String),
     /// A request about connectors failed.
+    #[error("{0}")]
     Connector(String),
     /// The contexts file is unusable or lacks the requested context.
+    #[error("{0}")]
     Context(String),
     /// The broker hit a fatal error and should be restarted by its process manager.
+    #[error("{why}; see the errors above")]
     Fatal { why: String },
     /// No broker responds.
+    #[error("{0}")]
     Client(ottla_client::ClientError),
     /// An interactive display was requested, but stdout is not a terminal.
+    #[error("standard output is not a terminal: use --once or --output json, or run in a terminal")]
     NoTerminal,
     /// A terminal operation failed.
+    #[error("cannot use the terminal: {0}")]
     Terminal(std::io::Error),
     /// A file or the terminal could not be written.
+    #[error("cannot write {what}: {source}")]
     Write { what: String, source: std::io::Error },
 }
 
@@ -55,36 +70,6 @@ impl Failure {
             | Self::LocalBroker(_)
             | Self::Reset(_)
             | Self::Write { .. } => ExitCode::FAILURE,
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Settings(error) => error.fmt(f),
-            Self::LogLevel { place, value, reason } => write!(
-                f,
-                "Invalid value {value} for {place}: {reason}; use error, warn, info, debug, trace, \
-                 or directives such as info,ottla::group=debug"
-            ),
-            Self::Start { error, hints } => {
-                error.fmt(f)?;
-                hints.iter().try_for_each(|known| write!(f, " ({known})"))
-            }
-            Self::Bench(error) => error.fmt(f),
-            Self::Connector(reason) | Self::Context(reason) | Self::LocalBroker(reason) => {
-                f.write_str(reason)
-            }
-            Self::Fatal { why } => write!(f, "{why}; see the errors above"),
-            Self::Reset(reason) => write!(f, "cannot reset the settings: {reason}"),
-            Self::Client(error) => error.fmt(f),
-            Self::NoTerminal => f.write_str(
-                "standard output is not a terminal: use --once or --output json, or run in a \
-                 terminal",
-            ),
-            Self::Terminal(source) => write!(f, "cannot use the terminal: {source}"),
-            Self::Write { what, source } => write!(f, "cannot write {what}: {source}"),
         }
     }
 }

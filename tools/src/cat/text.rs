@@ -1,8 +1,6 @@
 //! kcat's text syntaxes: delimiters (`-D`, `-K`), format strings (`-f`) and the letters that unpack
 //! binary keys and values (`-s`).
 
-use std::fmt;
-
 /// The printable fields of a consumed record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message<'a> {
@@ -19,44 +17,31 @@ pub(super) struct Message<'a> {
 }
 
 /// An invalid delimiter, format or unpack specification, or a message that cannot be printed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TextError {
     /// `%` at the end of a format.
+    #[error("-f ends with a single %")]
     EmptyFormatter,
     /// An unknown letter after `%`.
+    #[error("-f: unknown format %{0}")]
     Formatter(char),
     /// `\x` without a number.
+    #[error("{0}: \\x must be followed by two hexadecimal digits")]
     Hex(String),
     /// An empty `-s` argument (the letters that say how to unpack a binary key or value).
+    #[error("-s: empty format for the {0}")]
     EmptyPack(&'static str),
     /// An unknown letter in the `-s` argument, which says how to unpack a binary key or value.
+    #[error("-s: unknown format letter '{0}' ({1})")]
     PackToken(char, &'static str),
     /// The key or value has fewer bytes left than the next letter of the `-s` unpack specification
     /// needs.
+    #[error("{what} is too short: {token} takes {needed} bytes, {left} are left")]
     Truncated { what: &'static str, needed: usize, token: char, left: usize },
     /// Bytes remain in the key or value where `$` in the `-s` unpack specification requires its
     /// end.
+    #[error("{what} is too long: {left} bytes are left over")]
     NotAtEnd { what: &'static str, left: usize },
-}
-
-impl fmt::Display for TextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EmptyFormatter => f.write_str("-f ends with a single %"),
-            Self::Formatter(letter) => write!(f, "-f: unknown format %{letter}"),
-            Self::Hex(text) => write!(f, "{text}: \\x must be followed by two hexadecimal digits"),
-            Self::EmptyPack(what) => write!(f, "-s: empty format for the {what}"),
-            Self::PackToken(token, what) => {
-                write!(f, "-s: unknown format letter '{token}' ({what})")
-            }
-            Self::Truncated { what, needed, token, left } => {
-                write!(f, "{what} is too short: {token} takes {needed} bytes, {left} are left")
-            }
-            Self::NotAtEnd { what, left } => {
-                write!(f, "{what} is too long: {left} bytes are left over")
-            }
-        }
-    }
 }
 
 /// Parses a delimiter, in which `\n`, `\t` and `\xNN` stand for bytes.

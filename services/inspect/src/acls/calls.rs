@@ -12,13 +12,10 @@ use ottla_client::{Admin, Route};
 use ottla_metadata::acl::{Acl, AclFilter, Operation, Permission, ResourceKind};
 
 use crate::Error;
+use crate::groups::text;
 
 /// The code that matches every value in a filter.
 const ANY: i8 = 1;
-
-pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
-}
 
 fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Error> {
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };

@@ -10,8 +10,9 @@ use ottla_metadata::ResourceType;
 use ottla_metadata::acl::{Acl, AclFilter, Authorizer, PatternFilter, PatternType, Permission};
 use ottla_wire::base::BrokerId;
 
-use super::calls::{describe_if_enabled, text};
+use super::calls::describe_if_enabled;
 use crate::Error;
+use crate::groups::text;
 
 /// The setting that lists the principals with all rights.
 pub const SUPER_USERS: &str = "super.users";

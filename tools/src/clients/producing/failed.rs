@@ -1,13 +1,12 @@
 //! A failed delivery, with the exception name that Kafka's producer uses for the error.
 
-use std::fmt;
-
 use ottla_client::ProduceError;
 
 use crate::kit::exception;
 
 /// The reason a record was not written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", exception::with_class(.message, .class))]
 pub(crate) struct DeliveryError {
     /// The class name of Kafka's exception.
     pub(crate) class: String,
@@ -29,12 +28,6 @@ impl DeliveryError {
             ProduceError::Closed => "org.apache.kafka.common.KafkaException".to_owned(),
         };
         Self { class, message: error.to_string() }
-    }
-}
-
-impl fmt::Display for DeliveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&exception::with_class(&self.message, &self.class))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Kafka's message formatters.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::io::Write;
 
 use ottla_client::ConsumerRecord;
@@ -24,14 +24,9 @@ const PACKAGES: [&str; 4] = [
 const BYTE_ARRAY_DESERIALIZER: &str = "org.apache.kafka.common.serialization.ByteArrayDeserializer";
 
 /// A record could not be formatted because it is not what the formatter expects.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(super) struct FormatError(pub(super) String);
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Formats a record as a line of output.
 #[derive(Clone, Debug)]

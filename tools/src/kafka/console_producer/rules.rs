@@ -7,7 +7,6 @@
 //! Lines are handled as bytes, so invalid UTF-8 reaches the log unchanged.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::Bytes;
 use ottla_wire::record::Header;
@@ -34,36 +33,21 @@ pub(super) struct Parts {
 }
 
 /// An invalid reader configuration or input line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RuleError {
     /// Two properties that must differ are equal.
+    #[error("{0} and {1} must differ")]
     Equal(&'static str, &'static str),
     /// A line without one of its separators.
+    #[error("line {line} has no {what}: '{text}'")]
     Missing { what: &'static str, line: u64, text: String },
     /// A header without its separator.
+    #[error("line {line} has no headers.key.separator in '{pair}'")]
     Header { line: u64, pair: String },
     /// A header without a key.
+    #[error("a header key cannot be null, but '{marker}' is the null.marker")]
     NullKey { marker: String },
 }
-
-impl fmt::Display for RuleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Equal(one, other) => write!(f, "{one} and {other} must differ"),
-            Self::Missing { what, line, text } => {
-                write!(f, "line {line} has no {what}: '{text}'")
-            }
-            Self::Header { line, pair } => {
-                write!(f, "line {line} has no headers.key.separator in '{pair}'")
-            }
-            Self::NullKey { marker } => {
-                write!(f, "a header key cannot be null, but '{marker}' is the null.marker")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RuleError {}
 
 impl Rules {
     /// Builds the rules from properties. Unknown keys are ignored, as in Kafka.
