@@ -12,6 +12,7 @@ pub mod internal;
 pub mod lag;
 pub mod probe;
 pub mod queues;
+pub mod resets;
 pub mod sample;
 pub mod share_offsets;
 pub mod spread;

@@ -11,6 +11,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientConfig, Route};
+use ottla_inspect::resets::{LookupError, look_up};
 use ottla_wire::base::TopicPartition;
 
 use super::Stop;
@@ -79,13 +80,11 @@ pub(crate) async fn offsets(
     partitions: &[TopicPartition],
     which: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
-    let wanted = partitions.iter().map(|at| (at.clone(), which)).collect();
-    let mut offsets = BTreeMap::new();
-    for (at, found) in admin.offsets(&wanted).await? {
-        let found = found.map_err(|error| Stop::error(format!("{at}: {error}")))?;
-        offsets.extend(found.map(|found| (at, found.offset.0)));
-    }
-    Ok(offsets)
+    let found = look_up(admin, partitions.iter().map(|at| (at, which))).await;
+    found.map_err(|LookupError { partition, error }| match partition {
+        Some(at) => Stop::error(format!("{at}: {error}")),
+        None => error.into(),
+    })
 }
 
 /// Makes a path absolute like Java's `getAbsolutePath`, without resolving symlinks.

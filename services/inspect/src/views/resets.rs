@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use super::topics::partitions_of;
 use super::{Int64, Viewer, all_accepted};
 use crate::groups::{GroupType, type_of};
+use crate::resets::{self, Target};
 use crate::{Error, share_offsets};
 
 /// Which offsets to move, and where.
@@ -68,28 +69,22 @@ impl Viewer {
             _ => self.admin.group_offsets(group).await?,
         };
         let partitions = self.reset_scope(request, &committed).await?;
-        let starts = self.required_offsets(&partitions, OffsetSpec::Earliest).await?;
-        let ends = self.required_offsets(&partitions, OffsetSpec::Latest).await?;
-        let mut timed = BTreeMap::new();
-        if let ResetTarget::Timestamp(Int64(ms)) = request.to {
-            // Negative timestamps have other meanings in ListOffsets.
-            timed = self.required_offsets(&partitions, OffsetSpec::At(ms.max(0))).await?;
-        }
-        let offsets = partitions.iter().filter_map(|at| {
-            let (start, end, current) = (*starts.get(at)?, *ends.get(at)?, committed.get(at));
-            let wanted = match request.to {
-                ResetTarget::Earliest => start,
-                ResetTarget::Latest => end,
-                ResetTarget::Offset(offset) => offset.0,
-                ResetTarget::Shift(by) => current?.0.saturating_add(by.0),
-                ResetTarget::Timestamp(_) => timed.get(at).copied().unwrap_or(end),
+        let targets = partitions.into_iter().filter_map(|at| {
+            let target = match request.to {
+                ResetTarget::Earliest => Target::Earliest,
+                ResetTarget::Latest => Target::Latest,
+                ResetTarget::Offset(offset) => Target::Offset(offset.0),
+                ResetTarget::Shift(by) => Target::shifted(*committed.get(&at)?, by.0),
+                ResetTarget::Timestamp(ms) => Target::Timestamp(ms.0),
             };
-            Some(NewOffset {
-                topic: at.topic.to_string(),
-                partition: at.partition,
-                offset: Int64(wanted.max(start).min(end)),
-                current: current.map(Int64::from),
-            })
+            Some((at, target))
+        });
+        let planned = resets::plan(&self.admin, targets.collect()).await?;
+        let offsets = planned.iter().map(|it| NewOffset {
+            topic: it.partition.topic.to_string(),
+            partition: it.partition.partition,
+            offset: Int64(it.offset),
+            current: committed.get(&it.partition).map(Int64::from),
         });
         Ok(NewOffsets { offsets: offsets.collect() })
     }
@@ -109,7 +104,7 @@ impl Viewer {
             each.map(|it| (TopicPartition::new(&*it.topic, it.partition), Offset(it.offset.0)));
         let offsets: BTreeMap<_, _> = each.collect();
         // The commit would retry a partition that does not exist, and change the others.
-        self.required_offsets(&Vec::from_iter(offsets.keys().cloned()), OffsetSpec::Latest).await?;
+        resets::look_up(&self.admin, offsets.keys().map(|at| (at, OffsetSpec::Latest))).await?;
         if found.is_ok_and(|it| type_of(&it) == GroupType::Share) {
             return all_accepted(share_offsets::alter(&self.admin, group, &offsets).await??);
         }
@@ -138,19 +133,5 @@ impl Viewer {
         }
         all.sort_unstable();
         Ok(all)
-    }
-
-    /// Looks up offsets, and fails if any leader does not respond.
-    async fn required_offsets(
-        &self,
-        partitions: &[TopicPartition],
-        which: OffsetSpec,
-    ) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let wanted = partitions.iter().map(|at| (at.clone(), which)).collect();
-        let mut offsets = BTreeMap::new();
-        for (at, found) in self.admin.offsets(&wanted).await? {
-            offsets.extend(found?.map(|it| (at, it.offset.0)));
-        }
-        Ok(offsets)
     }
 }

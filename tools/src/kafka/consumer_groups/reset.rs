@@ -8,6 +8,7 @@ use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError};
 use ottla_config::read_text;
 use ottla_inspect::now_ms;
+use ottla_inspect::resets::{self, Adjustment, LookupError, Planned, Target};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::json;
 
@@ -153,8 +154,8 @@ pub(crate) struct GroupReset<'a> {
     pub(crate) file: Option<&'a PlanFile<'a>>,
 }
 
-/// The requested offsets, before they are clamped to the log's range.
-type Requested = Vec<NewOffset>;
+/// Where to move each partition.
+type Targets = Vec<(TopicPartition, Target)>;
 
 impl GroupReset<'_> {
     /// Computes the new offsets, in the order that Kafka's tool prints them.
@@ -246,19 +247,19 @@ impl GroupReset<'_> {
         out: &mut Out,
     ) -> Result<Vec<NewOffset>, ActionError> {
         let given = self.given;
+        let all_to = |target| partitions.iter().map(|at| (at.clone(), target)).collect();
         if let Some(offset) = self.numbers.to_offset {
-            let all = partitions.into_iter().map(|partition| (partition, offset));
-            return self.in_range(all.collect()).await;
+            return self.resolve(all_to(Target::Offset(offset)), out).await;
         }
         if given.has("to-earliest") {
-            return self.all_at(&partitions, OffsetSpec::Earliest).await;
+            return self.resolve(all_to(Target::Earliest), out).await;
         }
         if given.has("to-latest") {
-            return self.all_at(&partitions, OffsetSpec::Latest).await;
+            return self.resolve(all_to(Target::Latest), out).await;
         }
         if let Some(by) = self.numbers.shift_by {
             let committed = self.committed().await?;
-            return self.in_range(shifted(partitions, &committed, by)?).await;
+            return self.resolve(shifted(partitions, &committed, by)?, out).await;
         }
         if let Some(date) = given.value("to-datetime")? {
             let people = |why| match given.is_native() {
@@ -295,7 +296,9 @@ impl GroupReset<'_> {
         out: &mut Out,
     ) -> Result<Vec<NewOffset>, ActionError> {
         if let Some((_, requested)) = file.plan.iter().find(|(group, _)| group == self.group) {
-            return self.in_range(requested.clone()).await;
+            let targets =
+                requested.iter().map(|(at, offset)| (at.clone(), Target::Offset(*offset)));
+            return self.resolve(targets.collect(), out).await;
         }
         let why = format!("{} says nothing of group {}", file.path, self.group);
         // For `ottla` commands, a group that is named with `--group` but missing from the file
@@ -318,23 +321,8 @@ impl GroupReset<'_> {
         time: i64,
         out: &mut Out,
     ) -> Result<Vec<NewOffset>, ActionError> {
-        let mut planned = Vec::new();
-        let mut late = Vec::new();
-        let found = self.listed(&partitions, OffsetSpec::At(time)).await?;
-        for partition in hash_order(16, partitions, partition_hash) {
-            match found.get(&partition).copied().flatten() {
-                Some(offset) => planned.push((partition, offset)),
-                None => late.push(partition),
-            }
-        }
-        for partition in &late {
-            let (index, topic) = (partition.partition, &partition.topic);
-            out.line(format!(
-                "\nWarn: partition {index} of {topic} has no record so late: reset to its end"
-            ))?;
-        }
-        planned.extend(self.all_at(&late, OffsetSpec::Latest).await?);
-        Ok(planned)
+        let partitions = hash_order(16, partitions, partition_hash).into_iter();
+        self.resolve(partitions.map(|at| (at, Target::Timestamp(time))).collect(), out).await
     }
 
     /// Looks up the same `OffsetSpec` in every partition.
@@ -343,48 +331,36 @@ impl GroupReset<'_> {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<Vec<NewOffset>, ActionError> {
-        let found = self.listed(partitions, spec).await?;
-        let offset = |partition: &TopicPartition| found.get(partition).copied().flatten();
-        Ok(partitions.iter().map(|p| (p.clone(), offset(p).unwrap_or(-1))).collect())
+        let found = resets::look_up(self.admin, partitions.iter().map(|at| (at, spec))).await;
+        let found = found.map_err(|failed| unlisted(&failed, self.file))?;
+        Ok(partitions.iter().map(|at| (at.clone(), found.get(at).copied().unwrap_or(-1))).collect())
     }
 
-    async fn listed(
+    /// Finds the offsets of the targets, and warns of those that are outside their logs.
+    async fn resolve(
         &self,
-        partitions: &[TopicPartition],
-        spec: OffsetSpec,
-    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ActionError> {
-        let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        let found = self.admin.offsets(&wanted).await;
-        let found = found.map_err(|error| ActionError::of(&error))?;
-        let mut listed = BTreeMap::new();
-        for (partition, result) in found {
-            let offset = result.map_err(|error| unlisted(&partition, &error, self.file))?;
-            listed.insert(partition, offset.map(|found| found.offset.0));
+        targets: Targets,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, ActionError> {
+        let planned = resets::plan(self.admin, targets).await;
+        let mut planned = planned.map_err(|failed| unlisted(&failed, self.file))?;
+        // Kafka's tool adds these last, which shows in the order of its output.
+        planned.sort_by_key(|it| it.adjustment == Some(Adjustment::NoLaterRecord));
+        for Planned { partition, offset, adjustment } in &planned {
+            let warn = |wanted, place| {
+                eprintln!("WARN {partition}: {wanted} is {place} {offset}, which is used instead");
+            };
+            match *adjustment {
+                None => {}
+                Some(Adjustment::BeforeStart(wanted)) => warn(wanted, "before the earliest offset"),
+                Some(Adjustment::BeyondEnd(wanted)) => warn(wanted, "beyond the latest offset"),
+                Some(Adjustment::NoLaterRecord) => out.line(format!(
+                    "\nWarn: partition {} of {} has no record so late: reset to its end",
+                    partition.partition, partition.topic
+                ))?,
+            }
         }
-        Ok(listed)
-    }
-
-    /// Clamps the requested offsets to each log's range.
-    async fn in_range(&self, requested: Requested) -> Result<Vec<NewOffset>, ActionError> {
-        let partitions: Vec<TopicPartition> =
-            requested.iter().map(|(partition, _)| partition.clone()).collect();
-        let starts = self.listed(&partitions, OffsetSpec::Earliest).await?;
-        let ends = self.listed(&partitions, OffsetSpec::Latest).await?;
-        let range = |partition: &TopicPartition| {
-            let known =
-                |all: &BTreeMap<TopicPartition, Option<i64>>| all.get(partition).copied()?;
-            LogRange { start: known(&starts), end: known(&ends) }
-        };
-        Ok(requested
-            .into_iter()
-            .map(|(partition, offset)| {
-                let (offset, warning) = clamped(&partition, offset, range(&partition));
-                if let Some(warning) = warning {
-                    eprintln!("WARN {warning}");
-                }
-                (partition, offset)
-            })
-            .collect())
+        Ok(planned.into_iter().map(|it| (it.partition, it.offset)).collect())
     }
 
     async fn committed(&self) -> Result<BTreeMap<TopicPartition, Offset>, ActionError> {
@@ -399,14 +375,11 @@ fn undescribed(topic: &str, error: ResponseError) -> ActionError {
 }
 
 /// Builds the error for a partition whose offset could not be listed.
-fn unlisted(
-    partition: &TopicPartition,
-    error: &ClientError,
-    file: Option<&PlanFile<'_>>,
-) -> ActionError {
-    if *error != ClientError::Refused(ResponseError::UnknownTopicOrPartition) {
-        return ActionError::of(error);
-    }
+fn unlisted(failed: &LookupError, file: Option<&PlanFile<'_>>) -> ActionError {
+    let is_unknown = failed.error == ClientError::Refused(ResponseError::UnknownTopicOrPartition);
+    let Some(partition) = failed.partition.as_ref().filter(|_| is_unknown) else {
+        return ActionError::of(&failed.error);
+    };
     let place = file.and_then(|file| {
         Some(format!("{}, line {}: ", file.path, plan_file::line_of(&file.text, partition)?))
     });
@@ -419,9 +392,9 @@ fn shifted(
     partitions: Vec<TopicPartition>,
     committed: &BTreeMap<TopicPartition, Offset>,
     by: i64,
-) -> Result<Requested, ActionError> {
+) -> Result<Targets, ActionError> {
     let each = partitions.into_iter().map(|partition| match committed.get(&partition) {
-        Some(offset) => Ok((partition, offset.0.saturating_add(by))),
+        Some(offset) => Ok((partition, Target::shifted(*offset, by))),
         None => Err(ActionError::Usage(format!(
             "--shift-by: nothing is committed for {partition}, so nothing can be shifted"
         ))),
@@ -429,49 +402,18 @@ fn shifted(
     each.collect()
 }
 
-/// A log's start and end offsets, where they are known.
-#[derive(Clone, Copy, Default)]
-struct LogRange {
-    start: Option<i64>,
-    end: Option<i64>,
-}
-
-/// Clamps an offset to the log's range. Also returns a warning if it was out of range.
-fn clamped(partition: &TopicPartition, offset: i64, range: LogRange) -> (i64, Option<String>) {
-    let moved = |to: i64, than: &str| {
-        let warning = format!("{partition}: {offset} is {than} {to}, which is used instead");
-        (to, Some(warning))
-    };
-    match (range.start, range.end) {
-        (_, Some(end)) if offset > end => moved(end, "beyond the latest offset"),
-        (Some(start), _) if offset < start => moved(start, "before the earliest offset"),
-        _ => (offset, None),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn offsets_stay_within_the_log() {
-        let at = TopicPartition::new("t", 1);
-        let range = LogRange { start: Some(5), end: Some(9) };
-        assert_eq!(clamped(&at, 7, range), (7, None));
-        assert_eq!(clamped(&at, 9, range), (9, None));
-        let (offset, warning) = clamped(&at, 10, range);
-        assert_eq!(offset, 9);
-        let wanted = "t-1: 10 is beyond the latest offset 9, which is used instead";
-        assert_eq!(warning.as_deref(), Some(wanted));
-        assert_eq!(clamped(&at, -3, range).0, 5);
-        assert_eq!(clamped(&at, -3, LogRange::default()), (-3, None));
-    }
-
-    #[test]
     fn only_committed_offsets_can_be_shifted() {
         let (t, u) = (TopicPartition::new("t", 0), TopicPartition::new("u", 0));
         let committed = BTreeMap::from([(t.clone(), Offset(10))]);
-        assert_eq!(shifted(vec![t.clone()], &committed, -4), Ok(vec![(t.clone(), 6)]));
+        assert_eq!(
+            shifted(vec![t.clone()], &committed, -4),
+            Ok(vec![(t.clone(), Target::Offset(6))])
+        );
         let Err(ActionError::Usage(message)) = shifted(vec![t, u], &committed, 1) else {
             panic!("u has no offset")
         };
