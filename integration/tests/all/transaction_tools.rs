@@ -194,8 +194,8 @@ fn an_idle_group_has_no_lag_behind_markers_aborted_records_and_open_transactions
 }
 
 #[test]
-fn commands_name_the_transaction_that_holds_records_back() {
-    let mut cluster = Observed::start_with(1, &unverified());
+fn commands_and_console_name_the_transaction_that_holds_records_back() {
+    let mut cluster = Observed::start_with(1, &unverified().with_http());
     let address = cluster.nodes.node(1).bootstrap();
     cluster.succeed("topics create t", "");
     cluster.succeed("groups g --reset-offsets --topic t --to-earliest --execute", "");
@@ -205,6 +205,10 @@ fn commands_name_the_transaction_that_holds_records_back() {
         ["groups", "groups describe g", "top --once --interval 0.05", "consume t --timeout-ms 1"]
     {
         wait_for_line("3 held back by billing-1", || command_output(words, &address));
+    }
+    let http = cluster.nodes.node(1).http();
+    for path in ["/api/groups", "/api/groups/g", "/api/topics/t"] {
+        wait_for_line("3 held back by billing-1", || http.get(path).ok().to_string());
     }
     let skipped = command_output("transactions --abort", &address);
     assert!(skipped.contains("not aborted") && skipped.contains("it is running"), "{skipped}");

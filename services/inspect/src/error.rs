@@ -26,6 +26,16 @@ pub enum Error {
     Unavailable(String),
 }
 
+impl Error {
+    /// An error with this message that keeps a broker's error code, which decides the HTTP status.
+    pub(crate) fn reworded(cause: &ClientError, message: String) -> Self {
+        match *cause {
+            ClientError::Refused(error) => Refusal { error, message: Some(message) }.into(),
+            _ => Self::Unavailable(message),
+        }
+    }
+}
+
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         Self::Client(error)

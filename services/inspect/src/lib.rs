@@ -1,5 +1,5 @@
-//! Read models of a cluster, shared by the commands, `top`, `doctor` and the HTTP API. Everything
-//! here asks through an admin client, and so sees and changes only what that client may.
+//! The read models and actions that the commands, `top`, `doctor` and the HTTP API share.
+//! Everything here asks through a client, and so sees and changes only what that client may.
 //!
 //! Internal to Ottla: this crate has no stable API.
 
@@ -12,6 +12,7 @@ pub mod internal;
 pub mod lag;
 pub mod probe;
 pub mod queues;
+pub mod redrive;
 pub mod resets;
 pub mod sample;
 pub mod share_offsets;

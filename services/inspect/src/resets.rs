@@ -59,7 +59,10 @@ pub struct LookupError {
 
 impl From<LookupError> for crate::Error {
     fn from(failed: LookupError) -> Self {
-        failed.error.into()
+        match failed.partition {
+            Some(at) => Self::reworded(&failed.error, format!("{at}: {}", failed.error)),
+            None => failed.error.into(),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientConfig, Route};
-use ottla_inspect::resets::{LookupError, look_up};
+use ottla_inspect::resets::look_up;
 use ottla_wire::base::TopicPartition;
 
 use super::Stop;
@@ -81,10 +81,7 @@ pub(crate) async fn offsets(
     which: OffsetSpec,
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
     let found = look_up(admin, partitions.iter().map(|at| (at, which))).await;
-    found.map_err(|LookupError { partition, error }| match partition {
-        Some(at) => Stop::error(format!("{at}: {error}")),
-        None => error.into(),
-    })
+    Ok(found.map_err(ottla_inspect::Error::from)?)
 }
 
 /// Makes a path absolute like Java's `getAbsolutePath`, without resolving symlinks.

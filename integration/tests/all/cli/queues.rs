@@ -13,6 +13,7 @@ const CREATE_DLQ: &str = "topics create dlq.jobs --config errors.deadletterqueue
 /// A broker whose topic `jobs` holds the values `a`, `b` and `c`, each with a key and a header.
 fn with_jobs() -> Fixture {
     let options = OttlaOptions::default()
+        .with_http()
         .set("offsets.topic.num.partitions", 1)
         .set("transaction.state.log.num.partitions", 1)
         .set("share.coordinator.state.topic.num.partitions", 1);
@@ -92,6 +93,26 @@ fn a_redrive_passes_a_deleted_record_only_on_request() {
     assert_eq!([&done["redriven"], &done["missing"]], [2, 1]);
     assert_eq!(consume(&fixture, "workers", "--max-messages 2"), "b\nc\n");
     await_queue(&fixture, "workers", 0, 0);
+}
+
+#[test]
+fn a_redrive_over_http_shares_its_position_with_the_command() {
+    let fixture = with_jobs();
+    let http = fixture.broker.http();
+    let redrive = |body| http.post("/api/groups/workers/redrive", &body);
+    fixture.out(CREATE_DLQ, "");
+    assert_eq!(redrive(json!({})).status, 400);
+    configure(&fixture, "workers", false);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    assert_eq!(redrive(json!({"to": "dlq.jobs"})).status, 400);
+    assert_eq!(redrive(json!({"to": "absent"})).status, 404);
+    assert_eq!(redrive(json!({"sources": ["other"]})).status, 409);
+    assert_eq!(redrive(json!({"dry_run": true})).ok()["topics"], json!({"jobs": 3}));
+    assert_eq!(redrive(json!({"max_records": 2})).ok()["topics"], json!({"jobs": 2}));
+    assert_eq!(fixture.json("redrive workers")["redriven"], 1);
+    assert_eq!(redrive(json!({})).ok()["topics"], json!({}));
+    assert_eq!(consume(&fixture, "workers", "--max-messages 3"), "a\nb\nc\n");
 }
 
 #[test]

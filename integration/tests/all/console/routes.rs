@@ -51,6 +51,10 @@ fn lists_and_history_cover_only_what_the_caller_may_describe() {
     }
     let age = |user: &Http| user.get("/api/groups/ours").ok()["lag_seconds"].as_f64();
     assert!(age(&admin) > Some(1e9) && age(&alice).is_none(), "timestamps need Read");
+    for dry_run in [true, false] {
+        let request = json!({"from": "open", "dry_run": dry_run});
+        assert_eq!(alice.post("/api/groups/ours/redrive", &request).status, 403);
+    }
 }
 
 #[test]

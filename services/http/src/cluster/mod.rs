@@ -4,6 +4,7 @@
 mod brokers;
 mod groups;
 mod history;
+mod redrive;
 mod security;
 mod topics;
 
@@ -25,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
         brokers::routes(),
         groups::routes(),
         history::routes(),
+        redrive::routes(),
         security::routes(),
         topics::routes(),
     ];

@@ -15,7 +15,7 @@ use crate::lag::{GroupSample, LagQuery};
 use crate::queues::{self, Queue};
 use crate::{Error, groups, now_ms};
 
-/// How long one response may spend reading timestamps. Later groups get no lag in seconds.
+/// How long one response may spend on timestamps and transactions. Later groups lack both.
 const AGE_BUDGET: Duration = Duration::from_secs(3);
 
 /// A row of the group list.
@@ -34,6 +34,8 @@ pub struct GroupSummary {
     lag_is_partial: bool,
     /// The age of the oldest unconsumed record. It needs the right to read the topics.
     lag_seconds: Option<f64>,
+    /// The records that open transactions hide from `read_committed` consumers, and from the lag.
+    held_back: Option<String>,
     /// Only for a share group.
     queue: Option<Queue>,
 }
@@ -105,13 +107,18 @@ impl Viewer {
         for group in groups {
             let Some(sample) = lag.groups.get(&group.id) else { continue };
             let mut written = BTreeMap::new();
+            let mut held_back = None;
             if Instant::now() < deadline {
+                let consumed = sample.partitions.keys();
+                let stable_ends =
+                    consumed.filter_map(|at| Some((at.clone(), *lag.stable_ends.get(at)?)));
+                held_back = self.held_back(&lag.ends, stable_ends.collect()).await;
                 let search = timeout_at(deadline, sample.oldest_unconsumed(&self.admin));
                 written = search.await.unwrap_or_default();
             }
             let partitions = partitions(&group, sample, &lag.stable_ends, &written);
             let queue = queues.remove(&group.id);
-            measured.push(summarise(group, sample, partitions, queue));
+            measured.push(summarise(group, sample, partitions, queue, held_back));
         }
         Ok(measured)
     }
@@ -153,6 +160,7 @@ fn summarise(
     sample: &GroupSample,
     partitions: Vec<GroupPartition>,
     queue: Option<Queue>,
+    held_back: Option<String>,
 ) -> Group {
     let mut known = partitions.iter().filter(|it| it.lag.is_some());
     let oldest = known.try_fold(0.0, |oldest, it| Some(it.lag_seconds?.max(oldest)));
@@ -165,6 +173,7 @@ fn summarise(
         lag: sample.lag.value(),
         lag_is_partial: sample.lag.unknown_partitions() > 0,
         lag_seconds: sample.lag.value().and(oldest),
+        held_back,
         queue,
     };
     let members = group.members.into_iter();

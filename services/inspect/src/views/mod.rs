@@ -31,6 +31,7 @@ pub use topics::{Topic, TopicSummary};
 pub use transactions::Transactions;
 use utoipa::ToSchema;
 
+use crate::transactions::HeldBack;
 use crate::{Error, sample};
 
 /// How long a view waits for a value that it can do without.
@@ -98,6 +99,22 @@ impl Viewer {
             Some(id) => Err(Error::Unavailable(format!("broker {id} is unreachable"))),
             None => Ok(()),
         }
+    }
+
+    /// Says what open transactions hold back, in the words of the commands.
+    async fn held_back(
+        &self,
+        ends: &BTreeMap<TopicPartition, Offset>,
+        mut stable_ends: BTreeMap<TopicPartition, Offset>,
+    ) -> Option<String> {
+        stable_ends.retain(|at, stable| {
+            ends.get(at) > Some(stable) && (self.may)(Operation::Read, Resource::topic(&at.topic))
+        });
+        if stable_ends.is_empty() {
+            return None;
+        }
+        let found = HeldBack::find(&self.admin, ends, &stable_ends);
+        Some(tokio::time::timeout(OPTIONAL_TIMEOUT, found).await.ok()??.to_string())
     }
 
     async fn sizes(&self, brokers: &BTreeSet<i32>) -> Sizes {

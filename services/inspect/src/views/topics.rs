@@ -18,7 +18,8 @@ use utoipa::ToSchema;
 
 use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
-use crate::lag::offsets;
+use crate::groups::text;
+use crate::lag::{offsets, stable_offsets};
 
 /// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
 /// reserves memory for them, however few are requested.
@@ -49,6 +50,8 @@ pub struct Topic {
     #[serde(flatten)]
     summary: TopicSummary,
     partitions: Vec<TopicPartitionState>,
+    /// The records that open transactions hide from `read_committed` consumers.
+    held_back: Option<String>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -73,7 +76,13 @@ impl Viewer {
     /// Describes one topic.
     pub async fn topic(&self, name: &str) -> Result<Topic, Error> {
         let measured = self.measure_topics(&[self.metadata(name).await?]).await?.pop();
-        Ok(measured.ok_or(ClientError::NotKnown)?)
+        let topic = measured.ok_or(ClientError::NotKnown)?;
+        let end_of = |it: &TopicPartitionState| {
+            Some((TopicPartition::new(name, it.partition), Offset(it.end_offset?.0)))
+        };
+        let ends: BTreeMap<_, _> = topic.partitions.iter().filter_map(end_of).collect();
+        let stable_ends = optional(stable_offsets(&self.admin, ends.keys())).await;
+        Ok(Topic { held_back: self.held_back(&ends, stable_ends).await, ..topic })
     }
 
     /// Deletes all records of a topic.
@@ -84,8 +93,7 @@ impl Viewer {
     }
 
     pub(super) async fn metadata(&self, name: &str) -> Result<MetadataResponseTopic, Error> {
-        let topic = MetadataRequestTopic::default()
-            .with_name(Some(StrBytes::from_string(name.to_owned()).into()));
+        let topic = MetadataRequestTopic::default().with_name(Some(text(name).into()));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![topic]))
             .with_allow_auto_topic_creation(false);
@@ -172,5 +180,5 @@ fn summarise(
         bytes: each().map(|it| it.bytes).sum(),
         cleanup_policy,
     };
-    Topic { summary, partitions }
+    Topic { summary, partitions, held_back: None }
 }

@@ -6,15 +6,15 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use kafka_protocol::protocol::StrBytes;
 use ottla_client::consumer::OffsetAndMetadata;
 use ottla_client::{
-    Admin, GroupOffsets, NewRecord, ProducerConfig, Route, TransactionConfig, TransactionError,
-    TransactionalProducer,
+    Admin, ClientError, GroupOffsets, NewRecord, ProduceError, ProducerConfig, Route,
+    TransactionCause, TransactionConfig, TransactionError, TransactionalProducer,
 };
 use ottla_wire::base::{Offset, TopicPartition};
 
-use crate::kit::Stop;
+use crate::Error;
+use crate::groups::text;
 
 /// The last version of OffsetCommit in which an offset has a retention of its own.
 const WITH_RETENTION: i16 = 4;
@@ -29,9 +29,9 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Fences any other redrive of the group, and waits for the end of its transaction.
-    pub(super) async fn start(config: ProducerConfig, id: String) -> Result<Self, Stop> {
+    pub(super) async fn start(config: ProducerConfig, id: String) -> Result<Self, Error> {
         let producer = TransactionalProducer::start(config, TransactionConfig::new(&id)).await;
-        Ok(Self { producer: producer.map_err(|error| Stop::error(format!("{id}: {error}")))?, id })
+        Ok(Self { producer: producer.map_err(|error| failed(&id, &error))?, id })
     }
 
     /// Writes the records and moves the position to `next`, or does neither.
@@ -53,16 +53,16 @@ impl Writer {
     }
 
     /// Commits the position again, exempt from `offsets.retention.minutes`. If it expired before
-    /// the dead letters did, the next redrive would repeat them.
-    pub(super) async fn retain(&self, admin: &Admin, at: &TopicPartition, next: Offset) {
+    /// the dead letters did, the next redrive would repeat them. Returns whether it succeeded.
+    pub(super) async fn retain(&self, admin: &Admin, at: &TopicPartition, next: Offset) -> bool {
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(at.partition)
             .with_committed_offset(next.0);
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(StrBytes::from_string(at.topic.to_string()).into())
+            .with_name(text(&at.topic).into())
             .with_partitions(vec![partition]);
         let request = OffsetCommitRequest::default()
-            .with_group_id(StrBytes::from_string(self.id.clone()).into())
+            .with_group_id(text(&self.id).into())
             .with_retention_time_ms(CENTURY_MS)
             .with_topics(vec![topic]);
         let code = |response: &OffsetCommitResponse| {
@@ -75,13 +75,26 @@ impl Writer {
         };
         let route = Route::Coordinator(self.id.clone());
         let done = admin.request_with(route, WITH_RETENTION, move |_| request.clone(), code).await;
-        if !done.is_ok_and(|response| code(&response) == 0) {
-            eprintln!("WARN the position in {at} will expire after offsets.retention.minutes");
-        }
+        done.is_ok_and(|response| code(&response) == 0)
     }
 
     /// Aborts an unfinished transaction.
     pub(super) async fn close(self) {
         self.producer.close(CLOSE_TIMEOUT).await;
+    }
+}
+
+/// Converts the error of a transaction, with `place` in front of its message.
+pub(super) fn failed(place: &str, error: &TransactionError) -> Error {
+    let message = format!("{place}: {error}");
+    let (TransactionError::Abortable(cause) | TransactionError::Fatal(cause)) = error else {
+        return Error::Unavailable(message);
+    };
+    match cause {
+        TransactionCause::Request(cause) => Error::reworded(cause, message),
+        TransactionCause::Record(ProduceError::Refused(code)) => {
+            Error::reworded(&ClientError::Refused(*code), message)
+        }
+        _ => Error::Unavailable(message),
     }
 }

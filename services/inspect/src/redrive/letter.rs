@@ -12,7 +12,7 @@ use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
-use crate::kit::Stop;
+use crate::Error;
 
 /// The prefix of the headers that a broker adds to a dead letter (KIP-1191).
 const BY_BROKER: &str = "__dlq.errors.";
@@ -80,7 +80,7 @@ impl Originals {
         &mut self,
         admin: &Admin,
         origin: &Origin,
-    ) -> Result<Option<ConsumerRecord>, Stop> {
+    ) -> Result<Option<ConsumerRecord>, Error> {
         let key = (origin.partition.clone(), origin.offset);
         if !self.0.contains_key(&key) {
             let read = read(admin, &key.0, key.1, FETCH_BYTES, IsolationLevel::ReadUncommitted);
@@ -104,16 +104,15 @@ pub(super) async fn read(
     from: Offset,
     bytes: i32,
     isolation: IsolationLevel,
-) -> Result<Option<Read>, Stop> {
-    let failed =
-        |why: &dyn Display| Stop::error(format!("cannot read offset {from} of {at}: {why}"));
+) -> Result<Option<Read>, Error> {
+    let message = |why: &dyn Display| format!("cannot read offset {from} of {at}: {why}");
     for _ in 0..EMPTY_READS {
         let mut fetched = match admin.fetch(at, from, bytes, isolation).await {
             Err(ClientError::Refused(ResponseError::OffsetOutOfRange)) => return Ok(None),
-            fetched => fetched.map_err(|error| failed(&error))?,
+            fetched => fetched.map_err(|error| Error::reworded(&error, message(&error)))?,
         };
         let records: Result<_, _> = fetched.by_ref().take(MAX_RECORDS).collect();
-        let records = records.map_err(|error| failed(&error))?;
+        let records = records.map_err(|error| Error::Unavailable(message(&error)))?;
         if fetched.next_offset() > from {
             return Ok(Some(Read { records, next: fetched.next_offset() }));
         }
@@ -122,5 +121,5 @@ pub(super) async fn read(
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    Err(failed(&"the leader returns no records"))
+    Err(Error::Unavailable(message(&"the leader returns no records")))
 }

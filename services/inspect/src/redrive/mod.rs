@@ -1,0 +1,320 @@
+//! Produces a group's dead letters to their source topics again.
+//!
+//! The dead-letter topic is only read. The position in it is kept for each group, and moves in the
+//! transaction that writes the records.
+//!
+//! Any writer of that topic can forge a letter, and the operator may have wide rights. So headers
+//! lead a read or a write only to the group's one topic, or to those that the operator names.
+
+mod error;
+mod letter;
+mod writer;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use error::{Obstacle, RedriveError};
+use kafka_protocol::error::ResponseError as E;
+use letter::{Origin, Originals, restored};
+use ottla_client::admin::{OffsetSpec, Refusal, TopicDescription};
+use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
+use ottla_wire::base::{Offset, TopicName, TopicPartition};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use writer::Writer;
+
+use crate::queues::{dead_letter_topic, redrive_group};
+use crate::resets::look_up;
+use crate::{Error, share_offsets};
+
+/// The size of a read, and about that of a transaction.
+const CHUNK_BYTES: i32 = 1 << 20;
+
+/// The producer properties of a redrive. A record may be large, and may have fitted its topic only
+/// when compressed.
+pub const PRODUCER_DEFAULTS: [(&str, &str); 2] =
+    [("max.request.size", "33554432"), ("compression.type", "lz4")];
+
+/// Which dead letters to redrive, and where.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RedriveRequest {
+    /// The dead-letter topic; by default, that of the group's settings.
+    pub from: Option<String>,
+    /// The target; by default, each record's source partition.
+    pub to: Option<String>,
+    /// The topics that letters may name; by default, the group's only topic.
+    pub sources: Vec<String>,
+    /// Stops after this many records.
+    pub max_records: Option<usize>,
+    /// Passes over letters whose source is deleted or not allowed, instead of stopping there.
+    pub skip_missing: bool,
+    /// Only counts.
+    pub dry_run: bool,
+}
+
+/// What has happened to the records of the dead-letter topic.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct Redriven {
+    /// The dead-letter topic.
+    pub from: String,
+    /// The number of redriven records, by target topic.
+    pub topics: BTreeMap<String, usize>,
+    /// The letters that were passed over because their source is deleted or not allowed.
+    pub missing: usize,
+    /// Dead letters of other groups, and records that are no dead letters.
+    pub foreign: usize,
+    /// Whether the redrive was cut short. The next one continues after what this one has written.
+    pub interrupted: bool,
+    /// Problems that did not stop the redrive.
+    pub warnings: BTreeSet<String>,
+}
+
+impl Redriven {
+    /// The number of redriven records.
+    pub fn total(&self) -> usize {
+        self.topics.values().sum()
+    }
+}
+
+/// The topics in which a group of any type has a position.
+async fn consumed_topics(admin: &Admin, group: &str) -> Result<BTreeSet<TopicName>, ClientError> {
+    let shared = match share_offsets::list(admin, group).await {
+        Err(
+            ClientError::Unsupported { .. }
+            | ClientError::Refused(E::UnsupportedVersion | E::GroupIdNotFound),
+        ) => BTreeMap::new(),
+        listed => listed?,
+    };
+    if shared.is_empty() {
+        return Ok(admin.group_offsets(group).await?.into_keys().map(|at| at.topic).collect());
+    }
+    if let Some(refusal) = shared.values().find_map(|it| it.error.as_ref()) {
+        return Err(ClientError::Refused(refusal.error));
+    }
+    // A subscription needs only Describe, but a start offset takes a fetch.
+    Ok(shared.into_iter().filter(|(_, it)| it.start.is_some()).map(|(at, _)| at.topic).collect())
+}
+
+/// Returns `None` if the topic does not exist. A denial is an error, so that it cannot pass for a
+/// deletion.
+async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicDescription>, Error> {
+    let refusal =
+        match admin.describe_topics(&[topic.to_owned()], i32::MAX).await?.pop().transpose() {
+            Ok(found) => return Ok(found),
+            Err(refusal) => refusal,
+        };
+    let message = match refusal.error {
+        E::UnknownTopicOrPartition | E::InvalidTopicException => return Ok(None),
+        E::TopicAuthorizationFailed => format!("access to the topic {topic} is denied"),
+        _ => format!("{topic}: {refusal}"),
+    };
+    Err(Refusal { message: Some(message), ..refusal }.into())
+}
+
+async fn partitions_of(admin: &Admin, topic: &str) -> Result<Vec<TopicPartition>, Error> {
+    let found = describe(admin, topic).await?;
+    let found = found.ok_or_else(|| Error::NotFound(format!("there is no topic {topic}")))?;
+    Ok((0..).take(found.partitions.len()).map(|index| TopicPartition::new(topic, index)).collect())
+}
+
+/// One redrive of a group.
+pub struct Redrive<'a> {
+    request: &'a RedriveRequest,
+    admin: &'a Admin,
+    group: &'a str,
+    /// The partitions of the dead-letter topic.
+    partitions: Vec<TopicPartition>,
+    /// `None` in a dry run.
+    writer: Option<Writer>,
+    /// What remains of `max_records`.
+    left: usize,
+    /// The topics that letters may name.
+    allowed: BTreeSet<TopicName>,
+    /// The source topics; `None` if one is deleted.
+    sources: BTreeMap<TopicName, Option<TopicDescription>>,
+    originals: Originals,
+    tally: Redriven,
+}
+
+impl<'a> Redrive<'a> {
+    /// Checks the request and finds its topics. Changes nothing.
+    pub async fn prepare(
+        admin: &'a Admin,
+        group: &'a str,
+        request: &'a RedriveRequest,
+    ) -> Result<Self, RedriveError> {
+        let from = match &request.from {
+            Some(from) => Some(from.clone()),
+            None => dead_letter_topic(admin, group).await?,
+        };
+        let from = from.ok_or_else(|| RedriveError::NoDeadLetterTopic(group.to_owned()))?;
+        let partitions = partitions_of(admin, &from).await?;
+        if let Some(to) = &request.to {
+            if *to == from {
+                return Err(RedriveError::SameTopic);
+            }
+            partitions_of(admin, to).await?;
+        }
+        let mut allowed: BTreeSet<_> =
+            request.sources.iter().map(|it| it.as_str().into()).collect();
+        if allowed.is_empty() {
+            // A worker can add any topic that it may read to the group, and so gain a write there.
+            allowed = Some(consumed_topics(admin, group).await?)
+                .filter(|it| it.len() == 1)
+                .unwrap_or_default();
+        }
+        Ok(Self {
+            request,
+            admin,
+            group,
+            partitions,
+            writer: None,
+            left: request.max_records.unwrap_or(usize::MAX),
+            allowed,
+            sources: BTreeMap::new(),
+            originals: Originals::default(),
+            tally: Redriven { from, ..Redriven::default() },
+        })
+    }
+
+    /// Starts the producer, which fences any other redrive of the group. Without this call,
+    /// [`Self::run`] only counts.
+    pub async fn start_producer(&mut self, config: ProducerConfig) -> Result<(), Error> {
+        self.writer = Some(Writer::start(config, redrive_group(self.group)).await?);
+        Ok(())
+    }
+
+    /// Redrives the letters. To end early, use `should_stop`, which is asked between transactions,
+    /// and do not drop the future: share groups deliver aborted records by default.
+    pub async fn run(&mut self, should_stop: &mut dyn FnMut() -> bool) -> Result<(), RedriveError> {
+        let result = self.run_partitions(should_stop).await;
+        if let Some(writer) = self.writer.take() {
+            writer.close().await;
+        }
+        result
+    }
+
+    /// What was done, also by a run that has failed.
+    pub fn into_outcome(self) -> Redriven {
+        self.tally
+    }
+
+    async fn run_partitions(
+        &mut self,
+        should_stop: &mut dyn FnMut() -> bool,
+    ) -> Result<(), RedriveError> {
+        let positions = self.admin.group_offsets(&redrive_group(self.group)).await?;
+        let starts = self.partitions.iter().map(|at| (at, OffsetSpec::Earliest));
+        let starts = look_up(self.admin, starts).await.map_err(Error::from)?;
+        // Fixed ends keep a record that fails again from going round for ever.
+        let wanted = self.partitions.iter().map(|at| (at.clone(), OffsetSpec::Latest)).collect();
+        let ends = self.admin.offsets_with(&wanted, IsolationLevel::ReadCommitted).await?;
+        for (at, end) in ends {
+            let end = end?.map_or(Offset::ZERO, |it| it.offset);
+            let start = Offset(starts.get(&at).copied().unwrap_or(0));
+            let mut next = positions.get(&at).map_or(start, |position| start.max(*position));
+            while next < end && self.left > 0 {
+                if should_stop() {
+                    self.tally.interrupted = true;
+                    return Ok(());
+                }
+                next = self.chunk(&at, next, end).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Redrives one transaction's worth, and returns the new position.
+    async fn chunk(
+        &mut self,
+        at: &TopicPartition,
+        from: Offset,
+        end: Offset,
+    ) -> Result<Offset, RedriveError> {
+        let read = letter::read(self.admin, at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
+        let deleted = || Error::Unavailable(format!("offset {from} of {at} was deleted meanwhile"));
+        let letters = read.await?.ok_or_else(deleted)?;
+        let (mut records, mut tally) = (Vec::new(), self.tally.clone());
+        let (mut room, mut stopped_at, mut failure) = (CHUNK_BYTES as usize, None, None);
+        for letter in letters.records {
+            stopped_at = Some(letter.offset);
+            if letter.offset >= end || room == 0 || records.len() == self.left {
+                break;
+            }
+            match self.restore(letter, &mut tally).await {
+                Ok(record) => {
+                    room = room.saturating_sub(record.as_ref().map_or(0, NewRecord::weight));
+                    records.extend(record);
+                    stopped_at = None;
+                }
+                Err(error) => {
+                    failure = Some(error);
+                    break;
+                }
+            }
+        }
+        let next = stopped_at.unwrap_or(letters.next).min(end);
+        self.left -= records.len();
+        if let Some(writer) = self.writer.as_mut().filter(|_| next > from) {
+            let written = writer.write(records, at, next).await;
+            written.map_err(|why| {
+                writer::failed(&format!("stopped at offset {from} of {at}"), &why)
+            })?;
+            if !writer.retain(self.admin, at, next).await {
+                let warning =
+                    format!("the position in {at} will expire after offsets.retention.minutes");
+                tally.warnings.insert(warning);
+            }
+        }
+        self.tally = tally;
+        failure.map_or(Ok(next), Err)
+    }
+
+    /// Returns the record to produce for a dead letter, or `None` to pass over it.
+    async fn restore(
+        &mut self,
+        letter: ConsumerRecord,
+        tally: &mut Redriven,
+    ) -> Result<Option<NewRecord>, RedriveError> {
+        let Some(origin) = Origin::of(&letter).filter(|it| it.group == self.group) else {
+            tally.foreign += 1;
+            return Ok(None);
+        };
+        let source = &origin.partition;
+        let to = self.request.to.as_deref();
+        let (at, offset) = (letter.topic_partition(), letter.offset);
+        let gone = || Obstacle::Deleted(source.clone(), origin.offset);
+        let record = match origin.is_copied {
+            true if to.is_some() => Ok(letter),
+            _ if !self.exists(&origin).await? => Err(gone()),
+            _ if !self.allowed.contains(&source.topic) => Err(Obstacle::NotAllowed(source.clone())),
+            true => Ok(letter),
+            false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
+        };
+        let record = match record {
+            Ok(record) => record,
+            Err(_) if self.request.skip_missing => {
+                tally.missing += 1;
+                return Ok(None);
+            }
+            Err(obstacle) => return Err(RedriveError::Blocked { at, offset, obstacle }),
+        };
+        let topic = to.unwrap_or(&source.topic);
+        *tally.topics.entry(topic.to_owned()).or_default() += 1;
+        Ok(Some(restored(record, topic, to.is_none().then_some(source.partition))))
+    }
+
+    /// Whether a letter's source exists.
+    async fn exists(&mut self, origin: &Origin) -> Result<bool, RedriveError> {
+        let TopicPartition { topic, partition } = &origin.partition;
+        if !self.sources.contains_key(topic) {
+            let found = describe(self.admin, topic).await?;
+            self.sources.insert(topic.clone(), found);
+        }
+        // A topic that was created anew takes copies, but has other records at the old offsets.
+        Ok(self.sources[topic].as_ref().is_some_and(|it| {
+            usize::try_from(*partition).is_ok_and(|index| index < it.partitions.len())
+                && (origin.is_copied || origin.topic_id.is_none_or(|id| id == it.id))
+        }))
+    }
+}
