@@ -77,6 +77,20 @@ fn operation(route: &Route, path: &str, components: &mut Components) -> Value {
 mod tests {
     use super::*;
 
+    /// The console's types are generated from this file, so that no broker has to run for that.
+    #[test]
+    fn the_console_has_the_current_schemas() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/console/schemas.json");
+        let current = format!("{:#}\n", document(&crate::all_routes())["components"]["schemas"]);
+        if std::env::var_os("OTTLA_TEST_UPDATE").is_some() {
+            std::fs::write(path, &current).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).unwrap() == current,
+            "run this test with OTTLA_TEST_UPDATE=1, then `node types.js` in services/http/console"
+        );
+    }
+
     #[test]
     fn no_route_or_schema_hides_another() {
         let (mut components, mut paths) = (Components::new(), BTreeMap::new());

@@ -6,7 +6,7 @@ import { asError, request, session, useResource } from "./lib/api";
 import { sentence } from "./lib/format";
 import { route } from "./lib/router";
 import { persistent, useStore } from "./lib/store";
-import type { Cluster, Session } from "./lib/types";
+import type { Assessment, Session } from "./lib/types";
 import { Login } from "./pages/login";
 import { Palette } from "./palette";
 import { SECTIONS, type ViewProps } from "./sections";
@@ -79,7 +79,7 @@ function Content({ section, ...props }: ViewProps & { section?: string }) {
 
 function Frame({ user }: { user: Session }) {
   const [section, ...path] = useStore(route).path;
-  const cluster = useResource<Cluster>("api/cluster");
+  const cluster = useResource<Assessment>("api/cluster");
   const { status, problems = [] } = cluster.data ?? {};
   const subject = `${section}/${path[0]}`;
   useLayoutEffect(() => {

@@ -13,7 +13,7 @@ import {
 } from "lucide-preact";
 import type { FunctionComponent } from "preact";
 import type { Resource } from "./lib/api";
-import type { Cluster } from "./lib/types";
+import type { Assessment } from "./lib/types";
 import { ActorsPage } from "./pages/actors";
 import { BrokerPage, BrokersPage } from "./pages/brokers";
 import { ConnectorPage, ConnectorsPage } from "./pages/connectors";
@@ -29,7 +29,7 @@ import { TransactionsPage } from "./pages/transactions";
 
 export interface ViewProps {
   path: string[];
-  cluster: Resource<Cluster>;
+  cluster: Resource<Assessment>;
 }
 
 interface Section {

@@ -80,6 +80,12 @@ async function queue() {
   await see("Reads 2 again");
   await submit();
   await see(/^Depth7$/);
+  await press("Redrive");
+  await press("Preview", dialog);
+  await see("2 records to jobs");
+  await check("redrive");
+  await submit();
+  await see(/^Depth9$/, /^Dead letters0$/);
 }
 
 async function readOnly() {

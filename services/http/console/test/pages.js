@@ -228,6 +228,8 @@ async function connectors() {
 }
 
 async function transactions() {
+  await visit("topics/payments");
+  await see("held back by checkout");
   await visit("transactions");
   await see("checkout", "Running");
   await check("transactions");

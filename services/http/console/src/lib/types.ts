@@ -1,103 +1,1010 @@
-// The responses that several pages use. Offsets are strings, which keeps them exact.
+// Generated from the OpenAPI document by `node types.js`. Do not edit.
 
-export interface Session {
-  principal: string | null;
-  login_required: boolean;
-  methods: string[];
-  read_only: boolean;
-  export: boolean;
+/**
+ * Whether a node runs.
+ */
+export type NodeState = "up" | "fenced" | "unreachable" | "unknown";
+/**
+ * The health of a cluster, from best to worst.
+ */
+export type Verdict = "healthy" | "degraded" | "unavailable";
+/**
+ * How bytes correspond to text. Numbers are big-endian, as in Kafka's serializers.
+ */
+export type DataFormat =
+  | "auto"
+  | "text"
+  | "json"
+  | "registry"
+  | "avro"
+  | "protobuf"
+  | "jsonschema"
+  | "internal"
+  | "hex"
+  | "base64"
+  | "int32"
+  | "int64"
+  | "float"
+  | "double"
+  | "uuid";
+/**
+ * A group with its members and offsets.
+ */
+export type Group = GroupSummary & {
+  assignor: string;
+  coordinator: number;
+  members: GroupMember[];
+  partitions: GroupPartition[];
+};
+/**
+ * A 64-bit integer. It is written as a string, which JavaScript does not round.
+ */
+export type Int64 = string;
+export type ResetTarget =
+  | "earliest"
+  | "latest"
+  | {
+      offset: Int64;
+    }
+  | {
+      shift: Int64;
+    }
+  | {
+      timestamp: Int64;
+    };
+/**
+ * A topic with its partitions.
+ */
+export type Topic = TopicSummary & {
+  /**
+   * The records that open transactions hide from `read_committed` consumers.
+   */
+  held_back?: string | null;
+  partitions: TopicPartitionState[];
+};
+export type WrittenRecord =
+  | {
+      offset: string;
+      partition: number;
+    }
+  | {
+      error: string;
+    };
+
+export interface Schemas {
+  AclEntry?: AclEntry;
+  AclList?: AclList;
+  Acls?: Acls;
+  ApiError?: ApiError;
+  Assessment?: Assessment;
+  ConnectorOffsets?: ConnectorOffsets;
+  ConnectorSettings?: ConnectorSettings;
+  DataFormat?: DataFormat;
+  DeletedUser?: DeletedUser;
+  Finding?: Finding;
+  Group?: Group;
+  GroupMember?: GroupMember;
+  GroupPartition?: GroupPartition;
+  GroupSummary?: GroupSummary;
+  HeaderInput?: HeaderInput;
+  Int64?: Int64;
+  LogDir?: LogDir;
+  Login?: Login;
+  Move?: Move;
+  Moves?: Moves;
+  NewConnector?: NewConnector;
+  NewOffset?: NewOffset;
+  NewOffsets?: NewOffsets;
+  NewPassword?: NewPassword;
+  NewRecords?: NewRecords;
+  NewUser?: NewUser;
+  NodeState?: NodeState;
+  NodeStatus?: NodeStatus;
+  OpenTransaction?: OpenTransaction;
+  PlanRequest?: PlanRequest;
+  ProxyHeader?: ProxyHeader;
+  ProxyInput?: ProxyInput;
+  ProxyOffsets?: ProxyOffsets;
+  ProxyOutcome?: ProxyOutcome;
+  ProxyPartitions?: ProxyPartitions;
+  ProxyPosition?: ProxyPosition;
+  ProxyProduce?: ProxyProduce;
+  ProxyProduced?: ProxyProduced;
+  ProxyRecord?: ProxyRecord;
+  ProxySubscription?: ProxySubscription;
+  Queue?: Queue;
+  Record?: Record;
+  RecordAddress?: RecordAddress;
+  RecordData?: RecordData;
+  RecordHeader?: RecordHeader;
+  RecordInput?: RecordInput;
+  RecordPage?: RecordPage;
+  RedriveRequest?: RedriveRequest;
+  Redriven?: Redriven;
+  Report?: Report;
+  Resend?: Resend;
+  Resent?: Resent;
+  ResetRequest?: ResetRequest;
+  ResetTarget?: ResetTarget;
+  RunningMove?: RunningMove;
+  Section?: Section;
+  Session?: Session;
+  Setting?: Setting;
+  SettingChanges?: SettingChanges;
+  StreamedData?: StreamedData;
+  StreamedRecord?: StreamedRecord;
+  Timeline?: Timeline;
+  Topic?: Topic;
+  TopicCreation?: TopicCreation;
+  TopicGrowth?: TopicGrowth;
+  TopicPartitionState?: TopicPartitionState;
+  TopicSummary?: TopicSummary;
+  TransactionStart?: TransactionStart;
+  TransactionalId?: TransactionalId;
+  Transactions?: Transactions;
+  User?: User;
+  Verdict?: Verdict;
+  WrittenRecord?: WrittenRecord;
+  WrittenRecords?: WrittenRecords;
 }
-
-export interface ClusterNode {
-  id: number;
-  roles: string[];
-  address: string | null;
-  rack: string | null;
-  version: string | null;
-  state: string;
-  leaders: number;
-  replicas: number;
+/**
+ * An ACL, in the words of Kafka's tools.
+ */
+export interface AclEntry {
+  host: string;
+  /**
+   * `Read`, `Write`, `Describe` and so on.
+   */
+  operation: string;
+  /**
+   * `Literal` or `Prefixed`.
+   */
+  pattern_type: string;
+  /**
+   * `Allow` or `Deny`.
+   */
+  permission: string;
+  principal: string;
+  resource_name: string;
+  /**
+   * `Topic`, `Group`, `Cluster` or `TransactionalId`.
+   */
+  resource_type: string;
 }
-
-export interface Cluster {
+/**
+ * The ACLs of a cluster.
+ */
+export interface AclList {
+  acls: AclEntry[];
+  /**
+   * `allow.everyone.if.no.acl.found`, if the caller may read it.
+   */
+  allow_if_no_acl?: boolean | null;
+  /**
+   * Whether the cluster has an authorizer.
+   */
+  enabled: boolean;
+  /**
+   * `super.users`, if the caller may read it.
+   */
+  super_users?: string[] | null;
+}
+export interface Acls {
+  acls: AclEntry[];
+}
+/**
+ * Why a request failed.
+ */
+export interface ApiError {
+  /**
+   * The HTTP status, which two more digits may follow.
+   */
+  error_code: number;
+  /**
+   * The cause, for people.
+   */
+  message: string;
+}
+/**
+ * The nodes and the health of a cluster.
+ */
+export interface Assessment {
+  /**
+   * The quorum leader, if there is one.
+   */
+  activeController?: number | null;
+  /**
+   * The cluster id.
+   */
   clusterId: string;
-  status: string;
-  activeController: number | null;
-  nodes: ClusterNode[];
+  /**
+   * The finalized metadata level.
+   */
+  metadataLevel?: number | null;
+  /**
+   * The brokers and controllers.
+   */
+  nodes: NodeStatus[];
+  /**
+   * How many have no reachable leader.
+   */
+  offlinePartitions: number;
+  /**
+   * The number of partitions.
+   */
+  partitions: number;
+  /**
+   * What is wrong, in words.
+   */
   problems: string[];
+  status: Verdict;
+  /**
+   * How many lack an in-sync replica.
+   */
+  underReplicatedPartitions: number;
 }
-
+/**
+ * A broker or controller.
+ */
+export interface NodeStatus {
+  /**
+   * Its advertised address.
+   */
+  address?: string | null;
+  /**
+   * The node id.
+   */
+  id: number;
+  /**
+   * The number of partitions that it leads.
+   */
+  leaders: number;
+  /**
+   * Its `broker.rack`.
+   */
+  rack?: string | null;
+  /**
+   * The number of replicas that it hosts.
+   */
+  replicas: number;
+  /**
+   * `broker`, `controller` or both.
+   */
+  roles: string[];
+  state: NodeState;
+  /**
+   * The highest metadata level that it reads.
+   */
+  supportedLevel?: number | null;
+  /**
+   * Its release.
+   */
+  version?: string | null;
+}
+export interface ConnectorOffsets {
+  /**
+   * Each has a `partition` and an `offset`; a null offset is deleted.
+   */
+  offsets: {}[];
+}
+/**
+ * Settings by name. Numbers and booleans become strings.
+ */
+export interface ConnectorSettings {}
+/**
+ * What is left of a deleted user.
+ */
+export interface DeletedUser {
+  /**
+   * Its grants that stay, because their removal could open a resource to everyone.
+   */
+  kept_acls: AclEntry[];
+}
+/**
+ * One problem that a check found.
+ */
+export interface Finding {
+  /**
+   * What to do about it; may be empty.
+   */
+  advice: string;
+  /**
+   * The affected file, broker, topic or setting.
+   */
+  place: string;
+  /**
+   * `note`, `warning` or `error`.
+   */
+  severity: string;
+  /**
+   * What is wrong.
+   */
+  what: string;
+}
+/**
+ * A row of the group list.
+ */
+export interface GroupSummary {
+  /**
+   * The records that open transactions hide from `read_committed` consumers, and from the lag.
+   */
+  held_back?: string | null;
+  id: string;
+  /**
+   * The number of unconsumed records.
+   */
+  lag?: number | null;
+  /**
+   * Whether the lag of some partitions is unknown, so that `lag` is a lower bound.
+   */
+  lag_is_partial: boolean;
+  /**
+   * The age of the oldest unconsumed record. It needs the right to read the topics.
+   */
+  lag_seconds?: number | null;
+  member_count: number;
+  queue?: Queue | null;
+  state: string;
+  topics: string[];
+  /**
+   * `classic`, `consumer`, `share` or `streams`.
+   */
+  type: string;
+}
+/**
+ * What a share group has beyond its lag. Null means unknown.
+ */
+export interface Queue {
+  /**
+   * Why dead letters cannot be written.
+   */
+  dead_letter_error?: string | null;
+  /**
+   * The dead-letter topic, if the group has one.
+   */
+  dead_letter_topic?: string | null;
+  /**
+   * The records of that topic which no redrive of this group has passed.
+   */
+  dead_letters?: number | null;
+  /**
+   * The records that wait for their delivery time or for the end of a backoff.
+   */
+  delayed?: number | null;
+  /**
+   * The records that members have acquired.
+   */
+  in_flight?: number | null;
+  /**
+   * The age of the oldest unfinished record that is due.
+   */
+  oldest_seconds?: number | null;
+}
+export interface GroupMember {
+  client_id: string;
+  host: string;
+  id: string;
+  partition_count: number;
+}
+export interface GroupPartition {
+  committed?: Int64 | null;
+  end_offset?: Int64 | null;
+  lag?: number | null;
+  lag_seconds?: number | null;
+  /**
+   * The id of the member that it is assigned to; in a share group, of one of them.
+   */
+  member?: string | null;
+  partition: number;
+  topic: string;
+}
+export interface HeaderInput {
+  name: string;
+  value?: unknown;
+}
+/**
+ * A log directory.
+ */
+export interface LogDir {
+  /**
+   * The size of its logs.
+   */
+  bytes: number;
+  /**
+   * Why it is offline.
+   */
+  error?: string | null;
+  free_bytes?: number | null;
+  path: string;
+  replicas: number;
+  /**
+   * The size of its file system.
+   */
+  total_bytes?: number | null;
+}
+/**
+ * A user name and a password, or an OAuth token.
+ */
+export interface Login {
+  password?: string;
+  token?: string;
+  username?: string;
+}
+export interface Move {
+  /**
+   * The replicas at the time of the plan; ignored in a request.
+   */
+  current?: number[];
+  partition: number;
+  /**
+   * The new replicas, preferred leader first. Null cancels a running reassignment.
+   */
+  replicas?: number[] | null;
+  topic: string;
+}
+/**
+ * Reassignments to start or cancel.
+ */
+export interface Moves {
+  moves: Move[];
+}
+export interface NewConnector {
+  config: ConnectorSettings;
+  /**
+   * `RUNNING`, `PAUSED` or `STOPPED`.
+   */
+  initial_state?: string | null;
+  name: string;
+}
+export interface NewOffset {
+  current?: Int64 | null;
+  offset: Int64;
+  partition: number;
+  topic: string;
+}
+/**
+ * Offsets to commit.
+ */
+export interface NewOffsets {
+  offsets: NewOffset[];
+}
+export interface NewPassword {
+  password: string;
+}
+export interface NewRecords {
+  records: RecordInput[];
+}
+/**
+ * A record to write. A key or a value is null, a string, an object with `format` and `text` as in
+ * responses, or other JSON, which is stored as it is.
+ */
+export interface RecordInput {
+  headers?: HeaderInput[];
+  key?: unknown;
+  /**
+   * Ignored, so that a record that was read can be written again.
+   */
+  offset?: string | null;
+  partition?: number | null;
+  /**
+   * Milliseconds since the Unix epoch; by default, now.
+   */
+  timestamp?: number | null;
+  value?: unknown;
+}
+export interface NewUser {
+  name: string;
+  password: string;
+}
+export interface OpenTransaction {
+  explanation: string;
+  first_offset: Int64;
+  /**
+   * The number of offsets that `read_committed` consumers cannot read yet.
+   */
+  held_back?: number | null;
+  partition: number;
+  producer_id: Int64;
+  /**
+   * `running`, `completing`, `hanging` or `unknown`.
+   */
+  standing: string;
+  start_time_ms?: number | null;
+  /**
+   * Whether it will not end unless somebody acts.
+   */
+  stuck: boolean;
+  topic: string;
+  transactional_id?: string | null;
+}
+/**
+ * What a topic's replicas should look like.
+ */
+export interface PlanRequest {
+  /**
+   * Brokers that are to keep no replica of the topic.
+   */
+  exclude?: number[];
+  /**
+   * By default it stays, and the replicas are spread evenly instead.
+   */
+  replication_factor?: number | null;
+  topic: string;
+}
+export interface ProxyHeader {
+  name: string;
+  value?: string | null;
+}
+export interface ProxyInput {
+  /**
+   * Values are in base64.
+   */
+  headers?: HeaderInput[] | null;
+  key?: unknown;
+  partition?: number | null;
+  value?: unknown;
+}
+export interface ProxyOffsets {
+  /**
+   * For a commit, none means all records that were polled.
+   */
+  offsets?: ProxyPosition[] | null;
+}
+export interface ProxyPosition {
+  metadata?: string | null;
+  offset?: number | null;
+  partition: number;
+  topic: string;
+}
+export interface ProxyOutcome {
+  error?: string | null;
+  /**
+   * 50003 if a retry may succeed, and otherwise 50002.
+   */
+  error_code?: number | null;
+  offset?: number | null;
+  partition?: number | null;
+}
+export interface ProxyPartitions {
+  partitions: ProxyPosition[];
+}
+/**
+ * `Content-Type` names the format, as in `application/vnd.kafka.json.v2+json`.
+ */
+export interface ProxyProduce {
+  key_schema?: string | null;
+  key_schema_id?: number | null;
+  records: ProxyInput[];
+  value_schema?: string | null;
+  value_schema_id?: number | null;
+}
+export interface ProxyProduced {
+  key_schema_id?: number | null;
+  offsets: ProxyOutcome[];
+  value_schema_id?: number | null;
+}
+export interface ProxyRecord {
+  /**
+   * Values are in base64. Absent if the record has no headers.
+   */
+  headers?: ProxyHeader[];
+  key?: unknown;
+  offset: number;
+  partition: number;
+  topic: string;
+  value?: unknown;
+}
+export interface ProxySubscription {
+  topic_pattern?: string | null;
+  topics?: string[] | null;
+}
+export interface Record {
+  headers: RecordHeader[];
+  key?: RecordData | null;
+  /**
+   * A decimal number.
+   */
+  offset: string;
+  partition: number;
+  /**
+   * Milliseconds since the Unix epoch.
+   */
+  timestamp: number;
+  value?: RecordData | null;
+}
+export interface RecordHeader {
+  name: string;
+  value?: RecordData | null;
+}
+/**
+ * A decoded key, value or header value.
+ */
+export interface RecordData {
+  base64?: string | null;
+  /**
+   * Why the requested format could not be used.
+   */
+  error?: string | null;
+  format: DataFormat;
+  schema_id?: number | null;
+  /**
+   * The number of stored bytes.
+   */
+  size: number;
+  /**
+   * The content; JSON text if the format is structured.
+   */
+  text: string;
+  truncated?: boolean;
+}
+export interface RecordAddress {
+  offset: string;
+  partition: number;
+}
+export interface RecordPage {
+  /**
+   * Continues the search when sent with the same query; null at the end.
+   */
+  cursor?: string | null;
+  elapsed_ms: number;
+  records: Record[];
+  /**
+   * The number of records that were examined.
+   */
+  scanned: number;
+  scanned_bytes: number;
+  /**
+   * `end`, `limit` or `timeout`.
+   */
+  stopped: string;
+  /**
+   * Why matches may be missing.
+   */
+  warnings: string[];
+}
+/**
+ * Which dead letters to redrive, and where.
+ */
+export interface RedriveRequest {
+  /**
+   * Only counts.
+   */
+  dry_run?: boolean;
+  /**
+   * The dead-letter topic; by default, that of the group's settings.
+   */
+  from?: string | null;
+  /**
+   * Stops after this many records.
+   */
+  max_records?: number | null;
+  /**
+   * Passes over letters whose source is deleted or not allowed, instead of stopping there.
+   */
+  skip_missing?: boolean;
+  /**
+   * The topics that letters may name; by default, the group's only topic.
+   */
+  sources?: string[];
+  /**
+   * The target; by default, each record's source partition.
+   */
+  to?: string | null;
+}
+/**
+ * What has happened to the records of the dead-letter topic.
+ */
+export interface Redriven {
+  /**
+   * Dead letters of other groups, and records that are no dead letters.
+   */
+  foreign: number;
+  /**
+   * The dead-letter topic.
+   */
+  from: string;
+  /**
+   * Whether the redrive was cut short. The next one continues after what this one has written.
+   */
+  interrupted: boolean;
+  /**
+   * The letters that were passed over because their source is deleted or not allowed.
+   */
+  missing: number;
+  /**
+   * The number of redriven records, by target topic.
+   */
+  topics: {
+    [k: string]: number;
+  };
+  /**
+   * Problems that did not stop the redrive.
+   */
+  warnings: string[];
+}
+/**
+ * The results of all checks.
+ */
+export interface Report {
+  /**
+   * One section for each subject.
+   */
+  sections: Section[];
+}
+/**
+ * One section of the `doctor` report: the results of checking one subject, such as a log directory
+ * or the topics.
+ */
+export interface Section {
+  /**
+   * The subject's name.
+   */
+  checked: string;
+  /**
+   * The problems.
+   */
+  findings: Finding[];
+  /**
+   * A summary of what was checked.
+   */
+  seen: string;
+}
+export interface Resend {
+  /**
+   * Sends each record to the partition that its dead-letter headers name, without those.
+   */
+  dead_letters?: boolean;
+  /**
+   * Only checks and counts.
+   */
+  dry_run?: boolean;
+  /**
+   * The records to copy; by default, all that the query selects.
+   */
+  records?: RecordAddress[] | null;
+  /**
+   * The destination; by default, the same topic and partition.
+   */
+  to?: string | null;
+}
+export interface Resent {
+  /**
+   * Continues with the remaining records when sent with the same request; null at the end.
+   */
+  cursor?: string | null;
+  /**
+   * The records whose dead-letter headers are missing, or name an internal topic.
+   */
+  skipped: number;
+  /**
+   * The number of records by destination.
+   */
+  topics: {
+    [k: string]: number;
+  };
+  written: number;
+}
+/**
+ * Which offsets to move, and where.
+ */
+export interface ResetRequest {
+  /**
+   * By default, all partitions.
+   */
+  partitions?: number[] | null;
+  to: ResetTarget;
+  /**
+   * By default, every topic in which the group has an offset.
+   */
+  topic?: string | null;
+}
+/**
+ * A reassignment in progress.
+ */
+export interface RunningMove {
+  adding: number[];
+  /**
+   * The size of the largest replica.
+   */
+  bytes?: number | null;
+  /**
+   * The size of the smallest new replica.
+   */
+  copied_bytes?: number | null;
+  partition: number;
+  removing: number[];
+  replicas: number[];
+  topic: string;
+}
+export interface Session {
+  export: boolean;
+  login_required: boolean;
+  /**
+   * Any of `password`, `token` and `certificate`.
+   */
+  methods: string[];
+  /**
+   * Null until the caller has logged in.
+   */
+  principal?: string | null;
+  read_only: boolean;
+}
+/**
+ * A setting and its effective value.
+ */
+export interface Setting {
+  description: string;
+  name: string;
+  read_only: boolean;
+  sensitive: boolean;
+  /**
+   * Kafka's name for the origin of the value, such as `DYNAMIC_TOPIC_CONFIG`.
+   */
+  source: string;
+  /**
+   * Null if it is unset or sensitive.
+   */
+  value?: string | null;
+}
+/**
+ * New values by name; null restores the default.
+ */
+export interface SettingChanges {
+  [k: string]: string | null;
+}
+export interface StreamedData {
+  data?: unknown;
+  schema?: string | null;
+  schema_id?: number | null;
+  schema_version?: number | null;
+  subject?: string | null;
+  subject_name_strategy?: string | null;
+  /**
+   * BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA; by default, that of the schema.
+   */
+  type?: string | null;
+}
+export interface StreamedRecord {
+  /**
+   * Values are in base64.
+   */
+  headers?: HeaderInput[] | null;
+  key?: StreamedData | null;
+  partition_id?: number | null;
+  /**
+   * In the form of RFC 3339.
+   */
+  timestamp?: string | null;
+  value?: StreamedData | null;
+}
+/**
+ * Totals over time. A value is null where a part of it is unknown.
+ */
 export interface Timeline {
-  time_ms: number[];
-  produced: (number | null)[];
+  /**
+   * Offsets that groups have committed per second.
+   */
   consumed: (number | null)[];
+  /**
+   * Unconsumed records.
+   */
   lag: (number | null)[];
-  topic_rates: Record<string, number | null>;
-  lag_trends: Record<string, number>;
+  /**
+   * The recent change of each group's lag per second; negative while it catches up.
+   */
+  lag_trends: {
+    [k: string]: number;
+  };
+  /**
+   * Offsets appended per second.
+   */
+  produced: (number | null)[];
+  time_ms: number[];
+  /**
+   * The recent offsets per second of each active topic.
+   */
+  topic_rates: {
+    [k: string]: number;
+  };
+  /**
+   * Whether some series are missing, because there were too many.
+   */
   truncated: boolean;
 }
-
+/**
+ * A row of the topic list.
+ */
 export interface TopicSummary {
-  name: string;
+  /**
+   * The size of the leaders' logs.
+   */
+  bytes?: number | null;
+  /**
+   * Null in a list of more than 500 topics.
+   */
+  cleanup_policy?: string | null;
   internal: boolean;
-  partition_count: number;
-  replication_factor: number;
+  name: string;
+  /**
+   * The number of partitions without a reachable leader.
+   */
   offline: number;
+  partition_count: number;
+  /**
+   * The number of offsets in the logs, which includes markers and compacted records.
+   */
+  records?: number | null;
+  /**
+   * The lowest number of replicas of a partition.
+   */
+  replication_factor: number;
   under_replicated: number;
-  records: number | null;
-  bytes: number | null;
-  cleanup_policy: string | null;
 }
-
-export interface Partition {
-  partition: number;
-  leader: number | null;
-  replicas: number[];
+export interface TopicPartitionState {
+  bytes?: number | null;
+  end_offset?: Int64 | null;
   isr: number[];
-  start_offset: string | null;
-  end_offset: string | null;
-  bytes: number | null;
-}
-
-export interface Topic extends TopicSummary {
-  partitions: Partition[];
-}
-
-export interface Queue {
-  in_flight: number | null;
-  delayed: number | null;
-  dead_letter_topic: string | null;
-  dead_letters: number | null;
-  dead_letter_error: string | null;
-}
-
-export interface GroupSummary {
-  id: string;
-  type: "classic" | "consumer" | "share" | "streams";
-  queue: Queue | null;
-  state: string;
-  member_count: number;
-  topics: string[];
-  lag: number | null;
-  lag_is_partial: boolean;
-  lag_seconds: number | null;
-}
-
-export interface Data {
-  format: string;
-  text: string;
-  size: number;
-  schema_id?: number | string;
-  error?: string;
-  truncated?: boolean;
-  base64?: string;
-}
-
-export interface KafkaRecord {
+  leader?: number | null;
   partition: number;
-  offset: string;
-  timestamp: number;
-  key: Data | null;
-  value: Data | null;
-  headers: { name: string; value: Data | null }[];
+  replicas: number[];
+  start_offset?: Int64 | null;
+}
+/**
+ * A new topic. The broker's defaults apply to what is left out.
+ */
+export interface TopicCreation {
+  name: string;
+  partitions?: number | null;
+  replication_factor?: number | null;
+  settings?: {
+    [k: string]: string;
+  };
+}
+export interface TopicGrowth {
+  /**
+   * The new total.
+   */
+  partitions: number;
+}
+/**
+ * Names a transaction by its first record in one of its partitions.
+ */
+export interface TransactionStart {
+  first_offset: Int64;
+  partition: number;
+  topic: string;
+}
+export interface TransactionalId {
+  coordinator: number;
+  id: string;
+  producer_id: Int64;
+  state: string;
+}
+/**
+ * The transactions of a cluster.
+ */
+export interface Transactions {
+  ids: TransactionalId[];
+  /**
+   * One entry for each partition of an open transaction. Null without Describe on all ids.
+   */
+  open?: OpenTransaction[] | null;
+  /**
+   * The number of partitions that could not be searched.
+   */
+  unsearched: number;
+}
+/**
+ * A SCRAM user.
+ */
+export interface User {
+  mechanisms: string[];
+  name: string;
+}
+/**
+ * The status is 207 if only some of the records were written.
+ */
+export interface WrittenRecords {
+  records: WrittenRecord[];
+  written: number;
 }

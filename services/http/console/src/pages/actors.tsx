@@ -4,7 +4,7 @@ import { useMemo, useRef } from "preact/hooks";
 import { type Resource, useResource } from "../lib/api";
 import { compact, count, micros, sum, time } from "../lib/format";
 import { setParams, url, useParams } from "../lib/router";
-import type { Cluster } from "../lib/types";
+import type { Assessment } from "../lib/types";
 import { Badge, Card, Loaded, Page, State, Stats } from "../ui/layout";
 import { amount, type Column, SearchBox, Table, text } from "../ui/table";
 
@@ -206,7 +206,7 @@ function Tree({ broker }: { broker: string }) {
   );
 }
 
-export function ActorsPage({ cluster }: { cluster: Resource<Cluster> }) {
+export function ActorsPage({ cluster }: { cluster: Resource<Assessment> }) {
   const brokers = cluster.data?.nodes.filter((it) => it.roles.includes("broker")) ?? [];
   const { broker = String((brokers.find((it) => it.state === "up") ?? brokers[0])?.id) } =
     useParams();

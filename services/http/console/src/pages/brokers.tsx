@@ -3,32 +3,14 @@ import { Network, Shuffle } from "lucide-preact";
 import { type Resource, request, useResource } from "../lib/api";
 import { bytes, count, UNKNOWN } from "../lib/format";
 import { url } from "../lib/router";
-import type { Cluster, ClusterNode } from "../lib/types";
+import type { Assessment, LogDir, NodeStatus, RunningMove } from "../lib/types";
 import { Action, Change } from "../ui/dialog";
 import { Badge, Card, Empty, Loaded, Page, State, Stats } from "../ui/layout";
 import { actions, amount, type Column, link, Table, text } from "../ui/table";
 import { ReassignDialog } from "./partitions";
 import { Settings } from "./settings";
 
-interface RunningMove {
-  topic: string;
-  partition: number;
-  adding: number[];
-  removing: number[];
-  bytes: number | null;
-  copied_bytes: number | null;
-}
-
-interface LogDir {
-  path: string;
-  error: string | null;
-  replicas: number;
-  bytes: number;
-  total_bytes: number | null;
-  free_bytes: number | null;
-}
-
-function share(part: number | null, whole: number | null) {
+function share(part?: number | null, whole?: number | null) {
   return (
     <>
       <progress value={part ?? 0} max={whole || 1} /> {bytes(part)} of {bytes(whole)}
@@ -83,9 +65,9 @@ const DIRS: Column<LogDir>[] = [
   amount("Size of logs", (it) => it.bytes, bytes),
 ];
 
-export function BrokersPage({ cluster }: { cluster: Resource<Cluster> }) {
+export function BrokersPage({ cluster }: { cluster: Resource<Assessment> }) {
   const moves = useResource<RunningMove[]>("api/reassignments", 2000);
-  const role = (node: ClusterNode, name: string) =>
+  const role = (node: NodeStatus, name: string) =>
     name === "controller" && node.id === cluster.data?.activeController ? (
       <Badge key={name} tone="info">
         active controller
@@ -93,7 +75,7 @@ export function BrokersPage({ cluster }: { cluster: Resource<Cluster> }) {
     ) : (
       <Badge key={name}>{name}</Badge>
     );
-  const columns: Column<ClusterNode>[] = [
+  const columns: Column<NodeStatus>[] = [
     text(
       "Node",
       (it) => it.id,
@@ -154,7 +136,7 @@ export function BrokersPage({ cluster }: { cluster: Resource<Cluster> }) {
   );
 }
 
-export function BrokerPage({ id, cluster }: { id: string; cluster: Resource<Cluster> }) {
+export function BrokerPage({ id, cluster }: { id: string; cluster: Resource<Assessment> }) {
   const dirs = useResource<LogDir[]>(url`api/brokers/${id}/log-dirs`);
   const node = cluster.data?.nodes.find((it) => String(it.id) === id);
   return (

@@ -16,6 +16,7 @@ interface Task {
   state: string;
   worker_id: string;
   trace?: string;
+  warning?: string;
   records?: number;
   skipped?: number;
   retries?: number;
@@ -321,7 +322,7 @@ export function ConnectorPage({ name }: { name: string }) {
       <Loaded from={status}>
         {({ connector, tasks }) => (
           <>
-            {[...new Set([connector, ...tasks].map((it) => it.trace))].map(
+            {[...new Set([connector.trace, ...tasks.flatMap((it) => [it.trace, it.warning])])].map(
               (trace) =>
                 trace && (
                   <Notice key={trace} tone={connector.state === "FAILED" ? "bad" : "warn"}>

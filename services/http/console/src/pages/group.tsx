@@ -1,47 +1,25 @@
 // One group, and the reset of its offsets.
-import { RotateCcw, Trash2, Users } from "lucide-preact";
+import { Repeat, RotateCcw, Trash2, Users } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
 import { count, counted, duration, numbers, sentence, UNKNOWN } from "../lib/format";
 import { url } from "../lib/router";
-import type { GroupSummary, Queue, Timeline } from "../lib/types";
+import type {
+  Group,
+  GroupMember,
+  GroupPartition,
+  NewOffset,
+  NewOffsets,
+  Queue,
+  Timeline,
+} from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
 import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 import { catchUp, lagOf } from "./groups";
-
-interface Position {
-  topic: string;
-  partition: number;
-  committed: string | null;
-  end_offset: string | null;
-  lag: number | null;
-  lag_seconds: number | null;
-  member: string | null;
-}
-
-interface Member {
-  id: string;
-  client_id: string;
-  host: string;
-  partition_count: number;
-}
-
-interface Group extends GroupSummary {
-  coordinator: number;
-  assignor: string;
-  members: Member[];
-  partitions: Position[];
-}
-
-interface NewOffset {
-  topic: string;
-  partition: number;
-  current: string | null;
-  offset: string;
-}
+import { RedriveDialog } from "./redrive";
 
 const TARGETS = {
   earliest: "The earliest offset",
@@ -52,7 +30,7 @@ const TARGETS = {
 };
 
 function effect({ current, offset }: NewOffset): string {
-  if (current === null) return "First offset";
+  if (current == null) return "First offset";
   const by = BigInt(offset) - BigInt(current);
   if (by === 0n) return "Unchanged";
   return by > 0n ? `Skips ${count(by)}` : `Reads ${count(-by)} again`;
@@ -66,12 +44,12 @@ const PREVIEW: Column<NewOffset>[] = [
   figure("Effect", effect),
 ];
 
-function ResetDialog({ group, only }: { group: Group; only?: Position }) {
+function ResetDialog({ group, only }: { group: Group; only?: GroupPartition }) {
   const [target, setTarget] = useState("earliest");
   const path = url`api/groups/${group.id}/offsets`;
   const plan = async (values: Values) => {
     const value = target === "timestamp" ? String(Date.parse(values("value"))) : values("value");
-    const { offsets } = await request<{ offsets: NewOffset[] }>("POST", `${path}/plan`, {
+    const { offsets } = await request<NewOffsets>("POST", `${path}/plan`, {
       topic: values("topic") || null,
       partitions: values("partitions") ? numbers(values("partitions")) : null,
       to: value ? { [target]: value } : target,
@@ -130,13 +108,13 @@ function ResetDialog({ group, only }: { group: Group; only?: Position }) {
 }
 
 function Assignments({ group }: { group: Group }) {
-  const next = (it: Position) =>
+  const next = (it: GroupPartition) =>
     url`#/topics/${it.topic}?partition=${it.partition}&order=oldest&offset=${it.committed ?? ""}`;
-  const consumer: Column<Position> = text(
+  const consumer: Column<GroupPartition> = text(
     "Consumer",
     (it) => group.members.find((member) => member.id === it.member)?.client_id,
   );
-  const offsets: Column<Position>[] = [
+  const offsets: Column<GroupPartition>[] = [
     link(
       "Topic",
       (it) => it.topic,
@@ -165,7 +143,7 @@ function Assignments({ group }: { group: Group }) {
       </Action>
     )),
   ];
-  const members: Column<Member>[] = [
+  const members: Column<GroupMember>[] = [
     text("Client", (it) => it.client_id),
     text("Member id", (it) => it.id),
     text("Host", (it) => it.host),
@@ -219,6 +197,9 @@ export function GroupPage({ id }: { id: string }) {
           <code>{group.data.queue && "share."}auto.offset.reset</code> says.
         </p>
       </Change>
+      <Action label="Redrive" icon={Repeat}>
+        <RedriveDialog group={group.data} />
+      </Action>
       <Action label="Reset offsets" icon={RotateCcw} primary>
         <ResetDialog group={group.data} />
       </Action>
@@ -237,6 +218,11 @@ export function GroupPage({ id }: { id: string }) {
             {it.queue?.dead_letter_error && (
               <Notice tone="bad">
                 Dead letters cannot be written: {it.queue.dead_letter_error}
+              </Notice>
+            )}
+            {it.held_back && (
+              <Notice tone="warn">
+                {it.held_back}. See <a href="#/transactions">Transactions</a>.
               </Notice>
             )}
             <Stats

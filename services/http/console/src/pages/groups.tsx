@@ -17,8 +17,8 @@ export function lagOf(group: GroupSummary): string {
 /** When the lag reaches 0 if its recent trend continues. */
 export function catchUp(group: GroupSummary, history?: Timeline): string {
   const trend = own(history?.lag_trends, group.id);
-  if (group.lag === null) return UNKNOWN;
-  if (group.lag === 0) return "Caught up";
+  if (group.lag == null) return UNKNOWN;
+  if (group.lag === 0) return group.held_back ? "Held back" : "Caught up";
   if (group.lag === group.queue?.delayed) return "Nothing due";
   if (group.member_count && (group.lag_seconds ?? Infinity) < KEEPING_UP_SECONDS)
     return "Keeping up";

@@ -1,8 +1,15 @@
 // The state of the cluster at a glance.
 import { CircleCheck } from "lucide-preact";
 import { type Resource, useResource } from "../lib/api";
-import { bytes, count, sentence, sum, time, UNKNOWN } from "../lib/format";
-import type { Cluster, GroupSummary, Timeline, TopicSummary } from "../lib/types";
+import { bytes, count, own, sentence, sum, time, UNKNOWN } from "../lib/format";
+import type {
+  Assessment,
+  Finding,
+  GroupSummary,
+  Report,
+  Timeline,
+  TopicSummary,
+} from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Badge, Card, Loaded, Page, Prose, State, Stats } from "../ui/layout";
 import { type Column, Table } from "../ui/table";
@@ -12,18 +19,8 @@ import { isInternal, NoTopics, rateOf, topicColumns } from "./topics";
 const TOP_ROWS = 5;
 const TONES = { error: "bad", warning: "warn", note: "info" } as const;
 
-interface Finding {
-  severity: keyof typeof TONES;
-  place: string;
-  what: string;
-  advice: string;
-}
-
 function Findings() {
-  const report = useResource<{ sections: { checked: string; findings: Finding[] }[] }>(
-    "api/doctor",
-    30_000,
-  );
+  const report = useResource<Report>("api/doctor", 30_000);
   const rank = (finding: Finding) => Object.keys(TONES).indexOf(finding.severity);
   return (
     <Card
@@ -52,7 +49,7 @@ function Findings() {
               )}
               {findings.map((it, index) => (
                 <li key={index}>
-                  <Badge tone={TONES[it.severity]}>{sentence(it.severity)}</Badge>
+                  <Badge tone={own(TONES, it.severity) ?? "info"}>{sentence(it.severity)}</Badge>
                   <div>
                     <strong>{it.place}</strong>: {it.what}
                     <p class="muted">
@@ -69,7 +66,7 @@ function Findings() {
   );
 }
 
-function top<T>(rows: T[], by: (row: T) => number | null): T[] {
+function top<T>(rows: T[], by: (row: T) => number | null | undefined): T[] {
   return rows.toSorted((one, other) => (by(other) ?? 0) - (by(one) ?? 0)).slice(0, TOP_ROWS);
 }
 
@@ -77,7 +74,7 @@ function only<T>(columns: Column<T>[], ...titles: string[]): Column<T>[] {
   return columns.filter((it) => titles.includes(it.title));
 }
 
-export function OverviewPage({ cluster }: { cluster: Resource<Cluster> }) {
+export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
   const topics = useResource<TopicSummary[]>("api/topics");
   const groups = useResource<GroupSummary[]>("api/groups");
   const history = useResource<Timeline>("api/history");

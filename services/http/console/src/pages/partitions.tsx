@@ -3,28 +3,21 @@ import { Plus, Shuffle } from "lucide-preact";
 import { request } from "../lib/api";
 import { bytes, counted, numbers } from "../lib/format";
 import { url } from "../lib/router";
-import type { Partition, Topic } from "../lib/types";
+import type { Move, Moves, Topic, TopicPartitionState } from "../lib/types";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
 import { Badge, Card, Notice, State } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 
-interface Move {
-  topic: string;
-  partition: number;
-  current: number[];
-  replicas: number[];
-}
-
 function showMoves(moves: Move[]) {
   const columns: Column<Move>[] = [
     text("Partition", (it) => it.partition),
-    text("From brokers", (it) => it.current.join(", ")),
-    text("To brokers", (it) => it.replicas.join(", ")),
+    text("From brokers", (it) => it.current?.join(", ")),
+    text("To brokers", (it) => it.replicas?.join(", ")),
   ];
   return (
     <>
-      {moves.some((it) => it.replicas.length < it.current.length) && (
+      {moves.some((it) => it.replicas && it.current && it.replicas.length < it.current.length) && (
         <Notice tone="warn">
           This lowers the replication factor, and deletes the other copies.
         </Notice>
@@ -47,7 +40,7 @@ async function start(moves: Move[]): Promise<string> {
 
 export function ReassignDialog({ topic }: { topic?: string }) {
   const plan = async (values: Values) => {
-    const { moves } = await request<{ moves: Move[] }>("POST", "api/reassignments/plan", {
+    const { moves } = await request<Moves>("POST", "api/reassignments/plan", {
       topic: topic ?? values("topic"),
       replication_factor: values("factor") ? Number(values("factor")) : null,
       exclude: numbers(values("exclude")),
@@ -76,7 +69,13 @@ export function ReassignDialog({ topic }: { topic?: string }) {
   );
 }
 
-function MoveDialog({ topic, of: { partition, replicas } }: { topic: string; of: Partition }) {
+function MoveDialog({
+  topic,
+  of: { partition, replicas },
+}: {
+  topic: string;
+  of: TopicPartitionState;
+}) {
   const plan = async (values: Values) => [
     { topic, partition, current: replicas, replicas: numbers(values("brokers")) },
   ];
@@ -100,7 +99,7 @@ function MoveDialog({ topic, of: { partition, replicas } }: { topic: string; of:
 }
 
 export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
-  const columns: Column<Partition>[] = [
+  const columns: Column<TopicPartitionState>[] = [
     link(
       "Partition",
       (it) => String(it.partition),
@@ -110,7 +109,7 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
       "Leader",
       (it) => it.leader,
       (it) =>
-        it.leader === null ? (
+        it.leader == null ? (
           <State of="offline" />
         ) : (
           <a href={url`#/brokers/${it.leader}`}>Broker {it.leader}</a>

@@ -4,32 +4,11 @@ import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
 import { counted } from "../lib/format";
 import { url } from "../lib/router";
+import type { AclEntry, AclList, DeletedUser, User } from "../lib/types";
 import { Action, Change, FormDialog } from "../ui/dialog";
 import { Check, Field, type Values } from "../ui/fields";
 import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
 import { actions, type Column, link, Table, text } from "../ui/table";
-
-interface User {
-  name: string;
-  mechanisms: string[];
-}
-
-interface Acl {
-  principal: string;
-  host: string;
-  permission: string;
-  operation: string;
-  resource_type: string;
-  pattern_type: string;
-  resource_name: string;
-}
-
-interface Acls {
-  enabled: boolean;
-  allow_if_no_acl: boolean | null;
-  super_users: string[] | null;
-  acls: Acl[];
-}
 
 const OPERATIONS: Record<string, string> = {
   Topic: "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs All",
@@ -38,7 +17,7 @@ const OPERATIONS: Record<string, string> = {
   Cluster: "Create Alter Describe DescribeConfigs AlterConfigs ClusterAction IdempotentWrite All",
 };
 
-function OpenWarning({ acls }: { acls: Acls }) {
+function OpenWarning({ acls }: { acls: AclList }) {
   return acls.allow_if_no_acl === false ? null : (
     <Notice tone="warn">
       Under <code>allow.everyone.if.no.acl.found</code>, a resource's first ACL closes it to other
@@ -47,14 +26,14 @@ function OpenWarning({ acls }: { acls: Acls }) {
   );
 }
 
-function AclDialog({ existing }: { existing: Acls }) {
+function AclDialog({ existing }: { existing: AclList }) {
   const [kind, setKind] = useState("Topic");
   const run = async (values: Values) => {
     if (!values("operations")) throw new Error("choose at least one operation");
     const acls = values("operations")
       .split(",")
       .map(
-        (operation): Acl => ({
+        (operation): AclEntry => ({
           principal: values("principal"),
           host: values("host"),
           permission: values("permission"),
@@ -98,14 +77,14 @@ function AclDialog({ existing }: { existing: Acls }) {
   );
 }
 
-function AclTable({ list }: { list: Acls }) {
+function AclTable({ list }: { list: AclList }) {
   if (!list.enabled)
     return (
       <Empty icon={ShieldOff} title="This cluster has no authorizer" command="ottla init --secure">
         Every client may do everything. One command sets up a broker with TLS, logins and ACLs.
       </Empty>
     );
-  const columns: Column<Acl>[] = [
+  const columns: Column<AclEntry>[] = [
     text("Principal", (it) => it.principal),
     text(
       "Permission",
@@ -165,7 +144,7 @@ function Password() {
 function userActions({ name }: User) {
   const path = url`api/users/${name}`;
   const remove = async () => {
-    const kept = (await request<{ kept_acls: Acl[] }>("DELETE", path)).kept_acls.length;
+    const kept = (await request<DeletedUser>("DELETE", path)).kept_acls.length;
     return kept ? `Deleted the user, and kept ${counted(kept, "ACL")}` : "Deleted the user";
   };
   return (
@@ -193,7 +172,7 @@ function userActions({ name }: User) {
 
 export function SecurityPage() {
   const users = useResource<User[]>("api/users", 15_000);
-  const acls = useResource<Acls>("api/acls", 15_000);
+  const acls = useResource<AclList>("api/acls", 15_000);
   const rights = (principal: string) =>
     acls.data?.super_users?.includes(principal)
       ? "Super user"

@@ -2,19 +2,11 @@
 import { request, useResource } from "../lib/api";
 import { bytes, duration, UNKNOWN } from "../lib/format";
 import { useParams } from "../lib/router";
+import type { Setting } from "../lib/types";
 import { Change } from "../ui/dialog";
 import { Field } from "../ui/fields";
 import { Badge, Card, Loaded, Notice, Prose } from "../ui/layout";
 import { actions, type Column, Table, Toggle, text } from "../ui/table";
-
-interface Setting {
-  name: string;
-  value: string | null;
-  source: string;
-  sensitive: boolean;
-  read_only: boolean;
-  description: string;
-}
 
 const SOURCES: Record<string, string> = {
   DYNAMIC_TOPIC_CONFIG: "Topic",

@@ -6,7 +6,7 @@ import { url } from "../lib/router";
 import type { Timeline, Topic } from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change } from "../ui/dialog";
-import { Loaded, Page, State, Stats, Tabs } from "../ui/layout";
+import { Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { GroupList } from "./groups";
 import { Partitions } from "./partitions";
 import { Records } from "./records/list";
@@ -61,6 +61,11 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
       <Loaded from={topic}>
         {(it) => (
           <>
+            {it.held_back && (
+              <Notice tone="warn">
+                {it.held_back}. See <a href="#/transactions">Transactions</a>.
+              </Notice>
+            )}
             <Stats
               of={{
                 Records: count(it.records),

@@ -3,35 +3,16 @@ import { ArrowLeftRight, CircleCheck } from "lucide-preact";
 import { request, useResource } from "../lib/api";
 import { counted, sentence, time } from "../lib/format";
 import { url } from "../lib/router";
+import type { OpenTransaction, TransactionalId, Transactions } from "../lib/types";
 import { Change } from "../ui/dialog";
 import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 
-interface Id {
-  id: string;
-  state: string;
-  producer_id: string;
-  coordinator: number;
-}
-
-interface Open {
-  topic: string;
-  partition: number;
-  first_offset: string;
-  held_back: number | null;
-  producer_id: string;
-  transactional_id: string | null;
-  start_time_ms: number | null;
-  standing: string;
-  stuck: boolean;
-  explanation: string;
-}
-
-function owner(open: Open): string {
+function owner(open: OpenTransaction): string {
   return open.transactional_id ?? `producer ${open.producer_id}`;
 }
 
-function abort(open: Open) {
+function abort(open: OpenTransaction) {
   const { topic, partition, first_offset, standing } = open;
   return (
     ["running", "hanging"].includes(standing) && (
@@ -51,7 +32,7 @@ function abort(open: Open) {
   );
 }
 
-const OPEN: Column<Open>[] = [
+const OPEN: Column<OpenTransaction>[] = [
   text("Transaction", owner, (it) => (
     <>
       <span class="name">{owner(it)}</span>
@@ -79,7 +60,7 @@ const OPEN: Column<Open>[] = [
   actions(abort),
 ];
 
-const IDS: Column<Id>[] = [
+const IDS: Column<TransactionalId>[] = [
   text("Transactional id", (it) => it.id),
   text(
     "State",
@@ -91,9 +72,7 @@ const IDS: Column<Id>[] = [
 ];
 
 export function TransactionsPage() {
-  const all = useResource<{ ids: Id[]; open: Open[] | null; unsearched: number }>(
-    "api/transactions",
-  );
+  const all = useResource<Transactions>("api/transactions");
   const noneOpen = (
     <Empty icon={CircleCheck} title="No transaction holds consumers back">
       Consumers with <code>read_committed</code> wait at the first record of an open transaction.

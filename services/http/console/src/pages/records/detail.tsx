@@ -5,7 +5,7 @@ import { session, useResource } from "../../lib/api";
 import { bytes, sentence, time } from "../../lib/format";
 import { indent } from "../../lib/json";
 import { query, url, useParams } from "../../lib/router";
-import type { Data, KafkaRecord } from "../../lib/types";
+import type { Record as KafkaRecord, RecordData } from "../../lib/types";
 import { CopyButton, Json } from "../../ui/code";
 import { Action } from "../../ui/dialog";
 import { Badge, Card, Loaded, Notice, Page } from "../../ui/layout";
@@ -21,7 +21,7 @@ interface Props {
   offset: string;
 }
 
-export function isJson(data: Data): boolean {
+export function isJson(data: RecordData): boolean {
   return ["json", "avro", "protobuf", "jsonschema", "internal"].includes(data.format);
 }
 
@@ -36,7 +36,7 @@ function hexDump(base64: string): string {
   return lines.join("\n");
 }
 
-function Payload({ title, data }: { title: string; data: Data | null }) {
+function Payload({ title, data }: { title: string; data?: RecordData | null }) {
   const [raw, setRaw] = useState(false);
   const body = useMemo(() => {
     if (!data) return <i class="muted">null</i>;

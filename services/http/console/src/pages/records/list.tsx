@@ -16,7 +16,7 @@ import { useEffect, useState } from "preact/hooks";
 import { asError, request, session, useResource } from "../../lib/api";
 import { bytes, count, counted, sentence, time } from "../../lib/format";
 import { type Params, query, url, useParams, withParams } from "../../lib/router";
-import type { Data, KafkaRecord } from "../../lib/types";
+import type { Record as KafkaRecord, RecordData, RecordPage } from "../../lib/types";
 import { Json } from "../../ui/code";
 import { Action } from "../../ui/dialog";
 import { Badge, Card, Empty, Loaded, Notice } from "../../ui/layout";
@@ -27,16 +27,6 @@ import { ExportDialog, ImportDialog, ResendDialog } from "./transfer";
 const MAX_TAIL_ROWS = 100;
 const TAIL_REDRAW_MS = 300;
 const PREVIEW_CHARS = 240;
-
-interface Found {
-  records: KafkaRecord[];
-  cursor: string | null;
-  stopped: "end" | "limit" | "timeout";
-  scanned: number;
-  scanned_bytes: number;
-  elapsed_ms: number;
-  warnings: string[];
-}
 
 interface Props {
   topic: string;
@@ -51,7 +41,7 @@ function toggled(ids: string[], id: string): string[] {
   return ids.includes(id) ? ids.filter((it) => it !== id) : [...ids, id];
 }
 
-function Preview({ data }: { data: Data | null }) {
+function Preview({ data }: { data?: RecordData | null }) {
   if (!data?.text) return <i class="muted">{data ? "empty" : "null"}</i>;
   const start = data.text.slice(0, PREVIEW_CHARS);
   return (
@@ -142,7 +132,7 @@ function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps)
 }
 
 function Results({ topic, params, cursor }: Props & { cursor: string }) {
-  const found = useResource<Found>(
+  const found = useResource<RecordPage>(
     url`api/topics/${topic}/records` + query({ ...params, cursor }),
     0,
   );

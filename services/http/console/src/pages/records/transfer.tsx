@@ -3,25 +3,25 @@ import { useState } from "preact/hooks";
 import { asError, request } from "../../lib/api";
 import { count, counted, pairs } from "../../lib/format";
 import { type Params, query, url } from "../../lib/router";
-import type { Data, KafkaRecord } from "../../lib/types";
+import type { Record as KafkaRecord, RecordData, Resent, WrittenRecords } from "../../lib/types";
 import { FormDialog, PreviewDialog } from "../../ui/dialog";
 import { Check, Field, type Values } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
 import { ENCODINGS } from "./search";
 
-function encodingOf(data?: Data | null): string {
+function encodingOf(data?: RecordData | null): string {
   if (data === null) return "null";
   const format = data?.format ?? "text";
   if (format === "internal") return "json";
   return format in ENCODINGS ? format : "registry";
 }
 
-function exactly(data: Data | null) {
+function exactly(data?: RecordData | null) {
   return data && { format: "base64", text: data.base64 };
 }
 
 /** What was not edited keeps its bytes, which decoding and a text area may both change. */
-function encoded(part: "key" | "value", values: Values, original?: Data | null) {
+function encoded(part: "key" | "value", values: Values, original?: RecordData | null) {
   const [format, text] = [values(`${part}_format`), values(part)];
   if (format === "null" && text) throw new Error(`a null ${part} cannot have a text`);
   if (original && format === encodingOf(original) && text === original.text.replace(/\r\n?/g, "\n"))
@@ -45,13 +45,12 @@ export function ProduceDialog({ topic, original }: { topic: string; original?: K
       value: encoded("value", values, original?.value),
       headers: [...(values("keep") ? kept : []), ...added],
     };
-    type Written = { records: [{ partition: number; offset: string; error?: string }] };
     const [written] = (
-      await request<Written>("POST", url`api/topics/${values("topic")}/records`, {
+      await request<WrittenRecords>("POST", url`api/topics/${values("topic")}/records`, {
         records: [record],
       })
     ).records;
-    if (written.error) throw new Error(written.error);
+    if (!written || "error" in written) throw new Error(written?.error);
     return `Wrote offset ${written.offset} of partition ${written.partition}`;
   };
   return (
@@ -92,12 +91,9 @@ function sameRecords(params: Params): Params {
   return params.offset ? { order: "newest", ...params } : params;
 }
 
-interface Resent {
-  written: number;
-  skipped: number;
-  topics: Record<string, number>;
-  cursor: string | null;
-}
+const WHY_SKIPPED =
+  "Resend returns only the dead letters of consumers and connectors, and none to internal topics. " +
+  "For those of a queue, use Redrive on its group's page.";
 
 interface ResendProps {
   topic: string;
@@ -122,7 +118,10 @@ export function ResendDialog({ topic, params, chosen, example }: ResendProps) {
       : undefined;
     const body =
       target === "origin" ? { records, dead_letters: true } : { records, to: values("to") };
-    return { body, ...(await send({ ...body, dry_run: true })) };
+    const preview = await send({ ...body, dry_run: true });
+    if (preview.skipped && !preview.written && !preview.cursor)
+      throw new Error(`no record can be resent. ${WHY_SKIPPED}`);
+    return { body, ...preview };
   };
   const apply = async ({ body }: { body: object }, form: HTMLFormElement) => {
     let [written, cursor] = [0, ""];
@@ -144,7 +143,11 @@ export function ResendDialog({ topic, params, chosen, example }: ResendProps) {
           {counted(total, "record")} to <strong>{name}</strong>
         </p>
       ))}
-      {skipped > 0 && <p>{count(skipped)} cannot be resent and will be skipped.</p>}
+      {skipped > 0 && (
+        <p>
+          {count(skipped)} cannot be resent and will be skipped. {WHY_SKIPPED}
+        </p>
+      )}
       {sameRecords(params).order === "newest" && <p>They are sent newest first, as listed.</p>}
       <p>The originals stay, so resending twice makes two copies.</p>
     </Notice>
