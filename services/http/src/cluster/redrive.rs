@@ -45,7 +45,7 @@ async fn run(caller: &Caller, group: &str, request: &RedriveRequest) -> ApiResul
         for (key, value) in PRODUCER_DEFAULTS {
             properties.set(key, value);
         }
-        properties.producer(&mut config).map_err(ApiError::internal)?;
+        properties.producer_only(&mut config).map_err(ApiError::internal)?;
         redrive.start_producer(config).await?;
     }
     let deadline = Instant::now() + TIME_LIMIT;
