@@ -85,7 +85,8 @@ async function queue() {
   await see("2 records to jobs");
   await check("redrive");
   await submit();
-  await see(/^Depth9$/, /^Dead letters0$/);
+  // The depth counts offsets, so it includes the commit marker of the redrive.
+  await see(/^Depth10$/, /^Dead letters0$/);
 }
 
 async function readOnly() {
