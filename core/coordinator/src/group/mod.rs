@@ -23,6 +23,7 @@ mod expiry;
 mod foreign;
 mod heartbeat;
 mod lag;
+pub mod layouts;
 mod leave;
 mod member_memory;
 mod membership;
@@ -37,7 +38,6 @@ mod scan;
 mod share;
 mod state;
 mod streams;
-mod subscription;
 mod sync;
 #[cfg(test)]
 mod tests;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_wire::base::{HashMap, Tick, TimerId, TopicName};
+use ottla_wire::messages::consumer_protocol::Subscription;
 
 use super::member_memory::Reservation;
 use super::rebalance_reasons::RebalanceReasons;
-use super::{GroupId, GroupMetadata, MemberId, MemberMetadata, Waiter, subscription};
+use super::{GroupId, GroupMetadata, MemberId, MemberMetadata, Waiter};
 
 /// The protocol type of consumers; only these have subscriptions the broker can read.
 pub(super) const CONSUMER_PROTOCOL: &str = "consumer";
@@ -394,7 +395,7 @@ impl Group {
         let protocol = Some(&**self.protocol.as_ref()?);
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            topics.extend(subscription::topics(&member.metadata(protocol))?);
+            topics.extend(Subscription::parse_topics(&member.metadata(protocol)).ok()?);
         }
         Some(topics)
     }

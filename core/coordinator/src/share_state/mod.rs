@@ -22,6 +22,7 @@ mod types;
 
 pub use checkpoint::Prune;
 pub use coordinator::{Effect, PartitionCounts, ShareCoordinator, TopicsDeleted};
+pub use records::RECORD_TYPES;
 pub use types::{
     Call, DeliveryState, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, ShareState,
     StateChange, StateRange, StateSummary, StateWrite, Stored,

@@ -3,10 +3,14 @@
 //! Ottla adds two tagged fields: the due time of a range, and the mark of a partial snapshot.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_wire::base::fields::{self, FieldError, Writer};
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
+use ottla_wire::messages::field::{Explicit, Field, Version};
+use ottla_wire::messages::prefixed;
+use ottla_wire::messages::schema::{FIRST_OWN_TAG, RecordType};
 
 use super::{DeliveryState, ShareKey, StateRange};
 use crate::runtime::EncodedRecord;
@@ -15,9 +19,49 @@ pub(super) type Reader<'a> = fields::Reader<'a, FormatError>;
 
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
+const VERSION: Version = Version::flexible(0);
 
-/// The tag of the one field that Ottla adds to a structure.
-const OWN_TAG: u32 = 10_000;
+/// The record types of `__share_group_state`.
+pub const RECORD_TYPES: &[RecordType] = &[
+    RecordType::of::<StoredKey, SnapshotValue>(SNAPSHOT),
+    RecordType::of::<StoredKey, UpdateValue>(UPDATE),
+];
+
+ottla_wire::flexible_structs! {
+    struct StoredKey {
+        group_id: Arc<str>;
+        topic_id: TopicId;
+        partition: i32;
+    }
+
+    struct SnapshotValue {
+        snapshot_epoch: i32;
+        state_epoch: i32;
+        leader_epoch: i32;
+        start_offset: i64;
+        delivery_complete_count: i32 = -1, tag 0;
+        create_timestamp: i64;
+        write_timestamp: i64;
+        state_batches: Vec<StateBatch>;
+        is_partial: Explicit<i64>, tag 10_000;
+    }
+
+    struct UpdateValue {
+        snapshot_epoch: i32;
+        leader_epoch: i32;
+        start_offset: i64;
+        delivery_complete_count: i32 = -1, tag 0;
+        state_batches: Vec<StateBatch>;
+    }
+
+    struct StateBatch {
+        first_offset: i64;
+        last_offset: i64;
+        delivery_state: i8;
+        delivery_count: i16;
+        due_ms: i64, tag 10_000;
+    }
+}
 
 /// The most ranges in a record: about 32 KB.
 pub(super) const RECORD_RANGES: usize = if cfg!(test) { 4 } else { 1_024 };
@@ -84,80 +128,117 @@ impl Record {
     pub(super) fn encode(&self) -> Result<EncodedRecord, FormatError> {
         i16::try_from(self.key.group.len()).map_err(|_| FormatError::Invalid("group id"))?;
         let is_update = self.value.as_ref().is_some_and(|it| it.snapshot.is_none());
-        let mut key = Writer::classic();
-        key.i16(if is_update { UPDATE } else { SNAPSHOT });
-        key.string(&self.key.group);
-        key.uuid(self.key.topic_id);
-        key.i32(self.key.partition);
-        Ok(EncodedRecord { key: key.into(), value: self.value.as_ref().map(Value::encode) })
+        let ShareKey { group: group_id, topic_id, partition } = self.key.clone();
+        let id = if is_update { UPDATE } else { SNAPSHOT };
+        let key = prefixed::encode_key(id, &StoredKey { group_id, topic_id, partition });
+        Ok(EncodedRecord { key, value: self.value.as_ref().map(Value::encode) })
     }
 
     pub(super) fn decode(key: &[u8], value: Option<&Bytes>) -> Result<Self, FormatError> {
-        let mut from = Reader::classic(key);
-        let is_snapshot = match from.i16()? {
+        let (id, body) = prefixed::split(key)?;
+        let is_snapshot = match id {
             SNAPSHOT => true,
             UPDATE if value.is_some() => false,
             _ => return Err(FormatError::Invalid("record type")),
         };
-        let group = from.text()?.ok_or(FieldError::UnexpectedNull)?.into();
-        let key = ShareKey { group, topic_id: from.uuid()?, partition: from.i32()? };
+        let StoredKey { group_id: group, topic_id, partition } = prefixed::decode_key(body)?;
+        let key = ShareKey { group, topic_id, partition };
         Ok(Self { key, value: value.map(|it| Value::decode(it, is_snapshot)).transpose()? })
     }
 }
 
 impl Value {
     fn encode(&self) -> Bytes {
-        let mut out = Writer::default();
-        out.i16(0);
-        out.i32(self.snapshot_epoch);
-        if let Some(snapshot) = self.snapshot {
-            out.i32(snapshot.state_epoch);
-        }
-        out.i32(self.leader_epoch.0);
-        out.i64(self.start_offset.0);
-        if let Some(snapshot) = self.snapshot {
-            // The times of creation and of writing.
-            out.i64(snapshot.timestamp_ms);
-            out.i64(snapshot.timestamp_ms);
-        }
-        out.list(&self.ranges, write_range);
-        write_own_field(&mut out, self.snapshot.is_some_and(|it| it.is_partial).then_some(1));
-        out.into()
+        let state_batches = self.ranges.iter().map(StateBatch::of).collect();
+        let Some(snapshot) = self.snapshot else {
+            let value = UpdateValue {
+                snapshot_epoch: self.snapshot_epoch,
+                leader_epoch: self.leader_epoch.0,
+                start_offset: self.start_offset.0,
+                delivery_complete_count: -1,
+                state_batches,
+            };
+            return prefixed::encode_value(VERSION, &value);
+        };
+        let value = SnapshotValue {
+            snapshot_epoch: self.snapshot_epoch,
+            leader_epoch: self.leader_epoch.0,
+            start_offset: self.start_offset.0,
+            delivery_complete_count: -1,
+            state_batches,
+            state_epoch: snapshot.state_epoch,
+            create_timestamp: snapshot.timestamp_ms,
+            write_timestamp: snapshot.timestamp_ms,
+            is_partial: Explicit(snapshot.is_partial.then_some(1)),
+        };
+        prefixed::encode_value(VERSION, &value)
     }
 
     fn decode(bytes: &[u8], is_snapshot: bool) -> Result<Self, FormatError> {
-        let mut from = Reader::new(bytes);
-        if from.i16()? != 0 {
+        let (version, body) = prefixed::split(bytes)?;
+        if version != VERSION.number {
             return Err(FormatError::Invalid("version"));
         }
-        let snapshot_epoch = from.i32()?;
-        let state_epoch = if is_snapshot { from.i32()? } else { 0 };
-        let (leader_epoch, start_offset) = (LeaderEpoch(from.i32()?), Offset(from.i64()?));
-        let [_, timestamp_ms] = if is_snapshot { [from.i64()?, from.i64()?] } else { [0; 2] };
-        let ranges = from.list(read_range)?;
-        let is_partial = read_own_field(&mut from)?.is_some();
-        let snapshot = is_snapshot.then_some(Snapshot { state_epoch, timestamp_ms, is_partial });
-        Ok(Self { snapshot, snapshot_epoch, leader_epoch, start_offset, ranges })
+        if !is_snapshot {
+            let value: UpdateValue = prefixed::decode_value(VERSION, body)?;
+            return Ok(Self {
+                snapshot: None,
+                snapshot_epoch: value.snapshot_epoch,
+                leader_epoch: LeaderEpoch(value.leader_epoch),
+                start_offset: Offset(value.start_offset),
+                ranges: value.state_batches.iter().map(StateBatch::to_range).collect(),
+            });
+        }
+        let value: SnapshotValue = prefixed::decode_value(VERSION, body)?;
+        let snapshot = Snapshot {
+            state_epoch: value.state_epoch,
+            timestamp_ms: value.write_timestamp,
+            is_partial: value.is_partial.0.is_some(),
+        };
+        Ok(Self {
+            snapshot: Some(snapshot),
+            snapshot_epoch: value.snapshot_epoch,
+            leader_epoch: LeaderEpoch(value.leader_epoch),
+            start_offset: Offset(value.start_offset),
+            ranges: value.state_batches.iter().map(StateBatch::to_range).collect(),
+        })
     }
 }
 
+impl StateBatch {
+    fn of(range: &StateRange) -> Self {
+        Self {
+            first_offset: range.first.0,
+            last_offset: range.last.0,
+            delivery_state: range.state as i8,
+            delivery_count: range.delivery_count,
+            due_ms: range.due_ms,
+        }
+    }
+
+    fn to_range(&self) -> StateRange {
+        StateRange {
+            first: Offset(self.first_offset),
+            last: Offset(self.last_offset),
+            // Delivering a record in an unknown state again loses nothing.
+            state: DeliveryState::from_code(self.delivery_state)
+                .unwrap_or(DeliveryState::Available),
+            delivery_count: self.delivery_count,
+            due_ms: self.due_ms,
+        }
+    }
+}
+
+/// Writes a range into a request or a response, which have the layout of the records.
 pub(super) fn write_range(out: &mut Writer, range: &StateRange) {
-    out.i64(range.first.0);
-    out.i64(range.last.0);
-    out.i8(range.state as i8);
-    out.i16(range.delivery_count);
-    write_own_field(out, Some(range.due_ms).filter(|due| *due != 0));
+    StateBatch::of(range).write(&mut |bytes| out.raw(bytes), VERSION);
 }
 
 pub(super) fn read_range(from: &mut Reader<'_>) -> Result<StateRange, FormatError> {
-    Ok(StateRange {
-        first: Offset(from.i64()?),
-        last: Offset(from.i64()?),
-        // Delivering a record in an unknown state again loses nothing.
-        state: DeliveryState::from_code(from.i8()?).unwrap_or(DeliveryState::Available),
-        delivery_count: from.i16()?,
-        due_ms: read_own_field(from)?.unwrap_or(0),
-    })
+    let mut rest = from.rest();
+    let batch = StateBatch::read(&mut rest, VERSION)?;
+    *from = Reader::new(rest);
+    Ok(batch.to_range())
 }
 
 /// Ends a structure, with Ottla's tagged field if there is a value.
@@ -165,13 +246,13 @@ pub(super) fn write_own_field(out: &mut Writer, value: Option<i64>) {
     let Some(value) = value else { return out.no_tagged() };
     let mut field = Writer::default();
     field.i64(value);
-    out.tagged(vec![(OWN_TAG, field)]);
+    out.tagged(vec![(FIRST_OWN_TAG, field)]);
 }
 
 pub(super) fn read_own_field(from: &mut Reader<'_>) -> Result<Option<i64>, FormatError> {
     let mut value = None;
     from.tagged(|tag, field| {
-        if tag == OWN_TAG {
+        if tag == FIRST_OWN_TAG {
             value = Some(field.i64()?);
         }
         Ok(())

@@ -46,7 +46,7 @@ pub use coordinator::{TransactionCoordinator, TransactionSettings};
 pub use forgotten::FORGOTTEN_ID;
 pub use legacy_commits::{ANY_TIME, Decision, Periods};
 pub use outcomes::Outcomes;
-pub use records::{RecordError, TransactionRecord, by_topic};
+pub use records::{RECORD_TYPES, RecordError, TransactionRecord, by_topic};
 pub use state::{Producer, Transaction, TransactionState, TransactionVersion};
 pub use stats::{TransactionCounts, TransactionStats};
 

@@ -5,8 +5,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicName, TopicPartition};
+use ottla_wire::messages::field::{Explicit, Field, Opaque};
+use ottla_wire::messages::prefixed;
+use ottla_wire::messages::schema::{RecordType, Schema};
 
 use super::state::LAST_PRODUCER_EPOCH;
 use super::{
@@ -19,18 +23,42 @@ const KEY_VERSION: i16 = 0;
 /// The key version of [`FORGOTTEN_ID`]. A coordinator of version 0.1.0 skips such a record, whereas
 /// it would expire an ordinary one like any idle id.
 const FORGOTTEN_KEY_VERSION: i16 = 10_000;
-const VALUE_VERSION: i16 = 1;
+const VALUE: Schema = Schema { newest: 1, flexible: 1, ..Schema::classic(LogValue::KIND) };
 
-const PREVIOUS_ID_TAG: u32 = 0;
-const NEXT_ID_TAG: u32 = 1;
-const VERSION_TAG: u32 = 2;
-/// An empty field for [`Transaction::is_renewed`], which Kafka skips. Kafka keeps that fact only in
-/// memory, and so fences a producer whose retry reaches a new coordinator.
-const RENEWED_TAG: u32 = 10_000;
-/// [`Transaction::previous_epoch`], unless the id was replaced because its epochs were used up.
-const PREVIOUS_EPOCH_TAG: u32 = 10_001;
-const OUTCOMES_TAG: u32 = 10_002;
-const BOUNDS_TAG: u32 = 10_003;
+/// The record types of `__transaction_state` that Kafka has too.
+pub const RECORD_TYPES: &[RecordType] = &[RecordType::versioned::<LogKey>(KEY_VERSION, VALUE)];
+
+ottla_wire::flexible_structs! {
+    struct LogKey {
+        transactional_id: Arc<str>;
+    }
+
+    struct LogValue {
+        producer_id: i64;
+        previous_producer_id: i64 = ProducerId::NONE.0, tag 0;
+        next_producer_id: i64 = ProducerId::NONE.0, tag 1;
+        producer_epoch: i16;
+        next_producer_epoch: i16 = -1, tag 3;
+        transaction_timeout_ms: i32;
+        transaction_status: i8;
+        transaction_partitions: Option<Vec<TopicPartitions>>;
+        transaction_last_update_timestamp_ms: i64;
+        transaction_start_timestamp_ms: i64;
+        client_transaction_version: i16, tag 2;
+        /// An empty field for [`Transaction::is_renewed`]. Kafka keeps that fact only in memory,
+        /// and so fences a producer whose retry reaches a new coordinator.
+        is_renewed: Explicit<Opaque>, tag 10_000;
+        /// Absent if the id was replaced because its epochs were used up.
+        previous_epoch: i16 = LAST_PRODUCER_EPOCH.0, tag 10_001;
+        outcomes: Explicit<Opaque>, tag 10_002;
+        bounds: Opaque, tag 10_003;
+    }
+
+    struct TopicPartitions {
+        topic: TopicName;
+        partition_ids: Vec<i32>;
+    }
+}
 
 /// Kafka's state for an id that is being removed.
 const DEAD: i8 = 6;
@@ -100,20 +128,18 @@ impl TransactionRecord {
         if i16::try_from(id.len()).is_err() {
             return Err(RecordError::IdTooLong(id.len()));
         }
-        let mut key = Writer::classic();
-        key.i16(if **id == *FORGOTTEN_ID { FORGOTTEN_KEY_VERSION } else { KEY_VERSION });
-        key.string(id);
-        let value = self.transaction.as_ref().map(|it| encode_value(it, &self.bounds).into());
-        Ok(EncodedRecord { key: key.into(), value })
+        let version = if **id == *FORGOTTEN_ID { FORGOTTEN_KEY_VERSION } else { KEY_VERSION };
+        let key = prefixed::encode_key(version, &LogKey { transactional_id: Arc::clone(id) });
+        let value = self.transaction.as_ref().map(|it| encode_value(it, &self.bounds));
+        Ok(EncodedRecord { key, value })
     }
 
     pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, RecordError> {
-        let mut key = Reader::<RecordError>::classic(key);
-        let version = key.i16()?;
+        let (version, body) = prefixed::split(key)?;
         if ![KEY_VERSION, FORGOTTEN_KEY_VERSION].contains(&version) {
             return Err(RecordError::KeyVersion(version));
         }
-        let transactional_id = key.text()?.ok_or(FieldError::UnexpectedNull)?.into();
+        let LogKey { transactional_id } = prefixed::decode_key(body)?;
         let mut record = Self { may_be_legacy: true, ..Self::new(transactional_id, None) };
         record.transaction = value.map(|it| decode_value(it, &mut record)).transpose()?.flatten();
         Ok(record)
@@ -133,61 +159,41 @@ pub fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, &[
     runs.filter_map(|run| Some((&*run.first()?.topic, run)))
 }
 
-fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -> Writer {
-    let mut out = Writer::default();
-    out.i16(VALUE_VERSION);
-    out.i64(value.producer.id.0);
-    out.i16(value.producer.epoch.0);
-    out.i32(value.timeout_ms);
-    out.i8(value.state as i8);
-    if value.state == TransactionState::Empty {
-        // A null array.
-        out.varint(0);
-    } else {
-        out.length(by_topic(&value.partitions).count());
-        for (topic, partitions) in by_topic(&value.partitions) {
-            out.string(topic);
-            out.list(partitions, |out, it| out.i32(it.partition));
-            out.no_tagged();
-        }
+fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -> Bytes {
+    let topics = by_topic(&value.partitions).map(|(topic, partitions)| TopicPartitions {
+        topic: topic.into(),
+        partition_ids: partitions.iter().map(|it| it.partition).collect(),
+    });
+    let stored = LogValue {
+        producer_id: value.producer.id.0,
+        previous_producer_id: value.previous_id.0,
+        next_producer_id: value.next_id.0,
+        producer_epoch: value.producer.epoch.0,
+        next_producer_epoch: -1,
+        transaction_timeout_ms: value.timeout_ms,
+        transaction_status: value.state as i8,
+        transaction_partitions: (value.state != TransactionState::Empty).then(|| topics.collect()),
+        transaction_last_update_timestamp_ms: value.updated_ms,
+        transaction_start_timestamp_ms: value.started_ms,
+        client_transaction_version: if value.version == TransactionVersion::V2 { 2 } else { 0 },
+        is_renewed: Explicit(value.is_renewed.then(Opaque::default)),
+        previous_epoch: value.previous_epoch.0,
+        outcomes: Explicit(Some(Opaque(value.outcomes.encode().into()))),
+        bounds: encode_bounds(bounds),
+    };
+    prefixed::encode_value(VALUE.version(VALUE.newest), &stored)
+}
+
+fn encode_bounds(bounds: &[(TopicPartition, MarkerBound)]) -> Opaque {
+    let mut field = Writer::default();
+    for run in bounds.chunk_by(|(one, _), (other, _)| one.topic == other.topic) {
+        field.string(run.first().map_or("", |(partition, _)| &partition.topic));
+        field.list(run, |field, (partition, bound)| {
+            field.i32(partition.partition);
+            bound.write(field);
+        });
     }
-    out.i64(value.updated_ms);
-    out.i64(value.started_ms);
-    let mut tagged = Vec::new();
-    for (tag, id) in [(PREVIOUS_ID_TAG, value.previous_id), (NEXT_ID_TAG, value.next_id)] {
-        if id != ProducerId::NONE {
-            let mut field = Writer::default();
-            field.i64(id.0);
-            tagged.push((tag, field));
-        }
-    }
-    if value.version == TransactionVersion::V2 {
-        let mut field = Writer::default();
-        field.i16(2);
-        tagged.push((VERSION_TAG, field));
-    }
-    if value.is_renewed {
-        tagged.push((RENEWED_TAG, Writer::default()));
-    }
-    if value.previous_epoch != LAST_PRODUCER_EPOCH {
-        let mut field = Writer::default();
-        field.i16(value.previous_epoch.0);
-        tagged.push((PREVIOUS_EPOCH_TAG, field));
-    }
-    tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
-    if !bounds.is_empty() {
-        let mut field = Writer::default();
-        for run in bounds.chunk_by(|(one, _), (other, _)| one.topic == other.topic) {
-            field.string(run.first().map_or("", |(partition, _)| &partition.topic));
-            field.list(run, |field, (partition, bound)| {
-                field.i32(partition.partition);
-                bound.write(field);
-            });
-        }
-        tagged.push((BOUNDS_TAG, field));
-    }
-    out.tagged(tagged);
-    out
+    Opaque(field.into())
 }
 
 /// Fills in the other fields of `record`. Returns `None` for the state `Dead`, which is equivalent
@@ -196,55 +202,35 @@ fn decode_value(
     bytes: &[u8],
     record: &mut TransactionRecord,
 ) -> Result<Option<Transaction>, RecordError> {
-    let mut input = Reader::<RecordError>::classic(bytes);
-    let version = input.i16()?;
-    if !(0..=VALUE_VERSION).contains(&version) {
+    let (version, body) = prefixed::split(bytes)?;
+    if !VALUE.has(version) {
         return Err(RecordError::ValueVersion(version));
     }
-    input.set_flexible(version >= 1);
-    let producer = Producer::new(input.i64()?, input.i16()?);
-    let timeout_ms = input.i32()?;
-    let code = input.i8()?;
+    let stored: LogValue = prefixed::decode_value(VALUE.version(version), body)?;
+    let code = stored.transaction_status;
     if code == DEAD {
         return Ok(None);
     }
     let state = TransactionState::ALL.into_iter().find(|state| *state as i8 == code);
     let mut value = Transaction {
-        producer,
-        previous_id: ProducerId::NONE,
-        previous_epoch: LAST_PRODUCER_EPOCH,
-        next_id: ProducerId::NONE,
-        is_renewed: false,
-        timeout_ms,
+        producer: Producer::new(stored.producer_id, stored.producer_epoch),
+        previous_id: ProducerId(stored.previous_producer_id),
+        previous_epoch: ProducerEpoch(stored.previous_epoch),
+        next_id: ProducerId(stored.next_producer_id),
+        is_renewed: stored.is_renewed.0.is_some(),
+        timeout_ms: stored.transaction_timeout_ms,
         state: state.ok_or(RecordError::State(code))?,
-        version: TransactionVersion::V1,
-        partitions: decode_partitions(&mut input)?,
-        updated_ms: input.i64()?,
-        started_ms: input.i64()?,
+        version: match stored.client_transaction_version {
+            2.. => TransactionVersion::V2,
+            _ => TransactionVersion::V1,
+        },
+        partitions: sorted_partitions(stored.transaction_partitions.unwrap_or_default()),
+        updated_ms: stored.transaction_last_update_timestamp_ms,
+        started_ms: stored.transaction_start_timestamp_ms,
         outcomes: Outcomes::default(),
     };
-    let mut outcomes = None;
-    input.tagged(|tag, field| {
-        match tag {
-            PREVIOUS_ID_TAG => value.previous_id = ProducerId(field.i64()?),
-            NEXT_ID_TAG => value.next_id = ProducerId(field.i64()?),
-            VERSION_TAG if field.i16()? >= 2 => value.version = TransactionVersion::V2,
-            RENEWED_TAG => value.is_renewed = true,
-            PREVIOUS_EPOCH_TAG => value.previous_epoch = ProducerEpoch(field.i16()?),
-            OUTCOMES_TAG => outcomes = Some(Outcomes::decode(field.rest())?),
-            BOUNDS_TAG => {
-                while field.remaining() > 0 {
-                    let topic = TopicName::from(field.text()?.ok_or(FieldError::UnexpectedNull)?);
-                    for _ in 0..field.count()? {
-                        let partition = TopicPartition::new(topic.clone(), field.i32()?);
-                        record.bounds.push((partition, MarkerBound::read(field)?));
-                    }
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    })?;
+    let outcomes = stored.outcomes.0.map(|field| Outcomes::decode(&field.0)).transpose()?;
+    record.bounds = decode_bounds(&stored.bounds)?;
     // Kafka and version 0.1.0 do not record whether an abort came first.
     value.outcomes.has_abort_in_epoch =
         (value.state, value.version) == (TransactionState::Ongoing, TransactionVersion::V1);
@@ -252,19 +238,26 @@ fn decode_value(
     Ok(Some(Transaction { outcomes: outcomes.unwrap_or(value.outcomes), ..value }))
 }
 
-fn decode_partitions(
-    input: &mut Reader<'_, RecordError>,
-) -> Result<Arc<[TopicPartition]>, RecordError> {
-    let mut partitions = Vec::new();
-    for _ in 0..input.count()? {
-        let topic = TopicName::from(input.text()?.ok_or(FieldError::UnexpectedNull)?);
-        for _ in 0..input.count()? {
-            partitions.push(TopicPartition::new(topic.clone(), input.i32()?));
+fn decode_bounds(field: &Opaque) -> Result<Vec<(TopicPartition, MarkerBound)>, FieldError> {
+    let mut field = Reader::<FieldError>::new(&field.0);
+    let mut bounds = Vec::new();
+    while field.remaining() > 0 {
+        let topic = TopicName::from(field.text()?.ok_or(FieldError::UnexpectedNull)?);
+        for _ in 0..field.count()? {
+            let partition = TopicPartition::new(topic.clone(), field.i32()?);
+            bounds.push((partition, MarkerBound::read(&mut field)?));
         }
-        input.no_tagged()?;
+    }
+    Ok(bounds)
+}
+
+fn sorted_partitions(topics: Vec<TopicPartitions>) -> Arc<[TopicPartition]> {
+    let mut partitions = Vec::new();
+    for TopicPartitions { topic, partition_ids } in topics {
+        partitions.extend(partition_ids.iter().map(|id| TopicPartition::new(topic.clone(), *id)));
     }
     partitions.sort_unstable();
     partitions.dedup();
     // Most ids have no partitions, and the default does not allocate.
-    Ok(if partitions.is_empty() { Arc::default() } else { partitions.into() })
+    if partitions.is_empty() { Arc::default() } else { partitions.into() }
 }

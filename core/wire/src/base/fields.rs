@@ -12,7 +12,7 @@
 
 use std::marker::PhantomData;
 
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, TryGetError};
 use uuid::Uuid;
 
 /// Why a field cannot be read.
@@ -31,6 +31,12 @@ pub enum FieldError {
     NotUtf8,
     /// A non-nullable field is null.
     UnexpectedNull,
+}
+
+impl From<TryGetError> for FieldError {
+    fn from(error: TryGetError) -> Self {
+        Self::Truncated { needed: error.requested.saturating_sub(error.available) }
+    }
 }
 
 /// Reads fields from the front of a byte slice and reports errors as `E`.
@@ -230,7 +236,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
     }
 }
 
-fn classic_length<E: From<FieldError>>(length: i32) -> Result<Option<usize>, E> {
+pub(crate) fn classic_length<E: From<FieldError>>(length: i32) -> Result<Option<usize>, E> {
     match usize::try_from(length) {
         Ok(length) => Ok(Some(length)),
         Err(_) if length == -1 => Ok(None),

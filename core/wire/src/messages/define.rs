@@ -1,12 +1,18 @@
 //! The macros that declare messages.
 
-/// Declares structs in the flexible encoding, with public fields, `Default` and `with_` setters.
+/// Declares structs with public fields, `Default`, `with_` setters, a codec and a schema.
 ///
-/// A field is `name: Type [= default] [, since VERSION] [, tag TAG];`, and an `Option` is nullable.
-/// Tags must ascend. A field that a version lacks is left out, and unknown tags are skipped.
+/// A field is `name: Type [= default] [, since VERSION [, until VERSION]] [, tag TAG];`, and an
+/// `Option` is nullable. A field that a version lacks is left out, and unknown tags are skipped.
+/// Requests and responses are flexible in all versions; records may also use the classic encoding.
 #[macro_export]
 macro_rules! flexible_structs {
     (@first $value:expr $(, $other:expr)?) => { $value };
+    (@has $version:ident [] []) => { true };
+    (@has $version:ident [$since:literal] []) => { $version.number >= $since };
+    (@has $version:ident [$since:literal] [$until:literal]) => {
+        ($since..=$until).contains(&$version.number)
+    };
     (@untagged $code:block) => { $code };
     (@untagged $code:block $tag:literal) => {};
     ($(
@@ -14,7 +20,7 @@ macro_rules! flexible_structs {
         $visibility:vis struct $name:ident {$(
             $(#[$doc:meta])*
             $field:ident: $type:ty $(= $default:expr)?
-                $(, since $since:literal)? $(, tag $tag:literal)?;
+                $(, since $since:literal)? $(, until $until:literal)? $(, tag $tag:literal)?;
         )*}
     )*) => {$(
         $(#[$attribute])*
@@ -26,7 +32,8 @@ macro_rules! flexible_structs {
 
         const _: () = {
             use ::kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
-            use $crate::messages::field::{self, Field, Result};
+            use $crate::messages::field::{self, CodecResult, Field, Result, Version};
+            use $crate::messages::schema::{FieldSchema, Kind};
 
             impl Default for $name {
                 fn default() -> Self {
@@ -49,55 +56,68 @@ macro_rules! flexible_structs {
                 }
             })*}
 
-            impl field::Nullable for $name {
-                const IS_STRUCT: bool = true;
-            }
+            impl field::Nullable for $name {}
 
             impl Field for $name {
-                fn write(&self, out: &mut field::Sink<'_>, version: i16) {
+                const KIND: Kind = Kind::Struct(&[$(FieldSchema {
+                    name: stringify!($field),
+                    kind: <$type as Field>::KIND,
+                    since: $crate::flexible_structs!(@first $($since,)? 0),
+                    until: $crate::flexible_structs!(@first $($until,)? i16::MAX),
+                    is_nullable: <$type as Field>::IS_NULLABLE,
+                    tag: $crate::flexible_structs!(@first $(Some($tag),)? None),
+                },)*]);
+
+                fn write(&self, out: &mut field::Sink<'_>, version: Version) {
                     $($crate::flexible_structs!(@untagged {
-                        if $crate::flexible_structs!(@first $(version >= $since,)? true) {
+                        if $crate::flexible_structs!(@has version [$($since)?] [$($until)?]) {
                             Field::write(&self.$field, out, version);
                         }
                     } $($tag)?);)*
-                    field::write_tags(out, &[$($(
-                        ($tag, field::tagged(&self.$field, &Self::default().$field, version)),
-                    )?)*]);
+                    if version.is_flexible {
+                        field::write_tags(out, &mut [$($(
+                            ($tag, field::tagged(&self.$field, &Self::default().$field, version)),
+                        )?)*]);
+                    }
                 }
 
-                fn read(input: &mut dyn ByteBuf, version: i16) -> Result<Self> {
+                fn read(input: &mut dyn ByteBuf, version: Version) -> Result<Self> {
                     let mut message = Self::default();
                     $($crate::flexible_structs!(@untagged {
-                        if $crate::flexible_structs!(@first $(version >= $since,)? true) {
+                        if $crate::flexible_structs!(@has version [$($since)?] [$($until)?]) {
                             message.$field = Field::read(input, version)?;
                         }
                     } $($tag)?);)*
-                    field::read_tags(input, &mut |_tag, _value| {
-                        $($(if _tag == $tag {
-                            message.$field = Field::read(_value, version)?;
-                        })?)*
-                        Ok(())
-                    })?;
+                    if version.is_flexible {
+                        field::read_tags(input, &mut |_tag, _value| {
+                            $($(if _tag == $tag {
+                                message.$field = Field::read_tagged(_value, version)?;
+                            })?)*
+                            Ok(())
+                        })?;
+                    }
                     Ok(message)
                 }
             }
 
             impl ::kafka_protocol::protocol::Encodable for $name {
-                fn encode<B: ByteBufMut>(&self, out: &mut B, version: i16) -> Result<()> {
+                fn encode<B: ByteBufMut>(&self, out: &mut B, version: i16) -> CodecResult<()> {
+                    let version = Version::flexible(version);
                     Field::write(self, &mut |bytes| out.put_slice(bytes), version);
                     Ok(())
                 }
 
-                fn compute_size(&self, version: i16) -> Result<usize> {
+                fn compute_size(&self, version: i16) -> CodecResult<usize> {
                     let mut size = 0;
+                    let version = Version::flexible(version);
                     Field::write(self, &mut |bytes| size += bytes.len(), version);
                     Ok(size)
                 }
             }
 
             impl ::kafka_protocol::protocol::Decodable for $name {
-                fn decode<B: ByteBuf>(input: &mut B, version: i16) -> Result<Self> {
-                    Field::read(input, version)
+                fn decode<B: ByteBuf>(input: &mut B, version: i16) -> CodecResult<Self> {
+                    Field::read(input, Version::flexible(version)).map_err(field::codec_error)
                 }
             }
         };

@@ -2,11 +2,16 @@
 //!
 //! They have that crate's names and implement its traits, so they are sent like any other. The
 //! crate is part of Ottla's public API, so a newer release of it would break users' programs.
+//!
+//! The macro that declares them also declares the consumer protocol and the coordinators' records.
 
+pub mod consumer_protocol;
 mod define;
 pub mod describe_share_group_offsets_request;
 pub mod describe_share_group_offsets_response;
 pub mod field;
+pub mod prefixed;
+pub mod schema;
 pub mod share_acknowledge_request;
 pub mod share_acknowledge_response;
 pub mod share_fetch_request;

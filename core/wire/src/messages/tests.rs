@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages as library;
-use kafka_protocol::protocol::Encodable;
+use kafka_protocol::protocol::{Decodable, Encodable};
 use proptest::prelude::*;
 
 use super::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
@@ -46,7 +46,28 @@ fn null_structs_and_tagged_fields_are_read_back() {
     let example = Example { endpoint: Some(Endpoint::default().with_port(5)), count: 9 };
     let mut bytes = encoded(&example, 0);
     assert_eq!(*bytes, *b"\x01\x01\0\x05\0\x01\x03\x02\0\x09");
-    assert_eq!(<Example as field::Field>::read(&mut bytes, 0).unwrap(), example);
+    assert_eq!(Example::decode(&mut bytes, 0).unwrap(), example);
+}
+
+#[test]
+fn a_subscription_has_the_librarys_encoding_in_every_version() {
+    use consumer_protocol::{NEWEST, Subscription, TopicPartitions};
+    let ours = Subscription {
+        topics: vec!["t".into()],
+        owned_partitions: Some(vec![TopicPartitions { topic: "t".into(), partitions: vec![4] }]),
+        generation_id: 7,
+        ..Subscription::default()
+    };
+    for number in 0..=NEWEST {
+        let version = Subscription::SCHEMA.version(number);
+        let bytes = prefixed::encode_value(version, &ours);
+        let theirs = library::ConsumerProtocolSubscription::decode(&mut bytes.slice(2..), number);
+        assert_eq!(encoded(&theirs.unwrap(), number), bytes[2..]);
+        assert_eq!(prefixed::encode_value(version, &Subscription::parse(&bytes).unwrap()), bytes);
+        assert!(Subscription::parse(&bytes[..bytes.len() - 1]).is_err());
+    }
+    let without_owned = Subscription::parse(b"\0\x01\0\0\0\x01\0\x01t\0\0\0\0");
+    assert_eq!(without_owned.unwrap().topics, ours.topics);
 }
 
 #[test]

@@ -2,13 +2,12 @@
 
 use std::fmt;
 
+use ottla_wire::messages::schema::RecordType;
 use ottla_wire::record::Record;
 
 use super::json;
 use super::schema::{Malformed, Schema, take_version, to_json};
-use super::schemas::{
-    CONSUMERS_VALUE, GROUP_METADATA, OFFSETS, RecordKind, SHARE_STATE, TRANSACTIONS,
-};
+use super::schemas::{CONSUMERS_VALUE, GROUP_KEY, OFFSETS, SHARE_STATE, TRANSACTIONS};
 
 /// A decoder class from `org.apache.kafka.tools.api`, usable for keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +118,7 @@ impl Decoder {
     }
 }
 
-fn coordinator(kinds: &[RecordKind], offset: i64, record: &Record) -> Result<Parsed, DecodeError> {
+fn coordinator(kinds: &[RecordType], offset: i64, record: &Record) -> Result<Parsed, DecodeError> {
     let key = record.key.as_deref().ok_or(DecodeError::NoKey { offset })?;
     Ok(read(kinds, key, record.value.as_deref()).unwrap_or_else(|fault| {
         let text = match fault {
@@ -166,7 +165,7 @@ pub fn format_record(family: Family, mut key: &[u8], value: Option<&[u8]>) -> Op
         None => "null".to_owned(),
         Some(mut value) => {
             let version = take_version(&mut value).ok()?;
-            let known = Some(version).filter(|it| (0..=kind.value.newest).contains(it))?;
+            let known = Some(version).filter(|it| kind.value.has(*it))?;
             numbered("version", known, to_json(&kind.value, known, &mut value).ok()?)
         }
     };
@@ -185,14 +184,14 @@ impl From<Malformed> for Fault {
     }
 }
 
-fn read(kinds: &[RecordKind], mut key: &[u8], value: Option<&[u8]>) -> Result<Parsed, Fault> {
+fn read(kinds: &[RecordType], mut key: &[u8], value: Option<&[u8]>) -> Result<Parsed, Fault> {
     let id = take_version(&mut key)?;
     let kind = kinds.iter().find(|kind| kind.id == id).ok_or(Fault::Unknown(id))?;
     let data = to_json(&kind.key, 0, &mut key)?;
     let key = with("type", id, data);
     let Some(mut value) = value else { return Ok((Some(key), Some("<DELETE>".to_owned()))) };
     let version = take_version(&mut value)?;
-    if !(0..=kind.value.newest).contains(&version) {
+    if !kind.value.has(version) {
         return Err(Fault::Version(version));
     }
     let data = to_json(schema_of(kind, version, value), version, &mut value)?;
@@ -201,14 +200,10 @@ fn read(kinds: &[RecordKind], mut key: &[u8], value: Option<&[u8]>) -> Result<Pa
 
 /// Selects the schema for a `__consumer_offsets` or `__transaction_state` value. Group metadata
 /// with protocol type `consumer` gets its own schema, which shows the members in more detail.
-pub(super) fn schema_of<'a>(kind: &'a RecordKind, version: i16, value: &[u8]) -> &'a Schema {
+pub(super) fn schema_of<'a>(kind: &'a RecordType, version: i16, value: &[u8]) -> &'a Schema {
     let protocol: &[u8] =
         if version < kind.value.flexible { b"\0\x08consumer" } else { b"\x09consumer" };
-    if kind.id == GROUP_METADATA && value.starts_with(protocol) {
-        &CONSUMERS_VALUE
-    } else {
-        &kind.value
-    }
+    if kind.id == GROUP_KEY && value.starts_with(protocol) { &CONSUMERS_VALUE } else { &kind.value }
 }
 
 fn with(name: &'static str, number: i16, data: String) -> String {

@@ -1,13 +1,13 @@
 //! Writes JSON byte for byte as Jackson does, the library that Kafka's tool uses.
 
 /// Builds an object from fields whose values are already JSON.
-pub(super) fn object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
+pub(super) fn object(fields: impl IntoIterator<Item = (impl AsRef<str>, String)>) -> String {
     let mut out = String::from("{");
     for (at, (name, value)) in fields.into_iter().enumerate() {
         if at > 0 {
             out.push(',');
         }
-        text(name, &mut out);
+        text(name.as_ref(), &mut out);
         out.push(':');
         out.push_str(&value);
     }

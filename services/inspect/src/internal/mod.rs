@@ -6,10 +6,12 @@ mod json;
 pub mod schema;
 pub mod schemas;
 
-use self::schema::take_version;
-use self::schemas::{OFFSETS, RecordKind, SHARE_STATE, TRANSACTIONS};
+use ottla_wire::messages::schema::RecordType;
 
-fn kinds(topic: &str) -> Option<&'static [RecordKind]> {
+use self::schema::take_version;
+use self::schemas::{OFFSETS, SHARE_STATE, TRANSACTIONS};
+
+fn kinds(topic: &str) -> Option<&'static [RecordType]> {
     match topic {
         "__consumer_offsets" => Some(OFFSETS),
         "__transaction_state" => Some(TRANSACTIONS),
@@ -30,7 +32,6 @@ pub fn to_json(topic: &str, mut key: &[u8], value: Option<&[u8]>) -> Option<Stri
     let id = take_version(&mut key).ok()?;
     let kind = kinds(topic)?.iter().find(|kind| kind.id == id)?;
     let Some(mut value) = value else { return schema::to_json(&kind.key, 0, &mut key).ok() };
-    let version =
-        take_version(&mut value).ok().filter(|it| (0..=kind.value.newest).contains(it))?;
+    let version = take_version(&mut value).ok().filter(|it| kind.value.has(*it))?;
     schema::to_json(decoder::schema_of(kind, version, value), version, &mut value).ok()
 }

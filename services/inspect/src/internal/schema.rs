@@ -1,82 +1,16 @@
-//! Kafka's record schemas as tables, and the JSON that its generated converters write for them.
+//! The JSON that Kafka's generated converters write for a record.
 //!
-//! A field exists in a range of versions, may be nullable from some version on, and may be tagged
-//! (KIP-482). Output follows the order of the table. A tagged field that is absent has its default
-//! value and is not printed.
+//! Output follows the order of the schema. A tagged field that is absent is not printed, nor is one
+//! that Ottla has added.
 
 use std::collections::BTreeMap;
 
 use ottla_log::storage::base64_uuid;
 use ottla_wire::base::fields::{self, FieldError};
+pub use ottla_wire::messages::schema::Schema;
+use ottla_wire::messages::schema::{FIRST_OWN_TAG, FieldSchema, Kind};
 
 use super::json;
-
-/// The type of a field.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
-    I8,
-    I16,
-    U16,
-    I32,
-    I64,
-    Uuid,
-    Text,
-    Bytes,
-    /// Bytes that hold a version and a record of this schema. Printed as plain bytes if they do not
-    /// parse.
-    Nested(&'static Schema),
-    List(&'static Kind),
-    Struct(&'static [Field]),
-}
-
-/// One field of a schema.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Field {
-    name: &'static str,
-    kind: Kind,
-    first: i16,
-    last: i16,
-    nullable_from: i16,
-    tag: Option<u32>,
-}
-
-/// Declares a field that exists in every version.
-pub(super) const fn field(name: &'static str, kind: Kind) -> Field {
-    Field { name, kind, first: 0, last: i16::MAX, nullable_from: i16::MAX, tag: None }
-}
-
-impl Field {
-    /// Restricts the field to this version and later.
-    pub(super) const fn since(self, first: i16) -> Self {
-        Self { first, ..self }
-    }
-
-    /// Restricts the field to exactly this version.
-    pub(super) const fn only(self, version: i16) -> Self {
-        Self { first: version, last: version, ..self }
-    }
-
-    /// Makes the field nullable in all its versions.
-    pub(super) const fn nullable(self) -> Self {
-        Self { nullable_from: self.first, ..self }
-    }
-
-    /// Makes the field a tagged field with this tag.
-    pub(super) const fn tagged(self, tag: u32) -> Self {
-        Self { tag: Some(tag), ..self }
-    }
-}
-
-/// The layout of a record.
-#[derive(Clone, Copy, Debug)]
-pub struct Schema {
-    /// The latest version.
-    pub newest: i16,
-    /// The first version with compact lengths and tagged fields.
-    pub(super) flexible: i16,
-    /// The fields.
-    pub(super) fields: &'static [Field],
-}
 
 /// The bytes do not match the schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +27,8 @@ pub fn to_json(schema: &Schema, version: i16, bytes: &mut &[u8]) -> Result<Strin
     let mut fields = fields::Reader::classic(bytes);
     fields.set_flexible(version >= schema.flexible);
     let mut out = String::new();
-    let mut reader = Reader { fields, version };
-    reader.structure(schema.fields, &mut out)?;
+    let mut reader = Reader { fields, version, schema };
+    reader.value(schema.kind, false, &mut out)?;
     *bytes = reader.fields.rest();
     Ok(out)
 }
@@ -109,17 +43,16 @@ pub(super) fn take_version(bytes: &mut &[u8]) -> Result<i16, Malformed> {
 struct Reader<'a> {
     fields: fields::Reader<'a, Malformed>,
     version: i16,
+    schema: &'a Schema,
 }
 
 impl Reader<'_> {
-    fn structure(&mut self, fields: &[Field], out: &mut String) -> Result<(), Malformed> {
+    fn structure(&mut self, fields: &[FieldSchema], out: &mut String) -> Result<(), Malformed> {
         let version = self.version;
-        let there = |field: &&Field| (field.first..=field.last).contains(&version);
+        let there = |field: &&FieldSchema| (field.since..=field.until).contains(&version);
         let mut plain = Vec::new();
         for field in fields.iter().filter(there).filter(|field| field.tag.is_none()) {
-            let mut text = String::new();
-            self.value(field.kind, version >= field.nullable_from, &mut text)?;
-            plain.push(text);
+            plain.push(self.field(field)?);
         }
         let mut tagged = self.tagged(fields)?;
         let mut plain = plain.into_iter();
@@ -128,29 +61,46 @@ impl Reader<'_> {
                 None => plain.next(),
                 Some(tag) => tagged.remove(&tag),
             };
-            Some((field.name, text?))
+            Some((camel_case(field.name), text?))
         });
         out.push_str(&json::object(values));
         Ok(())
     }
 
-    fn tagged(&mut self, fields: &[Field]) -> Result<BTreeMap<u32, String>, Malformed> {
+    fn tagged(&mut self, fields: &[FieldSchema]) -> Result<BTreeMap<u32, String>, Malformed> {
         let mut found = BTreeMap::new();
         let version = self.version;
         self.fields.tagged(|tag, section| {
-            if let Some(field) = fields.iter().find(|field| field.tag == Some(tag)) {
-                let mut inner = Reader { fields: fields::Reader::new(section.rest()), version };
-                let mut text = String::new();
-                inner.value(field.kind, version >= field.nullable_from, &mut text)?;
-                found.insert(tag, text);
+            if tag < FIRST_OWN_TAG
+                && let Some(field) = fields.iter().find(|field| field.tag == Some(tag))
+            {
+                let mut inner = Reader {
+                    fields: fields::Reader::new(section.rest()),
+                    version,
+                    schema: self.schema,
+                };
+                found.insert(tag, inner.field(field)?);
             }
             Ok(())
         })?;
         Ok(found)
     }
 
+    fn field(&mut self, field: &FieldSchema) -> Result<String, Malformed> {
+        let mut out = String::new();
+        match self.schema.embedded.iter().find(|(name, _)| *name == field.name) {
+            Some((_, schema)) => {
+                let length = self.fields.length()?.ok_or(Malformed)?;
+                nested(schema, self.fields.take(length)?, &mut out);
+            }
+            None => self.value(field.kind, field.is_nullable, &mut out)?,
+        }
+        Ok(out)
+    }
+
     fn value(&mut self, kind: Kind, nullable: bool, out: &mut String) -> Result<(), Malformed> {
         match kind {
+            Kind::Bool => out.push_str(&self.fields.bool()?.to_string()),
             Kind::I8 => out.push_str(&self.fields.i8()?.to_string()),
             Kind::I16 => out.push_str(&self.fields.i16()?.to_string()),
             Kind::U16 => out.push_str(&self.fields.u16()?.to_string()),
@@ -165,10 +115,7 @@ impl Reader<'_> {
                 Some(length) => json::bytes(self.fields.take(length)?, out),
                 None => null(nullable, out)?,
             },
-            Kind::Nested(schema) => match self.fields.length()? {
-                Some(length) => nested(schema, self.fields.take(length)?, out),
-                None => null(nullable, out)?,
-            },
+            Kind::Opaque => json::bytes(self.fields.rest(), out),
             Kind::List(element) => match self.fields.length()? {
                 Some(length) => self.list(*element, length, out)?,
                 None => null(nullable, out)?,
@@ -200,11 +147,22 @@ impl Reader<'_> {
     }
 }
 
+fn camel_case(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut out = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        out.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        out.extend(letters);
+    }
+    out
+}
+
 fn null(allowed: bool, out: &mut String) -> Result<(), Malformed> {
     out.push_str("null");
     if allowed { Ok(()) } else { Err(Malformed) }
 }
 
+/// Prints an embedded message, or its bytes if they do not parse.
 fn nested(schema: &Schema, bytes: &[u8], out: &mut String) {
     let mut rest = bytes;
     // Read a version newer than the schema's as the newest known one, which is Kafka's rule for the

@@ -1,6 +1,6 @@
 //! Tests of reading records by their schema.
 
-use super::super::schemas::{CONSUMERS_VALUE, GROUP_METADATA, LEADER_CHANGE, OFFSETS};
+use super::super::schemas::{CONSUMERS_VALUE, GROUP_KEY, LEADER_CHANGE, OFFSETS};
 use super::{Malformed, to_json};
 
 fn offset_value() -> super::Schema {
@@ -102,7 +102,7 @@ fn the_embedded_protocol_is_read_where_it_can_be() {
     let text = to_json(&CONSUMERS_VALUE, 3, &mut &group_value(&[0, 0, 9])[..]).expect("read");
     assert!(text.ends_with(r#""subscription":"AAAJ","assignment":""}]}"#), "{text}");
     // Groups of other protocol types print all subscriptions as bytes.
-    let other = OFFSETS.iter().find(|kind| kind.id == GROUP_METADATA).expect("groups").value;
+    let other = OFFSETS.iter().find(|kind| kind.id == GROUP_KEY).expect("groups").value;
     let text = to_json(&other, 3, &mut &group_value(&subscription)[..]).expect("read");
     assert!(text.contains(r#""subscription":"AAAAAAABAAF0/////w==""#), "{text}");
 }

@@ -7,18 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{
-    ConsumerProtocolAssignment, ConsumerProtocolSubscription,
-    consumer_protocol_assignment as assigned, consumer_protocol_subscription as subscribed,
-};
-use kafka_protocol::protocol::{Encodable, StrBytes};
+use ottla_wire::base::fields::FieldError;
 use ottla_wire::base::{TopicName, TopicPartition};
-use ottla_wire::codec;
+use ottla_wire::codec::LONGEST_TEXT;
+use ottla_wire::messages::consumer_protocol::{self, Assignment, NEWEST, TopicPartitions};
+use ottla_wire::messages::prefixed;
 
 use super::{Assignor, Member, MemberAssignment};
-
-/// The consumer protocol version that this client writes, and the highest that it knows.
-const VERSION: i16 = 3;
 
 /// The protocol type of consumer groups in JoinGroup.
 pub const PROTOCOL_TYPE: &str = "consumer";
@@ -42,6 +37,12 @@ impl fmt::Display for ProtocolError {
 }
 
 impl std::error::Error for ProtocolError {}
+
+impl From<FieldError> for ProtocolError {
+    fn from(_: FieldError) -> Self {
+        Self::Malformed
+    }
+}
 
 /// The subscription that a member sends to its group leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,21 +74,26 @@ impl Subscription {
     }
 
     pub(super) fn encode_with(&self, is_cooperative: bool, user_data: Option<Bytes>) -> Bytes {
-        let owned = self.owned_by_topic().into_iter().map(|(topic, partitions)| {
-            subscribed::TopicPartition::default()
-                .with_topic(text(topic).into())
-                .with_partitions(partitions)
+        let owned = self.owned_by_topic().into_iter().map(|(topic, partitions)| TopicPartitions {
+            topic: TopicName::clone(topic),
+            partitions,
         });
         // With a non-cooperative (eager) assignor, a member revokes all its partitions before it
         // joins, so it reports none as owned.
         let owned = if is_cooperative { owned.collect() } else { Vec::new() };
-        let message = ConsumerProtocolSubscription::default()
-            .with_topics(self.topics.iter().map(|topic| text(topic)).collect())
-            .with_user_data(user_data)
-            .with_owned_partitions(owned)
-            .with_generation_id(self.generation)
-            .with_rack_id(self.rack.as_deref().map(text));
-        with_version(&message)
+        let rack_id = self.rack.as_deref().map(Into::into);
+        let owned_topics = self.owned.iter().map(|it| &it.topic);
+        if self.topics.iter().chain(owned_topics).chain(&rack_id).any(|it| is_too_long(it)) {
+            return Bytes::new();
+        }
+        let message = consumer_protocol::Subscription {
+            topics: self.topics.clone(),
+            user_data,
+            owned_partitions: Some(owned),
+            generation_id: self.generation,
+            rack_id,
+        };
+        prefixed::encode_value(consumer_protocol::Subscription::SCHEMA.version(NEWEST), &message)
     }
 
     /// Encodes the subscription's `user_data` field as Java's sticky assignors do: the previous
@@ -131,18 +137,13 @@ impl Subscription {
     pub(super) fn decode_with_user_data(
         bytes: &Bytes,
     ) -> Result<(Self, Option<Bytes>), ProtocolError> {
-        let (mut body, version) = split_version(bytes)?;
-        let message: ConsumerProtocolSubscription =
-            codec::decode_classic(&mut body, version).map_err(|_| ProtocolError::Malformed)?;
-        let owned = message.owned_partitions.iter().flat_map(|topic| {
-            let name = TopicName::from(topic.topic.as_str());
-            topic.partitions.iter().map(move |p| TopicPartition::new(TopicName::clone(&name), *p))
-        });
+        check_version(bytes)?;
+        let message = consumer_protocol::Subscription::parse(bytes)?;
         let subscription = Self {
-            topics: message.topics.iter().map(|topic| TopicName::from(topic.as_str())).collect(),
-            owned: owned.collect(),
+            topics: message.topics,
+            owned: flatten(&message.owned_partitions.unwrap_or_default()),
             generation: message.generation_id,
-            rack: message.rack_id.map(|rack| rack.as_str().to_owned()),
+            rack: message.rack_id.as_deref().map(str::to_owned),
         };
         Ok((subscription, message.user_data))
     }
@@ -200,20 +201,23 @@ pub(super) fn encode_assignment_with(
     partitions: &[TopicPartition],
     user_data: Option<Bytes>,
 ) -> Bytes {
-    let mut grouped: Vec<assigned::TopicPartition> = Vec::new();
+    let mut grouped: Vec<TopicPartitions> = Vec::new();
     let mut places: BTreeMap<&TopicName, usize> = BTreeMap::new();
     for partition in partitions {
         let index = *places.entry(&partition.topic).or_insert_with(|| {
-            let topic = text(&partition.topic).into();
-            grouped.push(assigned::TopicPartition::default().with_topic(topic));
+            let topic = TopicName::clone(&partition.topic);
+            grouped.push(TopicPartitions { topic, partitions: Vec::new() });
             grouped.len() - 1
         });
         if let Some(group) = grouped.get_mut(index) {
             group.partitions.push(partition.partition);
         }
     }
-    let message = ConsumerProtocolAssignment::default().with_assigned_partitions(grouped);
-    with_version(&message.with_user_data(user_data))
+    if grouped.iter().any(|it| is_too_long(&it.topic)) {
+        return Bytes::new();
+    }
+    let message = Assignment { assigned_partitions: Some(grouped), user_data };
+    prefixed::encode_value(Assignment::SCHEMA.version(NEWEST), &message)
 }
 
 /// Decodes the assignment from the group leader. Empty bytes are an empty assignment.
@@ -226,40 +230,29 @@ pub fn decode_assignment(bytes: &Bytes) -> Result<Vec<TopicPartition>, ProtocolE
 
 /// Like [`decode_assignment`], with the assignor's user data.
 pub(crate) fn decode_member_assignment(bytes: &Bytes) -> Result<MemberAssignment, ProtocolError> {
-    if bytes.is_empty() {
-        return Ok(MemberAssignment::default());
-    }
-    let (mut body, version) = split_version(bytes)?;
-    let message: ConsumerProtocolAssignment =
-        codec::decode_classic(&mut body, version).map_err(|_| ProtocolError::Malformed)?;
-    let partitions = message.assigned_partitions.iter().flat_map(|topic| {
-        let name = TopicName::from(topic.topic.as_str());
-        topic.partitions.iter().map(move |p| TopicPartition::new(TopicName::clone(&name), *p))
+    check_version(bytes)?;
+    let Assignment { assigned_partitions, user_data } = Assignment::parse(bytes)?;
+    let partitions = flatten(&assigned_partitions.unwrap_or_default());
+    Ok(MemberAssignment { partitions, user_data })
+}
+
+fn flatten(topics: &[TopicPartitions]) -> Vec<TopicPartition> {
+    let partitions = topics.iter().flat_map(|TopicPartitions { topic, partitions }| {
+        partitions.iter().map(|index| TopicPartition::new(TopicName::clone(topic), *index))
     });
-    Ok(MemberAssignment { partitions: partitions.collect(), user_data: message.user_data })
+    partitions.collect()
 }
 
-fn with_version<T: Encodable>(message: &T) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_i16(VERSION);
-    // Version 3 has every field, so encoding should not fail.
-    if message.encode(&mut out, VERSION).is_err() {
-        out.clear();
+fn check_version(bytes: &[u8]) -> Result<(), ProtocolError> {
+    match prefixed::split(bytes) {
+        Ok((version @ ..0, _)) => Err(ProtocolError::Version(version)),
+        _ => Ok(()),
     }
-    out.freeze()
 }
 
-fn split_version(bytes: &Bytes) -> Result<(Bytes, i16), ProtocolError> {
-    let mut body = bytes.clone();
-    let version = body.try_get_i16().map_err(|_| ProtocolError::Malformed)?;
-    if version < 0 {
-        return Err(ProtocolError::Version(version));
-    }
-    Ok((body, version.min(VERSION)))
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+/// Whether a name cannot be encoded. Its message is then sent empty.
+fn is_too_long(name: &str) -> bool {
+    name.len() > LONGEST_TEXT
 }
 
 fn count(count: usize) -> i32 {

@@ -3,23 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{HashMap, TopicId, TopicName};
+use ottla_wire::messages::field::{Explicit, Field};
 
 use super::assignor::{Assignor, Subscriber};
 use super::records;
+use crate::group::layouts::{
+    CONSUMER_KEYS, ConsumerEpochValue, PATTERN_KEY, PatternValue, TargetValue,
+};
 use crate::group::modern::{
-    Context, Current, Group, Keys, Kind, Member, Partition, Profile, Reader, Target,
-    read_partitions, read_text, write_partitions,
+    Context, Current, Group, Keys, Kind, Member, Partition, Profile, Target, decode,
+    read_partitions, write_partitions,
 };
 use crate::group::state::Protocol;
 use crate::group::{GroupSettings, GroupType, RecordError, Topic};
-
-/// The key type of a pattern's topics.
-pub(super) const PATTERN_KEY: i16 = 16;
-
-/// The key type of the partition counts that Kafka 4.0 stored. It is only ever deleted.
-const PARTITION_METADATA_KEY: i16 = 4;
 
 /// What only consumer groups have.
 #[derive(Debug, Default)]
@@ -100,66 +97,55 @@ impl Kind for Consumer {
     type Details = Details;
 
     const TYPE: GroupType = GroupType::Consumer;
-    const KEYS: Keys = Keys {
-        epoch: 3,
-        member: 5,
-        target_epoch: 6,
-        target: 7,
-        current: 8,
-        others: &[PARTITION_METADATA_KEY, PATTERN_KEY],
-    };
+    const KEYS: Keys = CONSUMER_KEYS;
 
-    fn write_epoch(group: &Group<Self>, out: &mut Writer) {
-        let mut hash = Writer::default();
-        hash.i64(group.metadata_hash);
-        out.i32(group.epoch);
-        out.tagged(vec![(0, hash)]);
+    fn write_epoch(group: &Group<Self>) -> impl Field {
+        ConsumerEpochValue {
+            epoch: group.epoch,
+            metadata_hash: Explicit(Some(group.metadata_hash)),
+        }
     }
 
-    fn read_epoch(group: &mut Group<Self>, from: &mut Reader<'_>) -> Result<(), RecordError> {
-        (group.epoch, group.metadata_hash) = (from.i32()?, 0);
-        from.tagged(|tag, field| {
-            if tag == 0 {
-                group.metadata_hash = field.i64()?;
-            }
-            Ok(())
-        })
+    fn read_epoch(group: &mut Group<Self>, body: &[u8]) -> Result<(), RecordError> {
+        let value: ConsumerEpochValue = decode(body)?;
+        group.epoch = value.epoch;
+        group.metadata_hash = value.metadata_hash.0.unwrap_or(0);
+        Ok(())
     }
 
-    fn write_member(profile: &Profile<Details>, out: &mut Writer) {
-        records::write_member(profile, out);
+    fn write_member(profile: &Profile<Details>) -> impl Field {
+        records::write_member(profile)
     }
 
-    fn read_member(from: &mut Reader<'_>) -> Result<Profile<Details>, RecordError> {
-        records::read_member(from)
+    fn read_member(body: &[u8]) -> Result<Profile<Details>, RecordError> {
+        records::read_member(body)
     }
 
-    fn write_target(units: &BTreeSet<Partition>, out: &mut Writer) {
-        write_partitions(out, units);
-        out.no_tagged();
+    fn write_target(units: &BTreeSet<Partition>) -> impl Field {
+        TargetValue { topic_partitions: write_partitions(units) }
     }
 
-    fn read_target(from: &mut Reader<'_>) -> Result<BTreeSet<Partition>, RecordError> {
-        read_partitions(from)
+    fn read_target(body: &[u8]) -> Result<BTreeSet<Partition>, RecordError> {
+        Ok(read_partitions(decode::<TargetValue>(body)?.topic_partitions).collect())
     }
 
-    fn write_current(current: &Current<Partition>, out: &mut Writer) {
-        records::write_current(current, out);
+    fn write_current(current: &Current<Partition>) -> impl Field {
+        records::write_current(current)
     }
 
-    fn read_current(from: &mut Reader<'_>) -> Result<Current<Partition>, RecordError> {
-        records::read_current(from)
+    fn read_current(body: &[u8]) -> Result<Current<Partition>, RecordError> {
+        records::read_current(body)
     }
 
     fn read_other(
         &mut self,
         key: i16,
         name: Option<&str>,
-        value: Option<&mut Reader<'_>>,
+        value: Option<&[u8]>,
     ) -> Result<(), RecordError> {
         let Some(pattern) = name.filter(|_| key == PATTERN_KEY) else { return Ok(()) };
-        if let Some(from) = value {
-            let topics = from.list(read_text)?.into_iter().collect();
+        if let Some(body) = value {
+            let topics = decode::<PatternValue>(body)?.topics.into_iter().collect();
             self.patterns.insert(pattern.into(), Matches { topics, ..Matches::default() });
         } else {
             self.patterns.remove(pattern);

@@ -8,7 +8,8 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::TopicName;
 use regex_lite::{Regex, RegexBuilder};
 
-use super::kind::{Consumer, Matches, PATTERN_KEY};
+use super::kind::{Consumer, Matches};
+use crate::group::layouts::{PATTERN_KEY, PatternValue};
 use crate::group::modern::{Context, Group, MAX_STRING_BYTES, Rejection};
 
 /// The maximum size of a compiled pattern, which also bounds the time to match a name.
@@ -133,13 +134,12 @@ impl Group<Consumer> {
             }
         };
         if known.is_none_or(|it| it.topics != topics) {
-            self.store(cx, PATTERN_KEY, Some(&pattern), |out| {
-                out.length(topics.len());
-                topics.iter().for_each(|topic| out.string(topic));
-                out.i64(version);
-                out.i64(now.wall_ms);
-                out.no_tagged();
-            });
+            let value = PatternValue {
+                topics: topics.iter().cloned().collect(),
+                version,
+                timestamp: now.wall_ms,
+            };
+            self.store(cx, PATTERN_KEY, Some(&pattern), &value);
             self.rebalance_after(member, "matched other topics");
         }
         let valid_until = now.monotonic_ms + if next.is_some() { RESUME_MS } else { pause };

@@ -1,113 +1,97 @@
-//! Kafka's `ConsumerGroupMemberMetadataValue` and `ConsumerGroupCurrentMemberAssignmentValue`.
+//! Converts the members of a consumer group to and from their records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use ottla_wire::base::fields::Writer;
+use ottla_wire::messages::field::Explicit;
 
 use super::kind::{Classic, Details, Subscription};
 use crate::group::RecordError;
-use crate::group::modern::{
-    Current, MemberState, Partition, Profile, Reader, by_topic, read_nullable_text, read_text,
+use crate::group::layouts::{
+    ClassicMemberMetadata, ClassicProtocol, ConsumerCurrentValue, ConsumerMemberValue,
+    TopicPartitions,
 };
+use crate::group::modern::{Current, MemberState, Partition, Profile, decode, write_partitions};
 use crate::group::state::Protocol;
 
-pub(super) fn write_member(profile: &Profile<Details>, out: &mut Writer) {
+pub(super) fn write_member(profile: &Profile<Details>) -> ConsumerMemberValue {
     let Details { subscription, assignor, classic } = &profile.details;
-    out.nullable_string(profile.instance_id.as_deref());
-    out.nullable_string(profile.rack_id.as_deref());
-    out.string(&profile.client_id);
-    out.string(&profile.client_host);
-    out.length(subscription.topics.len());
-    subscription.topics.iter().for_each(|topic| out.string(topic));
-    out.string(subscription.pattern.as_deref().unwrap_or_default());
-    out.i32(profile.rebalance_timeout_ms);
-    out.nullable_string(assignor.as_deref());
-    // The null must be written: without the tag, Kafka takes the member for a classic one.
-    let mut field = Writer::default();
-    field.bool(classic.is_some());
-    if let Some(classic) = classic {
-        field.i32(classic.session_timeout_ms);
-        field.list(&classic.protocols, |out, protocol| {
-            out.string(&protocol.name);
-            out.bytes(&protocol.metadata);
-            out.no_tagged();
-        });
-        field.no_tagged();
+    let protocol = |Protocol { name, metadata }| ClassicProtocol { name, metadata };
+    let classic = classic.clone().map(|classic| ClassicMemberMetadata {
+        session_timeout_ms: classic.session_timeout_ms,
+        supported_protocols: classic.protocols.into_iter().map(protocol).collect(),
+    });
+    ConsumerMemberValue {
+        instance_id: profile.instance_id.clone(),
+        rack_id: profile.rack_id.clone(),
+        client_id: Arc::clone(&profile.client_id),
+        client_host: Arc::clone(&profile.client_host),
+        subscribed_topic_names: subscription.topics.iter().cloned().collect(),
+        subscribed_topic_regex: Some(subscription.pattern.clone().unwrap_or_default()),
+        rebalance_timeout_ms: profile.rebalance_timeout_ms,
+        server_assignor: assignor.clone(),
+        classic_member_metadata: Explicit(Some(classic)),
     }
-    out.tagged(vec![(0, field)]);
 }
 
-pub(super) fn read_member(from: &mut Reader<'_>) -> Result<Profile<Details>, RecordError> {
-    let (instance_id, rack_id) = (read_nullable_text(from)?, read_nullable_text(from)?);
-    let (client_id, client_host) = (read_text(from)?, read_text(from)?);
+pub(super) fn read_member(body: &[u8]) -> Result<Profile<Details>, RecordError> {
+    let value: ConsumerMemberValue = decode(body)?;
     let subscription = Subscription {
-        topics: Arc::new(from.list(read_text)?.into_iter().collect()),
-        pattern: read_nullable_text(from)?.filter(|pattern| !pattern.is_empty()),
+        topics: Arc::new(value.subscribed_topic_names.into_iter().collect()),
+        pattern: value.subscribed_topic_regex.filter(|pattern| !pattern.is_empty()),
     };
-    let rebalance_timeout_ms = from.i32()?;
-    let mut details = Details { subscription, assignor: read_nullable_text(from)?, classic: None };
-    from.tagged(|tag, field| {
-        if tag == 0 && field.bool()? {
-            let (session_timeout_ms, protocols) = (field.i32()?, field.list(read_protocol)?);
-            details.classic = Some(Classic { session_timeout_ms, protocols });
-        }
-        Ok(())
-    })?;
-    Ok(Profile { instance_id, rack_id, client_id, client_host, rebalance_timeout_ms, details })
+    let protocol = |ClassicProtocol { name, metadata }| Protocol { name, metadata };
+    let classic = value.classic_member_metadata.0.flatten().map(|classic| Classic {
+        session_timeout_ms: classic.session_timeout_ms,
+        protocols: classic.supported_protocols.into_iter().map(protocol).collect(),
+    });
+    Ok(Profile {
+        instance_id: value.instance_id,
+        rack_id: value.rack_id,
+        client_id: value.client_id,
+        client_host: value.client_host,
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        details: Details { subscription, assignor: value.server_assignor, classic },
+    })
 }
 
-fn read_protocol(from: &mut Reader<'_>) -> Result<Protocol, RecordError> {
-    let (name, length) = (read_text(from)?, from.count()?);
-    let metadata = Bytes::copy_from_slice(from.take(length)?);
-    from.no_tagged()?;
-    Ok(Protocol { name, metadata })
-}
-
-pub(super) fn write_current(current: &Current<Partition>, out: &mut Writer) {
-    out.i32(current.epoch);
-    out.i32(current.previous_epoch);
-    out.i8(current.state as i8);
-    for partitions in [&current.assigned, &current.revoking] {
-        out.list(&by_topic(partitions.keys()), |out, (topic, indexes)| {
-            let mut epochs = Writer::default();
-            epochs.list(indexes, |out, index| out.i32(partitions[&(*topic, *index)]));
-            out.uuid(*topic);
-            out.list(indexes, |out, index| out.i32(*index));
-            out.tagged(vec![(0, epochs)]);
-        });
+pub(super) fn write_current(current: &Current<Partition>) -> ConsumerCurrentValue {
+    ConsumerCurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: current.state as i8,
+        assigned_partitions: write_with_epochs(&current.assigned),
+        partitions_pending_revocation: write_with_epochs(&current.revoking),
     }
-    out.no_tagged();
 }
 
-pub(super) fn read_current(from: &mut Reader<'_>) -> Result<Current<Partition>, RecordError> {
-    let epoch = from.i32()?;
+fn write_with_epochs(partitions: &BTreeMap<Partition, i32>) -> Vec<TopicPartitions> {
+    let mut topics = write_partitions(partitions.keys());
+    let mut epochs = partitions.values().copied();
+    for topic in &mut topics {
+        topic.assignment_epochs = Some(epochs.by_ref().take(topic.partitions.len()).collect());
+    }
+    topics
+}
+
+pub(super) fn read_current(body: &[u8]) -> Result<Current<Partition>, RecordError> {
+    let value: ConsumerCurrentValue = decode(body)?;
+    let default_epoch = value.member_epoch.max(0);
     Ok(Current {
-        epoch,
-        previous_epoch: from.i32()?,
-        state: MemberState::from_code(from.i8()?),
-        assigned: read_with_epochs(from, epoch.max(0))?,
-        revoking: read_with_epochs(from, epoch.max(0))?,
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: MemberState::from_code(value.state),
+        assigned: read_with_epochs(value.assigned_partitions, default_epoch),
+        revoking: read_with_epochs(value.partitions_pending_revocation, default_epoch),
     })
 }
 
 /// Records from before Kafka 4.3 have no assignment epochs, and get `default`.
-fn read_with_epochs(
-    from: &mut Reader<'_>,
-    default: i32,
-) -> Result<BTreeMap<Partition, i32>, RecordError> {
-    let mut partitions = BTreeMap::new();
-    for _ in 0..from.count()? {
-        let (topic, indexes, mut epochs) = (from.uuid()?, from.list(Reader::i32)?, None);
-        from.tagged(|tag, field| {
-            if tag == 0 {
-                epochs = field.nullable_array(Reader::i32)?;
-            }
-            Ok(())
-        })?;
-        let epochs = epochs.into_iter().flatten().chain(std::iter::repeat(default));
-        partitions.extend(indexes.into_iter().map(|index| (topic, index)).zip(epochs));
+fn read_with_epochs(topics: Vec<TopicPartitions>, default: i32) -> BTreeMap<Partition, i32> {
+    let mut held = BTreeMap::new();
+    for TopicPartitions { topic_id, partitions, assignment_epochs } in topics {
+        let epochs = assignment_epochs.into_iter().flatten().chain(std::iter::repeat(default));
+        held.extend(partitions.into_iter().map(|index| (topic_id, index)).zip(epochs));
     }
-    Ok(partitions)
+    held
 }

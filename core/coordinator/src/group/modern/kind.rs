@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{TopicId, TopicName};
+use ottla_wire::messages::field::Field;
 
-use super::{Context, Current, Group, Member, Profile, Reader};
+use super::{Context, Current, Group, Member, Profile};
 use crate::group::{GroupType, MemberId, RecordError};
 
 /// A topic id and a partition index.
@@ -36,7 +36,8 @@ impl Keys {
 
 /// A type of group. The value is the state that only groups of this type have.
 ///
-/// The `write_` and `read_` functions cover a record's value from after its version to its end.
+/// The `write_` functions return a record's value, and the `read_` functions get its bytes after
+/// the version.
 pub(crate) trait Kind: Default + Debug + Send + Sized + 'static {
     /// What is assigned: a partition or a task.
     type Unit: Ord + Clone + Debug + Send;
@@ -46,21 +47,21 @@ pub(crate) trait Kind: Default + Debug + Send + Sized + 'static {
     const TYPE: GroupType;
     const KEYS: Keys;
 
-    fn write_epoch(group: &Group<Self>, out: &mut Writer);
-    fn read_epoch(group: &mut Group<Self>, from: &mut Reader<'_>) -> Result<(), RecordError>;
-    fn write_member(profile: &Profile<Self::Details>, out: &mut Writer);
-    fn read_member(from: &mut Reader<'_>) -> Result<Profile<Self::Details>, RecordError>;
-    fn write_target(units: &BTreeSet<Self::Unit>, out: &mut Writer);
-    fn read_target(from: &mut Reader<'_>) -> Result<BTreeSet<Self::Unit>, RecordError>;
-    fn write_current(current: &Current<Self::Unit>, out: &mut Writer);
-    fn read_current(from: &mut Reader<'_>) -> Result<Current<Self::Unit>, RecordError>;
+    fn write_epoch(group: &Group<Self>) -> impl Field;
+    fn read_epoch(group: &mut Group<Self>, body: &[u8]) -> Result<(), RecordError>;
+    fn write_member(profile: &Profile<Self::Details>) -> impl Field;
+    fn read_member(body: &[u8]) -> Result<Profile<Self::Details>, RecordError>;
+    fn write_target(units: &BTreeSet<Self::Unit>) -> impl Field;
+    fn read_target(body: &[u8]) -> Result<BTreeSet<Self::Unit>, RecordError>;
+    fn write_current(current: &Current<Self::Unit>) -> impl Field;
+    fn read_current(body: &[u8]) -> Result<Current<Self::Unit>, RecordError>;
 
     /// Loads a record of [`Keys::others`]; one without a value is a tombstone.
     fn read_other(
         &mut self,
         key: i16,
         name: Option<&str>,
-        value: Option<&mut Reader<'_>>,
+        value: Option<&[u8]>,
     ) -> Result<(), RecordError>;
 
     /// The topics whose creation, deletion or growth calls for a new assignment.

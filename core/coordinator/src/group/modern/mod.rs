@@ -26,7 +26,5 @@ pub(crate) use group::{Current, Group, Member, MemberState, Profile};
 pub(crate) use kind::{Keys, Kind, Partition, Target};
 pub(crate) use membership::{Heartbeat, MAX_STRING_BYTES, STATIC_LEAVE_EPOCH};
 pub(crate) use reconcile::Outcome;
-pub(crate) use records::{
-    Reader, by_topic, read_nullable_text, read_partitions, read_text, write_partitions,
-};
+pub(super) use records::{by_topic, decode, encode, read_partitions, write_partitions};
 pub(crate) use registry::{Entry, Slot};

@@ -10,12 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_wire::base::TopicId;
-use ottla_wire::base::fields::{self, FieldError, Writer};
+use ottla_wire::base::fields::{FieldError, Reader};
+use ottla_wire::messages::field::{Explicit, Field, Version};
+use ottla_wire::messages::prefixed;
 
 use super::{Context, Current, Group, Kind, Member, Partition, Profile};
+use crate::group::layouts::{
+    GroupKey, MemberKey, PATTERN_KEY, PatternKey, TargetEpochValue, TopicPartitions,
+};
 use crate::group::{EncodedRecord, MemberId, MemberMemory, RecordError};
 
-pub(crate) type Reader<'a> = fields::Reader<'a, RecordError>;
+const VERSION: Version = Version::flexible(0);
 
 /// An estimate of the bytes in memory for each byte of a record.
 const EXPANSION: usize = 3;
@@ -30,29 +35,33 @@ pub(super) struct Key<'a> {
 
 impl<'a> Key<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let mut from = Reader::classic(bytes);
+        let mut from = Reader::<FieldError>::classic(bytes);
         let (code, group) = (from.i16().ok()?, from.text().ok()??);
         let name = if from.remaining() > 0 { from.text().ok()? } else { None };
         Some(Self { code, group, name })
     }
 }
 
-fn value(write: impl FnOnce(&mut Writer)) -> Bytes {
-    let mut out = Writer::default();
-    out.i16(0);
-    write(&mut out);
-    out.into()
+/// Encodes a value behind its version.
+pub(crate) fn encode(value: &impl Field) -> Bytes {
+    prefixed::encode_value(VERSION, value)
+}
+
+/// Decodes what follows the version of a value.
+pub(crate) fn decode<T: Field>(body: &[u8]) -> Result<T, RecordError> {
+    Ok(prefixed::decode_value(VERSION, body)?)
 }
 
 impl<K: Kind> Group<K> {
     fn key(&self, code: i16, name: Option<&str>) -> Bytes {
-        let mut out = Writer::classic();
-        out.i16(code);
-        out.string(&self.id);
-        if let Some(name) = name {
-            out.string(name);
+        let group_id = Arc::clone(&self.id);
+        match name.map(Arc::from) {
+            None => prefixed::encode_key(code, &GroupKey { group_id }),
+            Some(regular_expression) if code == PATTERN_KEY => {
+                prefixed::encode_key(code, &PatternKey { group_id, regular_expression })
+            }
+            Some(member_id) => prefixed::encode_key(code, &MemberKey { group_id, member_id }),
         }
-        out.into()
     }
 
     fn push(&self, cx: &mut Context<'_>, code: i16, name: Option<&str>, value: Option<Bytes>) {
@@ -65,9 +74,9 @@ impl<K: Kind> Group<K> {
         cx: &mut Context<'_>,
         code: i16,
         name: Option<&str>,
-        write: impl FnOnce(&mut Writer),
+        value: &impl Field,
     ) {
-        let record = EncodedRecord { key: self.key(code, name), value: Some(value(write)) };
+        let record = EncodedRecord { key: self.key(code, name), value: Some(encode(value)) };
         self.track_other(&record, cx.memory);
         cx.records.push(record);
     }
@@ -88,24 +97,22 @@ impl<K: Kind> Group<K> {
     }
 
     pub(super) fn store_epoch(&self, cx: &mut Context<'_>) {
-        self.push(cx, K::KEYS.epoch, None, Some(value(|out| K::write_epoch(self, out))));
+        self.push(cx, K::KEYS.epoch, None, Some(encode(&K::write_epoch(self))));
     }
 
     /// Declares the members' targets to be those of the group epoch.
     pub(crate) fn store_target_epoch(&mut self, cx: &mut Context<'_>) {
         (self.target_epoch, self.target_timestamp) = (self.epoch, cx.now.wall_ms);
-        let value = value(|out| {
-            let mut timestamp = Writer::default();
-            timestamp.i64(self.target_timestamp);
-            out.i32(self.target_epoch);
-            out.tagged(vec![(0, timestamp)]);
+        let value = encode(&TargetEpochValue {
+            assignment_epoch: self.target_epoch,
+            assignment_timestamp: Explicit(Some(self.target_timestamp)),
         });
         self.push(cx, K::KEYS.target_epoch, None, Some(value));
     }
 
     /// An estimate of a member's memory use in bytes.
     pub(super) fn member_size(id: &str, profile: &Profile<K::Details>) -> usize {
-        let encoded = value(|out| K::write_member(profile, out));
+        let encoded = encode(&K::write_member(profile));
         size_of::<Member<K>>() + id.len() + EXPANSION * encoded.len()
     }
 
@@ -115,7 +122,7 @@ impl<K: Kind> Group<K> {
         id: &MemberId,
         profile: Profile<K::Details>,
     ) {
-        self.push(cx, K::KEYS.member, Some(id), Some(value(|out| K::write_member(&profile, out))));
+        self.push(cx, K::KEYS.member, Some(id), Some(encode(&K::write_member(&profile))));
         self.put_profile(id, profile, cx.memory);
     }
 
@@ -132,7 +139,7 @@ impl<K: Kind> Group<K> {
         id: &MemberId,
         units: BTreeSet<K::Unit>,
     ) {
-        self.push(cx, K::KEYS.target, Some(id), Some(value(|out| K::write_target(&units, out))));
+        self.push(cx, K::KEYS.target, Some(id), Some(encode(&K::write_target(&units))));
         self.member_or_new(id).target = units;
     }
 
@@ -142,7 +149,7 @@ impl<K: Kind> Group<K> {
         id: &MemberId,
         current: Current<K::Unit>,
     ) {
-        let value = value(|out| K::write_current(&current, out));
+        let value = encode(&K::write_current(&current));
         self.push(cx, K::KEYS.current, Some(id), Some(value));
         self.set_current(id, current);
     }
@@ -170,24 +177,25 @@ impl<K: Kind> Group<K> {
         record: &EncodedRecord,
         memory: &MemberMemory,
     ) -> Result<(), RecordError> {
-        let mut from = record.value.as_deref().map(Reader::new);
-        if let Some(version) = from.as_mut().map(Reader::i16).transpose()?.filter(|it| *it != 0) {
-            return Err(RecordError::UnknownVersion(version));
-        }
-        let from = from.as_mut();
+        let body = match record.value.as_deref().map(prefixed::split).transpose()? {
+            Some((version, _)) if version != VERSION.number => {
+                return Err(RecordError::UnknownVersion(version));
+            }
+            value => value.map(|(_, body)| body),
+        };
         if K::KEYS.others.contains(&key.code) {
-            self.kind.read_other(key.code, key.name, from)?;
+            self.kind.read_other(key.code, key.name, body)?;
             self.track_other(record, memory);
             Ok(())
         } else if key.code == K::KEYS.epoch {
-            from.map_or(Ok(()), |from| K::read_epoch(self, from))
+            body.map_or(Ok(()), |body| K::read_epoch(self, body))
         } else if key.code == K::KEYS.target_epoch {
             (self.target_epoch, self.target_timestamp) =
-                from.map_or(Ok((1, 0)), read_target_epoch)?;
+                body.map_or(Ok((1, 0)), read_target_epoch)?;
             Ok(())
         } else {
             let id = MemberId::from(key.name.ok_or(RecordError::Truncated)?);
-            self.load_member(key.code, &id, from, memory)
+            self.load_member(key.code, &id, body, memory)
         }
     }
 
@@ -195,19 +203,19 @@ impl<K: Kind> Group<K> {
         &mut self,
         code: i16,
         id: &MemberId,
-        from: Option<&mut Reader<'_>>,
+        body: Option<&[u8]>,
         memory: &MemberMemory,
     ) -> Result<(), RecordError> {
-        if from.is_none() && !self.members.contains_key(id) {
+        if body.is_none() && !self.members.contains_key(id) {
             return Ok(());
         }
         if code == K::KEYS.target {
-            let target = from.map(K::read_target).transpose()?;
+            let target = body.map(K::read_target).transpose()?;
             self.member_or_new(id).target = target.unwrap_or_default();
         } else if code == K::KEYS.current {
-            self.set_current(id, from.map(K::read_current).transpose()?.unwrap_or_default());
-        } else if let Some(from) = from {
-            self.put_profile(id, K::read_member(from)?, memory);
+            self.set_current(id, body.map(K::read_current).transpose()?.unwrap_or_default());
+        } else if let Some(body) = body {
+            self.put_profile(id, K::read_member(body)?, memory);
         } else {
             self.drop_member(id);
         }
@@ -215,23 +223,9 @@ impl<K: Kind> Group<K> {
     }
 }
 
-fn read_target_epoch(from: &mut Reader<'_>) -> Result<(i32, i64), RecordError> {
-    let (epoch, mut timestamp) = (from.i32()?, 0);
-    from.tagged(|tag, field| {
-        if tag == 0 {
-            timestamp = field.i64()?;
-        }
-        Ok(())
-    })?;
-    Ok((epoch, timestamp))
-}
-
-pub(crate) fn read_nullable_text(from: &mut Reader<'_>) -> Result<Option<Arc<str>>, RecordError> {
-    Ok(from.text()?.map(Arc::from))
-}
-
-pub(crate) fn read_text(from: &mut Reader<'_>) -> Result<Arc<str>, RecordError> {
-    read_nullable_text(from)?.ok_or_else(|| FieldError::UnexpectedNull.into())
+fn read_target_epoch(body: &[u8]) -> Result<(i32, i64), RecordError> {
+    let value: TargetEpochValue = decode(body)?;
+    Ok((value.assignment_epoch, value.assignment_timestamp.0.unwrap_or(0)))
 }
 
 /// Groups sorted partitions by topic.
@@ -248,24 +242,19 @@ pub(crate) fn by_topic<'a>(
     topics
 }
 
-/// Writes sorted partitions as an array of topic ids with their indexes.
-pub(crate) fn write_partitions<'a>(
-    out: &mut Writer,
+/// Converts sorted partitions to their stored form, without epochs.
+pub(in crate::group) fn write_partitions<'a>(
     partitions: impl IntoIterator<Item = &'a Partition>,
-) {
-    out.list(&by_topic(partitions), |out, (topic, indexes)| {
-        out.uuid(*topic);
-        out.list(indexes, |out, index| out.i32(*index));
-        out.no_tagged();
-    });
+) -> Vec<TopicPartitions> {
+    let stored =
+        |(topic_id, partitions)| TopicPartitions { topic_id, partitions, assignment_epochs: None };
+    by_topic(partitions).into_iter().map(stored).collect()
 }
 
-pub(crate) fn read_partitions(from: &mut Reader<'_>) -> Result<BTreeSet<Partition>, RecordError> {
-    let mut partitions = BTreeSet::new();
-    for _ in 0..from.count()? {
-        let topic = from.uuid()?;
-        partitions.extend(from.list(Reader::i32)?.into_iter().map(|index| (topic, index)));
-        from.no_tagged()?;
-    }
-    Ok(partitions)
+pub(in crate::group) fn read_partitions(
+    topics: Vec<TopicPartitions>,
+) -> impl Iterator<Item = Partition> {
+    topics
+        .into_iter()
+        .flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic_id, index)))
 }

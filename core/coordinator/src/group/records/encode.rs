@@ -1,19 +1,24 @@
 //! Encoding of `__consumer_offsets` records.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ottla_wire::base::fields::Writer;
+use ottla_wire::codec::LONGEST_TEXT;
+use ottla_wire::messages::prefixed;
 
 use super::{
     CommittedOffset, EncodedRecord, GroupMetadata, GroupRecord, MemberMetadata, OffsetKey,
     RecordError,
 };
+use crate::group::layouts::{
+    ClassicGroupKey, ClassicGroupMember, ClassicGroupValue, GROUP_KEY, GROUP_VALUE, OFFSET_KEY,
+    OFFSET_VALUE, OffsetCommitKey, OffsetCommitValue,
+};
 
-const OFFSET_KEY: i16 = 1;
-const GROUP_KEY: i16 = 2;
-const OFFSET_VALUE: i16 = 4;
-/// The last value version that has an expiry timestamp.
-const OFFSET_VALUE_EXPIRING: i16 = 1;
-const GROUP_VALUE: i16 = 3;
+const OFFSET_VERSION: i16 = 4;
+/// The only value version that has an expiry timestamp.
+const EXPIRING_OFFSET_VERSION: i16 = 1;
+const GROUP_VERSION: i16 = 3;
 
 impl GroupRecord {
     /// Writes the record's key and value.
@@ -44,87 +49,62 @@ impl GroupRecord {
     }
 }
 
-/// Writes the version that prefixes every key and value.
-fn begin(mut out: Writer, version: i16) -> Writer {
-    out.i16(version);
-    out
-}
-
-fn text(out: &mut Writer, text: &str) -> Result<(), RecordError> {
-    nullable_text(out, Some(text))
-}
-
-/// Writes a string. The `i16` length limit of the non-flexible encoding is enforced for the
-/// flexible one too.
-fn nullable_text(out: &mut Writer, text: Option<&str>) -> Result<(), RecordError> {
-    let length = text.map_or(0, str::len);
-    if length > i16::MAX as usize {
-        return Err(RecordError::TooLong(length));
+/// Enforces the length limit of the classic encoding, for the flexible one too.
+fn checked(text: &Arc<str>) -> Result<Arc<str>, RecordError> {
+    if text.len() > LONGEST_TEXT {
+        return Err(RecordError::TooLong(text.len()));
     }
-    out.nullable_string(text);
-    Ok(())
+    Ok(Arc::clone(text))
 }
 
-fn group_key(group: &str) -> Result<Bytes, RecordError> {
-    let mut out = begin(Writer::classic(), GROUP_KEY);
-    text(&mut out, group)?;
-    Ok(out.into())
+fn group_key(group: &Arc<str>) -> Result<Bytes, RecordError> {
+    Ok(prefixed::encode_key(GROUP_KEY, &ClassicGroupKey { group: checked(group)? }))
 }
 
 fn offset_key(key: &OffsetKey) -> Result<Bytes, RecordError> {
-    let mut out = begin(Writer::classic(), OFFSET_KEY);
-    text(&mut out, &key.group)?;
-    text(&mut out, &key.topic)?;
-    out.i32(key.partition);
-    Ok(out.into())
+    let key = OffsetCommitKey {
+        group: checked(&key.group)?,
+        topic: checked(&key.topic)?,
+        partition: key.partition,
+    };
+    Ok(prefixed::encode_key(OFFSET_KEY, &key))
 }
 
-fn offset_value(value: &CommittedOffset) -> Result<Bytes, RecordError> {
-    if let Some(expires) = value.expire_timestamp {
-        let mut out = begin(Writer::classic(), OFFSET_VALUE_EXPIRING);
-        out.i64(value.offset);
-        text(&mut out, &value.metadata)?;
-        out.i64(value.commit_timestamp);
-        out.i64(expires);
-        return Ok(out.into());
-    }
-    let mut out = begin(Writer::default(), OFFSET_VALUE);
-    out.i64(value.offset);
-    out.i32(value.leader_epoch);
-    text(&mut out, &value.metadata)?;
-    out.i64(value.commit_timestamp);
-    if value.topic_id.is_nil() {
-        out.no_tagged();
-    } else {
-        let mut topic_id = Writer::default();
-        topic_id.uuid(value.topic_id);
-        out.tagged(vec![(0, topic_id)]);
-    }
-    Ok(out.into())
+fn offset_value(offset: &CommittedOffset) -> Result<Bytes, RecordError> {
+    let version =
+        if offset.expire_timestamp.is_some() { EXPIRING_OFFSET_VERSION } else { OFFSET_VERSION };
+    let value = OffsetCommitValue {
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: checked(&offset.metadata)?,
+        commit_timestamp: offset.commit_timestamp,
+        expire_timestamp: offset.expire_timestamp.unwrap_or(-1),
+        topic_id: offset.topic_id,
+    };
+    Ok(prefixed::encode_value(OFFSET_VALUE.version(version), &value))
 }
 
-fn group_value(value: &GroupMetadata) -> Result<Bytes, RecordError> {
-    let mut out = begin(Writer::classic(), GROUP_VALUE);
-    text(&mut out, &value.protocol_type)?;
-    out.i32(value.generation);
-    nullable_text(&mut out, value.protocol.as_deref())?;
-    nullable_text(&mut out, value.leader.as_deref())?;
-    out.i64(value.state_timestamp);
-    out.length(value.members.len());
-    for member in &value.members {
-        member_value(&mut out, member)?;
-    }
-    Ok(out.into())
+fn group_value(group: &GroupMetadata) -> Result<Bytes, RecordError> {
+    let value = ClassicGroupValue {
+        protocol_type: checked(&group.protocol_type)?,
+        generation: group.generation,
+        protocol: group.protocol.as_ref().map(checked).transpose()?,
+        leader: group.leader.as_ref().map(checked).transpose()?,
+        current_state_timestamp: group.state_timestamp,
+        members: group.members.iter().map(member).collect::<Result<_, _>>()?,
+    };
+    Ok(prefixed::encode_value(GROUP_VALUE.version(GROUP_VERSION), &value))
 }
 
-fn member_value(out: &mut Writer, member: &MemberMetadata) -> Result<(), RecordError> {
-    text(out, &member.member_id)?;
-    nullable_text(out, member.instance_id.as_deref())?;
-    text(out, &member.client_id)?;
-    text(out, &member.client_host)?;
-    out.i32(member.rebalance_timeout);
-    out.i32(member.session_timeout);
-    out.bytes(&member.subscription);
-    out.bytes(&member.assignment);
-    Ok(())
+fn member(member: &MemberMetadata) -> Result<ClassicGroupMember, RecordError> {
+    Ok(ClassicGroupMember {
+        member_id: checked(&member.member_id)?,
+        group_instance_id: member.instance_id.as_ref().map(checked).transpose()?,
+        client_id: checked(&member.client_id)?,
+        client_host: checked(&member.client_host)?,
+        rebalance_timeout: member.rebalance_timeout,
+        session_timeout: member.session_timeout,
+        subscription: member.subscription.clone(),
+        assignment: member.assignment.clone(),
+    })
 }

@@ -1,18 +1,7 @@
-//! The records of `__consumer_offsets`, in Kafka's layouts.
+//! The records of offsets and classic groups in `__consumer_offsets`.
 //!
-//! ```text
-//! key    offset commit:  i16 version 0|1, group, topic, partition i32
-//!        group metadata: i16 version 2, group
-//! value  OffsetCommitValue  v0–v4: i16 version, offset, leader epoch (3+), metadata,
-//!                                  commit timestamp, expire timestamp (1 only); 4+ is flexible
-//!        GroupMetadataValue v0–v4: i16 version, protocol type, generation, protocol, leader,
-//!                                  state timestamp (2+), members; 4+ is flexible
-//! no value: a tombstone
-//! ```
-//!
-//! Before the flexible versions, strings have an i16 length and bytes an i32 length. The versions
-//! written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets, or version 1
-//! if the request set its own retention time, and version 3 for groups.
+//! The versions written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets,
+//! or version 1 if the request set its own retention time, and version 3 for groups.
 
 mod decode;
 mod encode;

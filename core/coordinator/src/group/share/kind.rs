@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{TopicId, TopicName};
+use ottla_wire::messages::field::Field;
 
 use super::assignor;
-use super::topics::{self, Job, TOPICS_KEY, TopicState};
+use super::topics::{self, Job, TopicState};
+use crate::group::layouts::{
+    SHARE_KEYS, ShareCurrentValue, ShareEpochValue, ShareMemberValue, TargetValue,
+};
 use crate::group::modern::{
-    Context, Current, Group, Keys, Kind, Member, MemberState, Partition, Profile, Reader, Target,
-    read_nullable_text, read_partitions, read_text, write_partitions,
+    Context, Current, Group, Keys, Kind, Member, MemberState, Partition, Profile, Target, decode,
+    read_partitions, write_partitions,
 };
 use crate::group::{GroupType, RecordError};
 
@@ -33,73 +36,72 @@ impl Kind for Share {
     type Details = Arc<BTreeSet<TopicName>>;
 
     const TYPE: GroupType = GroupType::Share;
-    const KEYS: Keys = Keys {
-        epoch: 11,
-        member: 10,
-        target_epoch: 12,
-        target: 13,
-        current: 14,
-        others: &[TOPICS_KEY],
-    };
+    const KEYS: Keys = SHARE_KEYS;
 
-    fn write_epoch(group: &Group<Self>, out: &mut Writer) {
-        out.i32(group.epoch);
-        out.i64(group.metadata_hash);
-        out.no_tagged();
+    fn write_epoch(group: &Group<Self>) -> impl Field {
+        ShareEpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash }
     }
 
-    fn read_epoch(group: &mut Group<Self>, from: &mut Reader<'_>) -> Result<(), RecordError> {
-        (group.epoch, group.metadata_hash) = (from.i32()?, from.i64()?);
+    fn read_epoch(group: &mut Group<Self>, body: &[u8]) -> Result<(), RecordError> {
+        let value: ShareEpochValue = decode(body)?;
+        group.epoch = value.epoch;
+        group.metadata_hash = value.metadata_hash;
         Ok(())
     }
 
-    fn write_member(profile: &Profile<Self::Details>, out: &mut Writer) {
-        out.nullable_string(profile.rack_id.as_deref());
-        out.string(&profile.client_id);
-        out.string(&profile.client_host);
-        out.length(profile.details.len());
-        profile.details.iter().for_each(|topic| out.string(topic));
-        out.no_tagged();
+    fn write_member(profile: &Profile<Self::Details>) -> impl Field {
+        ShareMemberValue {
+            rack_id: profile.rack_id.clone(),
+            client_id: Arc::clone(&profile.client_id),
+            client_host: Arc::clone(&profile.client_host),
+            subscribed_topic_names: profile.details.iter().cloned().collect(),
+        }
     }
 
-    fn read_member(from: &mut Reader<'_>) -> Result<Profile<Self::Details>, RecordError> {
+    fn read_member(body: &[u8]) -> Result<Profile<Self::Details>, RecordError> {
+        let value: ShareMemberValue = decode(body)?;
         Ok(Profile {
-            rack_id: read_nullable_text(from)?,
-            client_id: read_text(from)?,
-            client_host: read_text(from)?,
-            details: Arc::new(from.list(read_text)?.into_iter().collect()),
+            rack_id: value.rack_id,
+            client_id: value.client_id,
+            client_host: value.client_host,
+            details: Arc::new(value.subscribed_topic_names.into_iter().collect()),
             ..Profile::default()
         })
     }
 
-    fn write_target(units: &BTreeSet<Partition>, out: &mut Writer) {
-        write_partitions(out, units);
-        out.no_tagged();
+    fn write_target(units: &BTreeSet<Partition>) -> impl Field {
+        TargetValue { topic_partitions: write_partitions(units) }
     }
 
-    fn read_target(from: &mut Reader<'_>) -> Result<BTreeSet<Partition>, RecordError> {
-        read_partitions(from)
+    fn read_target(body: &[u8]) -> Result<BTreeSet<Partition>, RecordError> {
+        Ok(read_partitions(decode::<TargetValue>(body)?.topic_partitions).collect())
     }
 
-    fn write_current(current: &Current<Partition>, out: &mut Writer) {
-        out.i32(current.epoch);
-        out.i32(current.previous_epoch);
-        out.i8(MemberState::Stable as i8);
-        write_partitions(out, current.assigned.keys());
-        out.no_tagged();
+    fn write_current(current: &Current<Partition>) -> impl Field {
+        ShareCurrentValue {
+            member_epoch: current.epoch,
+            previous_member_epoch: current.previous_epoch,
+            state: MemberState::Stable as i8,
+            assigned_partitions: write_partitions(current.assigned.keys()),
+        }
     }
 
-    fn read_current(from: &mut Reader<'_>) -> Result<Current<Partition>, RecordError> {
-        let (epoch, previous_epoch, _state) = (from.i32()?, from.i32()?, from.i8()?);
-        let assigned = read_partitions(from)?.into_iter().map(|unit| (unit, epoch)).collect();
-        Ok(Current { epoch, previous_epoch, assigned, ..Current::default() })
+    fn read_current(body: &[u8]) -> Result<Current<Partition>, RecordError> {
+        let value: ShareCurrentValue = decode(body)?;
+        let assigned = read_partitions(value.assigned_partitions);
+        Ok(Current {
+            epoch: value.member_epoch,
+            previous_epoch: value.previous_member_epoch,
+            assigned: assigned.map(|unit| (unit, value.member_epoch)).collect(),
+            ..Current::default()
+        })
     }
 
     fn read_other(
         &mut self,
         _: i16,
         _: Option<&str>,
-        value: Option<&mut Reader<'_>>,
+        value: Option<&[u8]>,
     ) -> Result<(), RecordError> {
         self.topics = value.map(topics::read).transpose()?.unwrap_or_default();
         Ok(())

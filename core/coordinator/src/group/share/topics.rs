@@ -8,17 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{Offset, TopicId, TopicName};
 
 use super::Share;
-use crate::group::modern::{Context, Group, Kind, Partition, Reader, read_text};
+use crate::group::layouts::{DeletingTopic, ShareTopic, ShareTopicsValue, TOPICS_KEY};
+use crate::group::modern::{Context, Group, Kind, Partition, decode};
 use crate::group::{Effect, RecordError};
 use crate::runtime::Waiter;
 use crate::share_state::{ShareKey, StateChange};
-
-/// The key type of `ShareGroupStatePartitionMetadata`.
-pub(super) const TOPICS_KEY: i16 = 15;
 
 const RETRY_BACKOFF_MS: u64 = 1_000;
 
@@ -206,35 +203,29 @@ impl Group<Share> {
     }
 
     fn store_topics(&mut self, cx: &mut Context<'_>) {
-        let (deleting, live): (Vec<_>, Vec<_>) =
-            self.kind.topics.clone().into_iter().partition(|(_, topic)| topic.is_deleting);
-        self.store(cx, TOPICS_KEY, None, |out: &mut Writer| {
-            // Kafka's lists: initialising, initialised, deleting.
-            for topics in [Vec::new(), live, deleting] {
-                out.list(&topics, |out, (id, topic)| {
-                    out.uuid(*id);
-                    out.string(&topic.name);
-                    if !topic.is_deleting {
-                        out.list(&Vec::from_iter(0..topic.known), |out, index| out.i32(*index));
-                    }
-                    out.no_tagged();
-                });
+        let mut value = ShareTopicsValue::default();
+        for (&topic_id, topic) in &self.kind.topics {
+            let topic_name = Arc::clone(&topic.name);
+            if topic.is_deleting {
+                value.deleting_topics.push(DeletingTopic { topic_id, topic_name });
+            } else {
+                let partitions = (0..topic.known).collect();
+                value.initialized_topics.push(ShareTopic { topic_id, topic_name, partitions });
             }
-            out.no_tagged();
-        });
+        }
+        self.store(cx, TOPICS_KEY, None, &value);
     }
 }
 
-pub(super) fn read(from: &mut Reader<'_>) -> Result<BTreeMap<TopicId, TopicState>, RecordError> {
+pub(super) fn read(body: &[u8]) -> Result<BTreeMap<TopicId, TopicState>, RecordError> {
+    let value: ShareTopicsValue = decode(body)?;
     let mut topics = BTreeMap::new();
-    for is_deleting in [false, false, true] {
-        for _ in 0..from.count()? {
-            let (id, name) = (from.uuid()?, read_text(from)?);
-            let indexes = if is_deleting { Vec::new() } else { from.list(Reader::i32)? };
-            from.no_tagged()?;
-            let known = indexes.into_iter().max().map_or(0, |last| last.saturating_add(1));
-            topics.insert(id, TopicState { is_deleting, ..TopicState::new(name, known) });
-        }
+    for topic in value.initializing_topics.into_iter().chain(value.initialized_topics) {
+        let known = topic.partitions.into_iter().max().map_or(0, |last| last.saturating_add(1));
+        topics.insert(topic.topic_id, TopicState::new(topic.topic_name, known));
+    }
+    for DeletingTopic { topic_id, topic_name } in value.deleting_topics {
+        topics.insert(topic_id, TopicState { is_deleting: true, ..TopicState::new(topic_name, 0) });
     }
     Ok(topics)
 }

@@ -12,11 +12,12 @@ use ottla_wire::messages::{
 };
 
 use super::endpoints::Endpoints;
-use super::kind::{Streams, TOPOLOGY, sorted};
+use super::kind::{Streams, sorted};
 use super::layout::Condition;
-use super::records::{self, Details, detached};
+use super::records::{Details, detached};
 use super::tasks::{self, Task};
 use super::topology;
+use crate::group::layouts::TOPOLOGY_KEY;
 use crate::group::modern::{
     Context, Entry, Group, Heartbeat, MAX_STRING_BYTES, Member, Outcome, Rejection,
 };
@@ -144,7 +145,7 @@ fn admit(
     let was_empty = group.members.is_empty();
     group.admit(cx, beat, |details| update(details, request))?;
     if let Some(topology) = topology {
-        group.store(cx, TOPOLOGY, None, |out| records::write(&topology, out));
+        group.store(cx, TOPOLOGY_KEY, None, &topology);
         group.kind.set_topology(Some(topology));
         group.invalidate();
     }

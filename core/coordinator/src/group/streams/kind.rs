@@ -4,25 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_wire::base::TopicName;
-use ottla_wire::base::fields::Writer;
+use ottla_wire::messages::field::Field;
 use ottla_wire::messages::streams_group_describe_response::Assignment;
 use ottla_wire::messages::streams_group_heartbeat_request::{KeyValue, Topology};
 use ottla_wire::tasks::{Candidate, TaskGroup, TaskId, balance};
 
 use super::endpoints::Endpoints;
 use super::layout::Layout;
-use super::records::{self, Details, EpochValue};
+use super::records::{self, Details};
 use super::tasks::{self, Role, Task};
 use super::topology::{inputs, topics_of_topology};
 use crate::group::coordinator::wire_string;
+use crate::group::layouts::{STREAMS_KEYS, StreamsEpochValue};
 use crate::group::modern::{
-    Context, Current, Group, Keys, Kind, Member, Partition, Profile, Reader, Target,
-    read_nullable_text, read_text,
+    Context, Current, Group, Keys, Kind, Member, Partition, Profile, Target, decode,
 };
 use crate::group::{GroupType, MemberId, RecordError};
 
-/// The key type of a topology's record.
-pub(super) const TOPOLOGY: i16 = 23;
 const STANDBYS: &str = "num.standby.replicas";
 
 /// What only a streams group has.
@@ -68,28 +66,20 @@ impl Kind for Streams {
     type Details = Arc<Details>;
 
     const TYPE: GroupType = GroupType::Streams;
-    const KEYS: Keys = Keys {
-        epoch: 17,
-        member: 19,
-        target_epoch: 20,
-        target: 21,
-        current: 22,
-        others: &[TOPOLOGY],
-    };
+    const KEYS: Keys = STREAMS_KEYS;
 
-    fn write_epoch(group: &Group<Self>, out: &mut Writer) {
+    fn write_epoch(group: &Group<Self>) -> impl Field {
         let value = wire_string(&group.kind.standbys.to_string());
-        let value = EpochValue {
+        StreamsEpochValue {
             epoch: group.epoch,
             metadata_hash: group.metadata_hash,
             validated_topology_epoch: group.kind.validated_epoch.unwrap_or(-1),
             last_assignment_configs: Some(vec![KeyValue { key: wire_string(STANDBYS), value }]),
-        };
-        records::write(&value, out);
+        }
     }
 
-    fn read_epoch(group: &mut Group<Self>, from: &mut Reader<'_>) -> Result<(), RecordError> {
-        let value: EpochValue = records::read(from)?;
+    fn read_epoch(group: &mut Group<Self>, body: &[u8]) -> Result<(), RecordError> {
+        let value: StreamsEpochValue = decode(body)?;
         (group.epoch, group.metadata_hash) = (value.epoch, value.metadata_hash);
         group.kind.validated_epoch = Some(value.validated_topology_epoch).filter(|it| *it >= 0);
         let mut settings = value.last_assignment_configs.iter().flatten();
@@ -98,50 +88,38 @@ impl Kind for Streams {
         Ok(())
     }
 
-    fn write_member(profile: &Profile<Arc<Details>>, out: &mut Writer) {
-        out.nullable_string(profile.instance_id.as_deref());
-        out.nullable_string(profile.rack_id.as_deref());
-        out.string(&profile.client_id);
-        out.string(&profile.client_host);
-        out.i32(profile.rebalance_timeout_ms);
-        records::write(&*profile.details, out);
+    fn write_member(profile: &Profile<Arc<Details>>) -> impl Field {
+        records::write_member(profile)
     }
 
-    fn read_member(from: &mut Reader<'_>) -> Result<Profile<Arc<Details>>, RecordError> {
-        Ok(Profile {
-            instance_id: read_nullable_text(from)?,
-            rack_id: read_nullable_text(from)?,
-            client_id: read_text(from)?,
-            client_host: read_text(from)?,
-            rebalance_timeout_ms: from.i32()?,
-            details: Arc::new(records::read(from)?),
-        })
+    fn read_member(body: &[u8]) -> Result<Profile<Arc<Details>>, RecordError> {
+        records::read_member(body)
     }
 
-    fn write_target(units: &BTreeSet<Task>, out: &mut Writer) {
-        records::write(&tasks::to_lists(units), out);
+    fn write_target(units: &BTreeSet<Task>) -> impl Field {
+        tasks::to_lists(units)
     }
 
-    fn read_target(from: &mut Reader<'_>) -> Result<BTreeSet<Task>, RecordError> {
-        let lists: Assignment = records::read(from)?;
+    fn read_target(body: &[u8]) -> Result<BTreeSet<Task>, RecordError> {
+        let lists: Assignment = decode(body)?;
         Ok(tasks::from_lists(&lists.active_tasks, &lists.standby_tasks).collect())
     }
 
-    fn write_current(current: &Current<Task>, out: &mut Writer) {
-        records::write_current(current, out);
+    fn write_current(current: &Current<Task>) -> impl Field {
+        records::write_current(current)
     }
 
-    fn read_current(from: &mut Reader<'_>) -> Result<Current<Task>, RecordError> {
-        records::read_current(from)
+    fn read_current(body: &[u8]) -> Result<Current<Task>, RecordError> {
+        records::read_current(body)
     }
 
     fn read_other(
         &mut self,
         _: i16,
         _: Option<&str>,
-        value: Option<&mut Reader<'_>>,
+        value: Option<&[u8]>,
     ) -> Result<(), RecordError> {
-        self.set_topology(value.map(records::read).transpose()?.map(sorted));
+        self.set_topology(value.map(decode).transpose()?.map(sorted));
         Ok(())
     }
 

@@ -1,99 +1,124 @@
-//! The values of a streams group's records, in Kafka's layouts. A topology and a target assignment
-//! are stored as the messages have them.
+//! Converts the members of a streams group to and from their records.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::fields::Writer;
 use ottla_wire::messages::field::Field;
 use ottla_wire::messages::streams_group_heartbeat_request::{Endpoint, KeyValue, TaskIds};
 
 use super::tasks::{self, Role, Task};
 use crate::group::RecordError;
-use crate::group::modern::{Current, MemberState, Reader};
+use crate::group::layouts::{HeldTasks, StreamsCurrentValue, StreamsMemberValue};
+use crate::group::modern::{Current, MemberState, Profile, decode, encode};
 
-ottla_wire::flexible_structs! {
-    pub(super) struct EpochValue {
-        epoch: i32;
-        metadata_hash: i64;
-        validated_topology_epoch: i32 = -1, tag 0;
-        last_assignment_configs: Option<Vec<KeyValue>>, tag 1;
-    }
-
-    /// The fields that only members of streams groups have, which end a member's record.
-    pub(crate) struct Details {
-        topology_epoch: i32;
-        /// The application instance, whose threads share a state directory.
-        process_id: StrBytes;
-        user_endpoint: Option<Endpoint>;
-        client_tags: Vec<KeyValue>;
-    }
-
-    struct HeldTasks {
-        subtopology_id: StrBytes;
-        partitions: Vec<i32>;
-        assignment_epochs: Option<Vec<i32>>, tag 0;
-    }
-}
-
-pub(super) fn write(value: &impl Field, out: &mut Writer) {
-    value.write(&mut |bytes| out.raw(bytes), 0);
-}
-
-/// Reads one field. Its strings are copies, which keep no buffer alive.
-pub(super) fn read<T: Field>(from: &mut Reader<'_>) -> Result<T, RecordError> {
-    let mut rest = Bytes::copy_from_slice(from.rest());
-    let value = T::read(&mut rest, 0).map_err(|_| RecordError::Truncated)?;
-    from.take(from.remaining() - rest.len())?;
-    Ok(value)
+/// What only the members of streams groups have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Details {
+    pub(super) topology_epoch: i32,
+    /// The application instance, whose threads share a state directory.
+    pub(super) process_id: StrBytes,
+    pub(super) user_endpoint: Option<Endpoint>,
+    pub(super) client_tags: Vec<KeyValue>,
 }
 
 /// Copies a part of a request, whose strings would otherwise keep the connection's buffer alive.
 pub(super) fn detached<T: Field>(value: &T) -> T {
-    let mut out = Writer::default();
-    write(value, &mut out);
-    read(&mut Reader::new(&out.into_bytes())).expect("the value was just encoded")
+    let body = encode(value).split_off(size_of::<i16>());
+    decode(&body).expect("the value was just encoded")
 }
 
-pub(super) fn write_current(current: &Current<Task>, out: &mut Writer) {
-    out.i32(current.epoch);
-    out.i32(current.previous_epoch);
-    // Kafka numbers these states from 1, unlike those of other group types.
-    out.i8(current.state as i8 + 1);
-    for held in [&current.assigned, &current.revoking] {
-        let lists = tasks::to_lists(held.keys());
-        // Only active tasks have their epochs stored, and they sort first.
-        let mut epochs = held.values().copied();
-        let active =
-            lists.active_tasks.into_iter().map(|TaskIds { subtopology_id, partitions }| {
-                let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
-                HeldTasks { subtopology_id, partitions, assignment_epochs }
-            });
-        write(&active.collect::<Vec<_>>(), out);
-        write(&lists.standby_tasks, out);
-        write(&lists.warmup_tasks, out);
+pub(super) fn write_member(profile: &Profile<Arc<Details>>) -> StreamsMemberValue {
+    let Details { topology_epoch, process_id, user_endpoint, client_tags } =
+        Details::clone(&profile.details);
+    StreamsMemberValue {
+        instance_id: profile.instance_id.clone(),
+        rack_id: profile.rack_id.clone(),
+        client_id: Arc::clone(&profile.client_id),
+        client_host: Arc::clone(&profile.client_host),
+        rebalance_timeout_ms: profile.rebalance_timeout_ms,
+        topology_epoch,
+        process_id,
+        user_endpoint,
+        client_tags,
     }
-    out.no_tagged();
 }
 
-pub(super) fn read_current(from: &mut Reader<'_>) -> Result<Current<Task>, RecordError> {
-    let (epoch, previous_epoch) = (from.i32()?, from.i32()?);
-    let state = MemberState::from_code(from.i8()?.saturating_sub(1));
-    let (assigned, revoking) = (read_held(from, epoch)?, read_held(from, epoch)?);
-    from.no_tagged()?;
-    Ok(Current { epoch, previous_epoch, state, assigned, revoking })
+pub(super) fn read_member(body: &[u8]) -> Result<Profile<Arc<Details>>, RecordError> {
+    let value: StreamsMemberValue = decode(body)?;
+    let StreamsMemberValue { topology_epoch, process_id, user_endpoint, client_tags, .. } = value;
+    Ok(Profile {
+        instance_id: value.instance_id,
+        rack_id: value.rack_id,
+        client_id: value.client_id,
+        client_host: value.client_host,
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        details: Arc::new(Details { topology_epoch, process_id, user_endpoint, client_tags }),
+    })
+}
+
+pub(super) fn write_current(current: &Current<Task>) -> StreamsCurrentValue {
+    let [active_tasks, standby_tasks, warmup_tasks] = write_held(&current.assigned);
+    let [revoked_active, revoked_standby, revoked_warmup] = write_held(&current.revoking);
+    StreamsCurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        // Kafka numbers these states from 1, unlike those of other group types.
+        state: current.state as i8 + 1,
+        active_tasks,
+        standby_tasks,
+        warmup_tasks,
+        active_tasks_pending_revocation: revoked_active,
+        standby_tasks_pending_revocation: revoked_standby,
+        warmup_tasks_pending_revocation: revoked_warmup,
+    }
+}
+
+/// Returns the active, standby and warm-up tasks.
+fn write_held(held: &BTreeMap<Task, i32>) -> [Vec<HeldTasks>; 3] {
+    let lists = tasks::to_lists(held.keys());
+    let stored = |TaskIds { subtopology_id, partitions }| HeldTasks {
+        subtopology_id,
+        partitions,
+        assignment_epochs: None,
+    };
+    let [mut active, standby, warmup] =
+        [lists.active_tasks, lists.standby_tasks, lists.warmup_tasks]
+            .map(|list| list.into_iter().map(stored).collect::<Vec<_>>());
+    // Only active tasks have their epochs stored, and they sort first.
+    let mut epochs = held.values().copied();
+    for ids in &mut active {
+        ids.assignment_epochs = Some(epochs.by_ref().take(ids.partitions.len()).collect());
+    }
+    [active, standby, warmup]
+}
+
+pub(super) fn read_current(body: &[u8]) -> Result<Current<Task>, RecordError> {
+    let value: StreamsCurrentValue = decode(body)?;
+    let assigned = [value.active_tasks, value.standby_tasks, value.warmup_tasks];
+    let revoking = [
+        value.active_tasks_pending_revocation,
+        value.standby_tasks_pending_revocation,
+        value.warmup_tasks_pending_revocation,
+    ];
+    Ok(Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: MemberState::from_code(value.state.saturating_sub(1)),
+        assigned: read_held(assigned, value.member_epoch),
+        revoking: read_held(revoking, value.member_epoch),
+    })
 }
 
 /// Reads the active, standby and warm-up tasks. A task without a stored epoch gets the member's.
-fn read_held(from: &mut Reader<'_>, epoch: i32) -> Result<BTreeMap<Task, i32>, RecordError> {
+fn read_held(lists: [Vec<HeldTasks>; 3], epoch: i32) -> BTreeMap<Task, i32> {
     let mut held = BTreeMap::new();
-    for role in [Role::Active, Role::Standby, Role::Standby] {
-        for ids in read::<Vec<HeldTasks>>(from)? {
+    for (role, list) in [Role::Active, Role::Standby, Role::Standby].into_iter().zip(lists) {
+        for ids in list {
             let epochs =
                 ids.assignment_epochs.into_iter().flatten().chain(std::iter::repeat(epoch));
             held.extend(role.tasks(&ids.subtopology_id, &ids.partitions).zip(epochs));
         }
     }
-    Ok(held)
+    held
 }

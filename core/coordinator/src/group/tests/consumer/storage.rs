@@ -3,11 +3,10 @@
 use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
-use ottla_wire::base::fields::Writer;
 
 use super::*;
 use crate::group::consumer::Consumer;
-use crate::group::modern::Kind;
+use crate::group::modern::{Kind, encode};
 
 /// The keys and values that Kafka 4.3 wrote for group `gk`: a classic member, and a static member
 /// with a pattern.
@@ -32,18 +31,12 @@ fn kafkas_records_load_in_any_order_and_are_written_back_unchanged() {
         let group = coordinator.find::<Consumer>("gk").unwrap();
         assert_eq!((group.state(), group.epoch, group.members.len()), (GroupState::Stable, 2, 2));
         assert!(!group.static_member("i").unwrap().is_classic());
-        let is_stored = |write: &dyn Fn(&mut Writer)| {
-            let mut out = Writer::default();
-            out.i16(0);
-            write(&mut out);
-            let value = Some(Bytes::from(out));
-            records.iter().any(|record| record.value == value)
-        };
-        assert!(is_stored(&|out| Consumer::write_epoch(group, out)));
+        let is_stored = |value: Bytes| records.iter().any(|it| it.value.as_ref() == Some(&value));
+        assert!(is_stored(encode(&Consumer::write_epoch(group))));
         for member in group.members.values() {
-            assert!(is_stored(&|out| Consumer::write_member(&member.profile, out)));
-            assert!(is_stored(&|out| Consumer::write_target(&member.target, out)));
-            assert!(is_stored(&|out| Consumer::write_current(&member.current, out)));
+            assert!(is_stored(encode(&Consumer::write_member(&member.profile))));
+            assert!(is_stored(encode(&Consumer::write_target(&member.target))));
+            assert!(is_stored(encode(&Consumer::write_current(&member.current))));
         }
     }
 }
