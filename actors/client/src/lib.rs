@@ -1,11 +1,21 @@
-//! The Kafka client behind `ottla::client`, which brokers also use to talk to each other. The state
-//! machines in [`machine`] do no I/O and decide what to send and when; actors carry out those
-//! decisions.
+//! A client for Ottla or any other Kafka cluster: `ottla::client` without the broker.
 //!
-//! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
+//! Start with [`Client`], the application API. It gives [typed topics](Topic),
+//! [supervised consumers](ConsumerBuilder) and [`Table`]s. [`Producer`], [`Consumer`],
+//! [`ShareConsumer`] and [`Admin`] are the untyped handles underneath.
 //!
-//! [`Client`] is the application API on top of these three handles and [`ShareConsumer`], and
-//! [`task`] runs its consumers and tables.
+//! # Features
+//!
+//! TLS with PEM or JKS stores, and every SASL mechanism, need no feature. These are on by default:
+//!
+//! - `pkcs12`: PKCS#12 stores and encrypted PEM keys.
+//! - `p521`: certificates with ECDSA signatures on P-521 or with SHA-512.
+//!
+//! # Internals
+//!
+//! Items that are hidden from this documentation are for Ottla's other crates, and have no stable
+//! API. The state machines in `machine` do no I/O and decide what to send and when; actors carry
+//! out those decisions. `task` runs the consumers and tables of a [`Client`].
 //!
 //! ```text
 //! Producer ─► inbox ─► ProducerActor ─► Accumulator (crate::machine) ─► Cluster ─► Connection
@@ -15,6 +25,7 @@
 
 pub mod admin;
 mod app;
+#[doc(hidden)]
 pub mod brokers;
 mod cluster;
 mod config;
@@ -23,11 +34,13 @@ pub mod consumer;
 mod error;
 mod http;
 mod login;
+#[doc(hidden)]
 pub mod machine;
 pub mod producer;
 mod properties;
 mod security;
 mod share;
+#[doc(hidden)]
 pub mod task;
 mod throttle;
 mod transport;
@@ -43,17 +56,23 @@ pub use app::{
     HandlerResult, Output, Permanent, QueueSettings, Record, RecordHandler, Table, TableBuilder,
     Topic, WeakClient,
 };
+// The names that `ottla::client` has for these two.
+pub use app::{Record as TypedRecord, Topic as TopicHandle};
 pub use cluster::Route;
 pub use config::ClientConfig;
+#[doc(hidden)]
 pub use connection::{
     CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, IN_DOUBT_TAG, LOGIN_TAG,
     STARTUP_PROBE_CLIENT_ID, STARTUP_TAG,
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
+#[doc(hidden)]
 pub use http::{HttpEndpoint, HttpResponse};
 pub use kafka_protocol::messages;
+#[doc(hidden)]
 pub use login::Login;
+#[doc(hidden)]
 pub use login::stream::log_in;
 pub use ottla_codec::{Codec, CodecError, Encode, Json};
 pub use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicName, TopicPartition};
@@ -62,23 +81,36 @@ pub use ottla_wire::record::{Compression, Header, RecordError, TimestampType};
 pub use producer::{
     Acks, AppendAtError, Delivery, Producer, ProducerConfig, TransactionalProducer,
 };
+#[doc(hidden)]
 pub use properties::{Properties, PropertyError};
 pub use security::{Security, SecurityError};
 pub use share::{ShareConsumer, ShareConsumerConfig};
+#[doc(inline)]
 pub use task::{ErrorPolicy, TaskState};
-pub use transport::{ByteStream, LocalNode, Tcp, Transport};
+#[doc(hidden)]
+pub use transport::LocalNode;
+pub use transport::{ByteStream, Tcp, Transport};
 
+#[doc(inline)]
 pub use crate::machine::Strategy;
+#[doc(inline)]
 pub use crate::machine::accumulator::{AccumulatorConfig, NewRecord, ProduceError, RecordMetadata};
+#[doc(inline)]
 pub use crate::machine::assignor::{
     Assignor, Member, MemberAssignment, MemberSubscription, PartitionAssignor, PartitionCounts,
 };
+#[doc(hidden)]
+pub use crate::machine::fetcher::FetchedBatches;
+#[doc(inline)]
 pub use crate::machine::fetcher::{
-    ConsumerRecord, FetchError, FetchedBatches, FetcherConfig, IsolationLevel, Position,
-    ResetPolicy, SeekTo, UnknownReset,
+    ConsumerRecord, FetchError, FetcherConfig, IsolationLevel, Position, ResetPolicy, SeekTo,
+    UnknownReset,
 };
+#[doc(inline)]
 pub use crate::machine::membership::{GroupProtocol, Identity, MembershipConfig, Partitions};
+#[doc(inline)]
 pub use crate::machine::share::{AcknowledgeResults, AcknowledgeType, ShareRecord};
+#[doc(inline)]
 pub use crate::machine::transactor::{
     GroupOffsets, TransactionCause, TransactionConfig, TransactionError,
 };

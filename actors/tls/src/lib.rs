@@ -10,9 +10,11 @@
 //! implements the protocol, `x509-parser` reads certificates, `rcgen` writes them, and
 //! `p12-keystore` reads PKCS#12. The only binary format that this crate parses itself is JKS.
 
+#[cfg(feature = "authority")]
 mod authority;
 mod certificate;
 mod credentials;
+#[cfg(feature = "p521")]
 mod ecdsa;
 mod endpoint;
 mod error;
@@ -27,6 +29,7 @@ mod trust;
 #[cfg(test)]
 mod testing;
 
+#[cfg(feature = "authority")]
 pub use authority::{Authority, Issued, Subject};
 pub use certificate::{Certificate, date};
 pub use credentials::Credentials;
@@ -36,6 +39,13 @@ pub use principal::PrincipalRules;
 pub use settings::{Inputs, TlsSettings};
 pub use store::{Passwords, Store, StoreError};
 pub use stream::{TlsStream, WRITE_BYTES};
+
+fn signature_algorithms() -> rustls::crypto::WebPkiSupportedAlgorithms {
+    #[cfg(feature = "p521")]
+    return *ecdsa::ALGORITHMS;
+    #[cfg(not(feature = "p521"))]
+    ring_provider().signature_verification_algorithms
+}
 
 fn ring_provider() -> rustls::crypto::CryptoProvider {
     #[expect(deprecated, reason = "only because it has no post-quantum key exchange")]

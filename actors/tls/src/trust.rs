@@ -24,8 +24,8 @@ use webpki::{
 };
 
 use crate::certificate::Certificate;
-use crate::ecdsa::ALGORITHMS;
 use crate::policies::{Originals, OverOriginal};
+use crate::signature_algorithms;
 
 const ANY_EXTENDED_KEY_USAGE: [usize; 5] = [2, 5, 29, 37, 0];
 
@@ -75,7 +75,7 @@ impl Trust {
             true => it.raw_subject.clone().into(),
             false => it.raw_issuer.clone().into(),
         });
-        let algorithms = *ALGORITHMS;
+        let algorithms = signature_algorithms();
         Self {
             authorities: authorities.collect(),
             hints: hints.collect(),
@@ -167,7 +167,7 @@ pub(crate) fn is_issued_with(certificate: &Certificate, key: &[u8]) -> bool {
         let parts = Vec::<AnyRef<'_>>::from_der(&certificate.der).ok()?;
         let [data, algorithm, signature] = parts.as_slice() else { return None };
         let signature = signature.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
-        let all = ALGORITHMS.all.iter().copied();
+        let all = signature_algorithms().all.iter().copied();
         let algorithms = all.filter(|it| it.signature_alg_id().as_ref() == algorithm.value());
         Some(is_signed(&key.into(), algorithms, &data.to_der().ok()?, signature))
     };

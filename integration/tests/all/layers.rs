@@ -40,7 +40,7 @@ const CRATES: [&str; 28] = [
     "ottla-integration",
 ];
 
-/// The crates with a stable API.
+/// The crates of which our others use only the stable API.
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.

@@ -81,6 +81,23 @@ fn the_library_omits_cli_dependencies() {
     assert_eq!(library.iter().find(|line| line.contains("test-util")), None);
 }
 
+#[test]
+fn the_client_and_streams_build_without_the_broker() {
+    let crates = |package| -> BTreeSet<String> {
+        let lines = features(&["-p", package, "--no-default-features", "--edges", "normal,build"]);
+        let name_and_version = |line: &String| Vec::from_iter(line.split(' ').take(2)).join(" ");
+        lines.iter().map(name_and_version).collect()
+    };
+    let client = crates("ottla-client");
+    let with_the_program = client.len() + 1;
+    assert!(with_the_program < 160, "{with_the_program} crates: {client:#?}");
+    for crates in [client, crates("ottla-streams")] {
+        let has = |name: &&str| crates.iter().any(|it| it.starts_with(name));
+        assert!(["rustls", "ottla-sasl"].iter().all(has), "{crates:#?}");
+        assert_eq!(["ottla-broker", "ottla-log", "p521", "pkcs12"].into_iter().find(has), None);
+    }
+}
+
 /// Each package that cargo builds for `selection`, with its features.
 fn features(selection: &[&str]) -> BTreeSet<String> {
     let mut cargo = cargo();

@@ -1,6 +1,5 @@
-//! Runs the topologies of `ottla-streams-core` against a cluster.
-//!
-//! Internal to Ottla, but `ottla::streams` re-exports everything public here.
+//! Stateful, exactly-once stream processing on Ottla or any other Kafka cluster: `ottla::streams`
+//! without the broker. Start with [`Topology`], which runs on a [`Client`](ottla_client::Client).
 //!
 //! ```text
 //! Topology ─ start ─► setup ─► Worker, one per thread ─► TaskActor, one per task ─► disk

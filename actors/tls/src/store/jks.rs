@@ -2,8 +2,7 @@
 //!
 //! The `jks` crate is not used because it rejects passwords with characters outside ASCII.
 
-use der::Decode;
-use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
+use der::{AnyRef, Decode};
 use ring::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::{Passwords, Store, StoreError};
@@ -95,8 +94,10 @@ impl<'a> Input<'a> {
 
 /// Decrypts a key: a salt, the key XORed with a chain of SHA-1 digests, and a checksum.
 fn decrypt_key(info: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let info = EncryptedPrivateKeyInfo::from_der(info).map_err(|_| StoreError::Malformed)?;
-    let parts = info.encrypted_data.as_bytes().split_at_checked(SHA1_BYTES);
+    // An `EncryptedPrivateKeyInfo` (RFC 5958).
+    let info = Vec::<AnyRef<'_>>::from_der(info).map_err(|_| StoreError::Malformed)?;
+    let [_algorithm, data] = info[..] else { return Err(StoreError::Malformed) };
+    let parts = data.value().split_at_checked(SHA1_BYTES);
     let (salt, rest) = parts.ok_or(StoreError::Malformed)?;
     let (encrypted, checksum) =
         rest.split_last_chunk::<SHA1_BYTES>().ok_or(StoreError::Malformed)?;

@@ -1,9 +1,11 @@
 //! Key stores and trust stores. The format is recognised by content, because `keytool` writes
 //! PKCS#12 even into a file named `.jks`, and Kafka then reads it as type JKS.
 
+#[cfg(feature = "pkcs12")]
 mod encryption;
 mod jks;
 pub(crate) mod pem;
+#[cfg(feature = "pkcs12")]
 mod pkcs12;
 
 use std::fmt;
@@ -82,7 +84,10 @@ impl Store {
         let mut store = Self::default();
         match store.add_certificate(bytes, true) {
             Ok(()) => Ok(store),
+            #[cfg(feature = "pkcs12")]
             Err(_) => pkcs12::read(bytes, passwords),
+            #[cfg(not(feature = "pkcs12"))]
+            Err(_) => Err(needs_pkcs12("a PKCS12 store")),
         }
     }
 
@@ -94,6 +99,11 @@ impl Store {
         self.certificates.push(certificate);
         Ok(())
     }
+}
+
+#[cfg(not(feature = "pkcs12"))]
+fn needs_pkcs12(what: &str) -> StoreError {
+    StoreError::Unsupported(format!("{what} needs the cargo feature `pkcs12` of ottla-client"))
 }
 
 #[cfg(test)]

@@ -4,9 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{Passwords, Store, StoreError, encryption};
-
-const LINE_BYTES: usize = 48;
+use super::{Passwords, Store, StoreError};
 
 pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
     let mut store = Store::default();
@@ -19,8 +17,13 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<Store, StoreE
             ("CERTIFICATE" | "X509 CERTIFICATE", _) => {
                 store.add_certificate(&decode(body)?, true)?
             }
+            #[cfg(not(feature = "pkcs12"))]
+            ("ENCRYPTED PRIVATE KEY", Some(_)) => {
+                return Err(super::needs_pkcs12("an encrypted private key"));
+            }
+            #[cfg(feature = "pkcs12")]
             ("ENCRYPTED PRIVATE KEY", Some(password)) => {
-                store.keys.push(encryption::decrypt_key(&decode(body)?, password)?);
+                store.keys.push(super::encryption::decrypt_key(&decode(body)?, password)?);
             }
             (_, Some(_)) if body.contains("DEK-Info:") => {
                 let reason = "the private key has OpenSSL's legacy encryption: convert it with \
@@ -41,7 +44,9 @@ fn decode(body: &str) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Encodes one block.
+#[cfg(feature = "authority")]
 pub(crate) fn write(label: &str, bytes: &[u8]) -> String {
+    const LINE_BYTES: usize = 48;
     let lines: String = bytes.chunks(LINE_BYTES).map(|line| STANDARD.encode(line) + "\n").collect();
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

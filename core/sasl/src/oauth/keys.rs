@@ -4,6 +4,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+#[cfg(feature = "p521")]
 use p521::ecdsa::signature::Verifier;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
@@ -29,6 +30,7 @@ struct Key {
 enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     /// A point on the curve that `ring` lacks.
+    #[cfg(feature = "p521")]
     P521(Vec<u8>),
     /// A point on a curve, which fixes the algorithm.
     Curve {
@@ -98,6 +100,7 @@ impl Key {
             }
             ("EC", Some("P-256")) => curve("ES256", &signature::ECDSA_P256_SHA256_FIXED, point()?),
             ("EC", Some("P-384")) => curve("ES384", &signature::ECDSA_P384_SHA384_FIXED, point()?),
+            #[cfg(feature = "p521")]
             ("EC", Some("P-521")) => Material::P521(point()?),
             ("OKP", Some("Ed25519")) => curve("EdDSA", &signature::ED25519, bytes("x")?),
             _ => return None,
@@ -115,6 +118,7 @@ impl Key {
                 *algorithm == wanted
                     && UnparsedPublicKey::new(*verifier, point).verify(signed, signature).is_ok()
             }
+            #[cfg(feature = "p521")]
             Material::P521(point) => {
                 let verify = |key: p521::ecdsa::VerifyingKey| {
                     key.verify(signed, &p521::ecdsa::Signature::from_slice(signature)?)
