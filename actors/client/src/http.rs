@@ -2,21 +2,21 @@
 //! services such as a schema registry. They use hyper and the client's TLS settings; `ureq` would
 //! block a thread for each.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+mod connection;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use hyper::body::Body;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use ottla_runtime::{blocking, timeout};
 use ottla_sasl::{Secret, TokenEndpoint};
 
+pub use self::connection::{HttpBody, HttpConnection};
+use crate::BoxError;
 use crate::security::{Security, SecurityError};
 use crate::transport::{Tcp, Transport};
 
@@ -177,31 +177,17 @@ impl HttpEndpoint {
         &self,
         request: Request<String>,
         max_bytes: usize,
-    ) -> Result<HttpResponse, Box<dyn std::error::Error>> {
-        let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let stream = TokioIo::new(self.transport.connect(host, self.port).await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        let mut response = pin!(async {
-            let mut response = sender.send_request(request).await?;
-            let location = response.headers().get(LOCATION);
-            let location = location.and_then(|it| it.to_str().ok()).map(str::to_owned);
-            let mut body = Vec::new();
-            while let Some(frame) = poll_fn(|cx| Pin::new(response.body_mut()).poll_frame(cx)).await
-            {
-                body.extend_from_slice(&frame?.into_data().unwrap_or_default());
-                if body.len() > max_bytes {
-                    return Err(format!("the response is longer than {max_bytes} bytes").into());
-                }
-            }
-            Ok(HttpResponse { status: response.status().as_u16(), body, location })
-        });
-        // Once the connection has ended, the response completes or fails without waiting.
-        tokio::select! {
-            biased;
-            body = &mut response => return body,
-            _ = connection => {}
+    ) -> Result<HttpResponse, BoxError> {
+        let host = self.uri.host().unwrap_or_default();
+        let mut connection = HttpConnection::new(Arc::clone(&self.transport), host, self.port);
+        let response = connection.send(request.map(String::into_bytes), max_bytes).await?;
+        let (head, body) = response.into_parts();
+        if let Some(error) = body.error {
+            return Err(error);
         }
-        response.await
+        let location =
+            head.headers.get(LOCATION).and_then(|it| it.to_str().ok()).map(str::to_owned);
+        Ok(HttpResponse { status: head.status.as_u16(), body: body.bytes, location })
     }
 }
 

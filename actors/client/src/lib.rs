@@ -68,7 +68,7 @@ pub use connection::{
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
 #[doc(hidden)]
-pub use http::{HttpEndpoint, HttpResponse};
+pub use http::{HttpBody, HttpConnection, HttpEndpoint, HttpResponse};
 pub use kafka_protocol::messages;
 #[doc(hidden)]
 pub use login::Login;

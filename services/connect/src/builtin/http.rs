@@ -6,16 +6,17 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{HeaderMap, Request, Response, Uri};
-use ottla_client::{ClientConfig, Security};
+use ottla_client::{ClientConfig, HttpConnection, Security};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use tokio::time::timeout;
 
-use super::http_client::HttpClient;
 use crate::data::parse;
 use crate::data::print::Style;
 use crate::{Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Value};
 
 const URL: &str = "http.api.url";
+/// A longer response is not read to its end. Its status still counts.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// Settings of the other connectors that would change where or what this one sends.
@@ -23,7 +24,7 @@ const UNSUPPORTED: [&str; 4] = ["http.proxy.", "oauth2.", "regex.patterns", "bat
 
 pub(crate) struct HttpSink {
     config: Config,
-    client: HttpClient,
+    client: HttpConnection,
     /// The URL's path and query, with their placeholders.
     target: String,
     headers: HeaderMap,
@@ -139,7 +140,7 @@ impl HttpSink {
         let security = Security::from_properties(pairs.chain([("security.protocol", protocol)]));
         let security = security.map_err(|error| Problem::new("https.ssl", error))?;
         Ok(Self {
-            client: HttpClient::new(
+            client: HttpConnection::new(
                 ClientConfig::new("").with_security(&security).transport,
                 host,
                 port,
@@ -199,16 +200,14 @@ impl HttpSink {
         let gone: &[u16] = if request.method() == "DELETE" { &[404, 410] } else { &[] };
         let millis = |key| Duration::from_millis(config.int(key).unsigned_abs());
         let limit = Some(millis("http.request.timeout.ms")).filter(|it| !it.is_zero());
-        let error =
-            match timeout(limit.unwrap_or(millis("http.timeout") * 1000), client.send(request))
-                .await
-            {
-                Ok(Ok(response)) if response.status().is_success() => return Ok(()),
-                Ok(Ok(response)) if gone.contains(&response.status().as_u16()) => return Ok(()),
-                Ok(Ok(response)) => refusal(&response, config),
-                Ok(Err(error)) => Error::retriable(error),
-                Err(_) => Error::retriable("no response in time"),
-            };
+        let response = client.send(request, MAX_RESPONSE_BYTES);
+        let error = match timeout(limit.unwrap_or(millis("http.timeout") * 1000), response).await {
+            Ok(Ok(response)) if response.status().is_success() => return Ok(()),
+            Ok(Ok(response)) if gone.contains(&response.status().as_u16()) => return Ok(()),
+            Ok(Ok(response)) => refusal(&response.map(|body| body.bytes), config),
+            Ok(Err(error)) => Error::retriable(error),
+            Err(_) => Error::retriable("no response in time"),
+        };
         let delay = error.delay.max(millis("retry.backoff.ms"));
         Err(error.retry_after(delay).within(format!("{}:{}", client.host, client.port)))
     }

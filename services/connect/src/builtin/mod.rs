@@ -4,7 +4,6 @@ mod archive;
 mod cursor;
 mod file;
 mod http;
-mod http_client;
 mod tail;
 #[cfg(test)]
 mod tail_tests;
