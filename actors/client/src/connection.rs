@@ -9,6 +9,7 @@
 //! towards any request's timeout.
 
 mod in_process;
+mod request;
 mod session;
 
 use std::cell::{Cell, RefCell};
@@ -19,9 +20,10 @@ use std::time::Duration;
 
 use actix_rt::task::JoinHandle;
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
-use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::host_and_port;
 use ottla_wire::codec::{WireError, decode_response};
@@ -29,6 +31,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
+pub(crate) use self::request::AnyRequest;
 use self::session::Session;
 use super::error::ClientError;
 use super::throttle;
@@ -113,27 +116,31 @@ fn close(pending: &RefCell<Pending>) {
 impl Connection {
     /// Connects to a listener, negotiates API versions with the broker, and logs in if the
     /// transport has credentials.
-    pub async fn connect(
-        transport: &dyn Transport,
-        host: &str,
+    pub fn connect<'a>(
+        transport: &'a dyn Transport,
+        host: &'a str,
         port: u16,
-        client_id: &str,
+        client_id: &'a str,
         timeout: Duration,
-    ) -> Result<Self, ClientError> {
-        let stream = transport.connect(host, port).await;
-        let failed = |error| ClientError::connect(host_and_port(host, port), &error);
-        let mut connection = Self::start(stream.map_err(failed)?, client_id);
-        // In TLS 1.3, a rejected client certificate shows only when the first response is read.
-        connection.versions = connection.negotiate_versions(timeout).await.map_err(|error| {
-            connection.pending.borrow_mut().tls_failure.take().map_or(error, failed)
-        })?;
-        // A probe reads only the ApiVersions response, and a starting node serves nothing else.
-        if let Some(login) = transport.login().filter(|_| client_id != STARTUP_PROBE_CLIENT_ID) {
-            connection.session = Box::pin(Session::open(&connection, login, timeout)).await?;
-        } else {
-            connection.lacks_login = connection.tagged_fields.contains_key(&LOGIN_TAG);
-        }
-        Ok(connection)
+    ) -> LocalBoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let stream = transport.connect(host, port).await;
+            let failed = |error| ClientError::connect(host_and_port(host, port), &error);
+            let mut connection = Self::start(stream.map_err(failed)?, client_id);
+            // In TLS 1.3, a rejected client certificate shows only when the first response is read.
+            connection.versions =
+                connection.negotiate_versions(timeout).await.map_err(|error| {
+                    connection.pending.borrow_mut().tls_failure.take().map_or(error, failed)
+                })?;
+            // A probe reads only the ApiVersions response, and a starting node serves nothing else.
+            if let Some(login) = transport.login().filter(|_| client_id != STARTUP_PROBE_CLIENT_ID)
+            {
+                connection.session = Box::pin(Session::open(&connection, login, timeout)).await?;
+            } else {
+                connection.lacks_login = connection.tagged_fields.contains_key(&LOGIN_TAG);
+            }
+            Ok(connection)
+        })
     }
 
     /// Starts the tasks that read and write `stream`.
@@ -150,7 +157,7 @@ impl Connection {
     #[doc(hidden)]
     pub fn close_after(&mut self, task: impl Future<Output = ()> + 'static) {
         let pending = Rc::clone(&self.pending);
-        self.tasks.push(actix_rt::spawn(async move {
+        self.tasks.push(ottla_runtime::spawn(async move {
             task.await;
             close(&pending);
         }));
@@ -234,10 +241,15 @@ impl Connection {
     /// The highest version of a request in `first..=last` that the broker supports. A version newer
     /// than the codec's latest is encoded with the latest schema.
     pub fn version_within<R: Request>(&self, first: i16, last: i16) -> Result<i16, ClientError> {
-        let offered = self.versions.get(&R::KEY).copied();
+        self.version_of(R::KEY, first, last)
+    }
+
+    /// Like [`Self::version_within`], for the API with this key.
+    pub(crate) fn version_of(&self, key: i16, first: i16, last: i16) -> Result<i16, ClientError> {
+        let offered = self.versions.get(&key).copied();
         match offered.map(|(low, high)| (low.max(first), high.min(last))) {
             Some((low, version)) if low <= version => Ok(version),
-            _ => Err(ClientError::Unsupported { key: R::KEY, wanted: (first, last), offered }),
+            _ => Err(ClientError::Unsupported { key, wanted: (first, last), offered }),
         }
     }
 
@@ -248,9 +260,22 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
-        let mut body = self.round_trip(version, request, timeout).await?;
-        self.throttle(throttle::leading_time_ms(R::KEY, version, &body));
-        Ok(decode_response::<R>(&mut body, schema_version::<R>(version))?)
+        let mut body = self.call_undecoded(version, request, timeout).await?;
+        Ok(decode_response::<R>(&mut body, request.layout(version).schema_version)?)
+    }
+
+    /// Like [`Self::call`], but returns the body of the response.
+    pub(crate) fn call_undecoded<'a>(
+        &'a self,
+        version: i16,
+        request: &'a dyn AnyRequest,
+        timeout: Duration,
+    ) -> LocalBoxFuture<'a, Result<Bytes, ClientError>> {
+        Box::pin(async move {
+            let body = self.round_trip(version, request, timeout).await?;
+            self.throttle(throttle::leading_time_ms(request.layout(version).key, version, &body));
+            Ok(body)
+        })
     }
 
     /// Pauses writing for a response's throttle time.
@@ -276,10 +301,10 @@ impl Connection {
     }
 
     /// Sends a request that gets no response (acks=0). Returns once it is written to the socket.
-    pub(crate) async fn send<R: Request>(
+    pub(crate) async fn send(
         &self,
         version: i16,
-        request: &R,
+        request: &dyn AnyRequest,
     ) -> Result<(), ClientError> {
         let turn = self.turn().await?;
         let frame = self.frame(version, request)?;
@@ -291,10 +316,10 @@ impl Connection {
     }
 
     /// Sends a request and returns the undecoded response body.
-    async fn round_trip<R: Request>(
+    async fn round_trip(
         &self,
         version: i16,
-        request: &R,
+        request: &dyn AnyRequest,
         timeout: Duration,
     ) -> Result<Bytes, ClientError> {
         let asked = async {
@@ -308,15 +333,15 @@ impl Connection {
             return Err(ClientError::TimedOut);
         };
         let mut body = response?;
-        skip_header(&mut body, R::Response::header_version(schema_version::<R>(version)))?;
+        skip_header(&mut body, request.layout(version).response_header_version)?;
         Ok(body)
     }
 
     /// Queues a request for writing, and returns the channel of its response.
-    async fn enqueue<R: Request>(
+    async fn enqueue(
         &self,
         version: i16,
-        request: &R,
+        request: &dyn AnyRequest,
     ) -> Result<oneshot::Receiver<Bytes>, ClientError> {
         // Reserve space in the write queue first. No `await` then separates queuing the frame
         // from queuing its response channel, so both queues keep the same order.
@@ -335,32 +360,26 @@ impl Connection {
     }
 
     /// Encodes the length, header and body of a request with the next correlation id.
-    fn frame<R: Request>(&self, version: i16, request: &R) -> Result<Bytes, ClientError> {
+    fn frame(&self, version: i16, request: &dyn AnyRequest) -> Result<Bytes, ClientError> {
         let failed = ClientError::Wire(WireError::Body { version });
         self.correlation.set(self.correlation.get().wrapping_add(1) & i32::MAX);
+        let layout = request.layout(version);
         let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
+            .with_request_api_key(layout.key)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation.get())
             .with_client_id(Some(self.client_id.clone()));
-        let schema = schema_version::<R>(version);
-        let size = request.compute_size(schema).unwrap_or(0);
+        let size = request.encoded_size(layout.schema_version).unwrap_or(0);
         let mut frame = BytesMut::with_capacity(size + 64);
         frame.extend_from_slice(&[0; 4]);
-        header.encode(&mut frame, R::header_version(schema)).map_err(|_| failed.clone())?;
-        request.encode(&mut frame, schema).map_err(|_| failed.clone())?;
+        header.encode(&mut frame, layout.request_header_version).map_err(|_| failed.clone())?;
+        request.encode_to(&mut frame, layout.schema_version).map_err(|_| failed.clone())?;
         let length = u32::try_from(frame.len() - 4).map_err(|_| failed)?;
         if let Some(prefix) = frame.first_chunk_mut::<4>() {
             *prefix = length.to_be_bytes();
         }
         Ok(frame.freeze())
     }
-}
-
-/// The schema version used to encode and decode the given API version. An API version newer than
-/// the codec knows uses the codec's latest schema.
-fn schema_version<R: Request>(version: i16) -> i16 {
-    version.min(R::VERSIONS.max)
 }
 
 /// Skips the tagged fields that end version 1 of the response header. None are defined.

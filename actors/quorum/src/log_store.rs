@@ -452,7 +452,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         inner.last = inner.last.max(Some(log_id));
         inner.committed = inner.committed.max(Some(log_id));
         let store = Arc::downgrade(&self.0);
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             retrier.retry_always("remove old entries", || remove_purged(Weak::clone(&store))).await;
         });
         Ok(())

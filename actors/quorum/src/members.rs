@@ -115,7 +115,7 @@ impl Members {
         }
         let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
         let view = Arc::clone(&self.view);
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             match raft.change_membership(change, true).await {
                 Ok(_) => {
                     let metrics = view.metrics(Metrics::clone);
@@ -165,7 +165,7 @@ impl Members {
         }
         // The caller may be dropped, but a joint consensus must be completed.
         let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
-        let changed = actix_rt::spawn(async move {
+        let changed = ottla_runtime::spawn(async move {
             let changed = raft.change_membership(change, role != QuorumRole::NonMember).await;
             changing.store(false, Ordering::Release);
             changed

@@ -243,7 +243,7 @@ impl RaftConsensus {
         view.attach(raft.metrics());
         let voter =
             Arc::new(Voter::new(raft.clone(), log.clone(), Arc::clone(&view), quorum, trust));
-        let elections = actix_rt::spawn(Arc::clone(&voter).run());
+        let elections = ottla_runtime::spawn(Arc::clone(&voter).run());
         let node = Arc::new(Inbound {
             members: Members::new(raft.clone(), Arc::clone(&view)),
             writer: Writer::new(raft.clone(), Arc::clone(&view), latest.clone()),

@@ -60,7 +60,7 @@ impl AsyncRuntime for OnCore {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tokio::task::spawn_local(future)
+        ottla_runtime::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

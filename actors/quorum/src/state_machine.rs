@@ -156,7 +156,7 @@ impl StateMachine {
     /// Removes all snapshots but the newest, in the background.
     fn remove_old(snapshots: &Snapshots, mut retrier: Retrier) {
         let snapshots = snapshots.clone();
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             let removed = retrier.retry_always("remove old snapshots", || {
                 let snapshots = snapshots.clone();
                 flatten(blocking(move || snapshots.remove_old()))

@@ -207,7 +207,7 @@ impl Writer {
     async fn append(&self, turn: Turn, records: Vec<MetadataRecord>) -> Outcome {
         // The caller may be dropped, but the turn must last until the entry's fate is known.
         let raft = self.raft.clone();
-        let writing = actix_rt::spawn(async move {
+        let writing = ottla_runtime::spawn(async move {
             let written = raft.client_write(Proposal(records)).await;
             drop(turn);
             written

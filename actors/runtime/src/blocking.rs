@@ -1,5 +1,6 @@
 //! Runs blocking work on worker threads.
 
+use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::future::Future;
@@ -57,6 +58,13 @@ impl Error for BlockingError {}
 pub fn blocking<T: Send + 'static>(
     f: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, BlockingError>> + Send {
+    // The types are erased, so that the channel and the task are compiled only once.
+    receive(submit(Box::new(move || Box::new(f()))))
+}
+
+type AnyValue = Box<dyn Any + Send>;
+
+fn submit(f: Box<dyn FnOnce() -> AnyValue + Send>) -> oneshot::Receiver<Done> {
     let (clock, context) = (Clock::here(), guest::guest_context());
     let keep_alive = context.as_ref().map(|context| context.keep_alive());
     let (sender, receiver) = oneshot::channel();
@@ -67,30 +75,29 @@ pub fn blocking<T: Send + 'static>(
     if let Some(time) = work_time() {
         // In a simulation, run the work on this thread and contain its panic as a worker would.
         let work = move || drop(catch_unwind(AssertUnwindSafe(work)));
-        actix_rt::spawn(async move {
+        super::spawn(async move {
             tokio::time::sleep(time).await;
             work();
         });
-        return Done::taken(receiver);
+        return receiver;
     }
     match context {
         Some(context) => context.workers().run(work),
         // An exiting thread has no workers left, so the work is dropped.
         None => _ = WORKERS.try_with(|workers| workers.0.run(work)),
     }
-    Done::taken(receiver)
+    receiver
 }
 
 /// The result of blocking work. `_keep_alive` delays the shutdown of the core that started the
 /// work, and is dropped after `value`, because `value` may hold open files and may never be
 /// received.
-struct Done<T> {
-    value: T,
+struct Done {
+    value: AnyValue,
     _keep_alive: Option<KeepAlive>,
 }
 
-impl<T> Done<T> {
-    async fn taken(receiver: oneshot::Receiver<Self>) -> Result<T, BlockingError> {
-        receiver.await.map(|done| done.value).map_err(|_| BlockingError)
-    }
+async fn receive<T: 'static>(receiver: oneshot::Receiver<Done>) -> Result<T, BlockingError> {
+    let done = receiver.await.map_err(|_| BlockingError)?;
+    Ok(*done.value.downcast().expect("the work returns this type"))
 }

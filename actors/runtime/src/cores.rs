@@ -170,6 +170,10 @@ impl Cores {
 
     /// Schedules `f` on a core's own thread. Returns false if the core has stopped.
     pub fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
+        self.run_boxed(core, Box::new(f))
+    }
+
+    fn run_boxed(&self, core: usize, f: Box<dyn FnOnce() + Send>) -> bool {
         match &self.backend {
             Backend::Threads(threads) => threads.scheduler.run_on(core, f),
             Backend::Guest(guest) => guest.run(f),

@@ -109,8 +109,8 @@ impl Guest {
     }
 
     /// Schedules `f` on the guest. Returns false if it has stopped.
-    pub(super) fn run(&self, f: impl FnOnce() + Send + 'static) -> bool {
-        self.jobs.send(Box::new(f)).is_ok()
+    pub(super) fn run(&self, job: Job) -> bool {
+        self.jobs.send(job).is_ok()
     }
 
     /// Stops the guest core's tasks and waits for them and their blocking work. Callable from any

@@ -6,39 +6,33 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 
-use actix::{Actor, Context};
-
 use super::Cores;
 use super::named::Named;
 use super::scheduler::Scheduler;
 
 /// The task of an actor that follows its core from thread to thread.
-struct Migrating<A: Actor<Context = Context<A>>> {
+struct Migrating {
     /// `None` once it has been handed to another thread.
-    actor: Option<Named<A>>,
+    actor: Option<Named>,
     core: usize,
     scheduler: Arc<Scheduler>,
 }
 
-// SAFETY: `Named<A>` has two parts that are not `Send`. Its name is in an `Rc`, whose only other
+// SAFETY: `Named` has two parts that are not `Send`. Its name is in an `Rc`, whose only other
 // owner is a thread-local during a poll, and the task moves between polls. Its context boxes the
 // futures that were spawned into it, which the caller of `Child::migrating` promises to be `Send`.
-// The actor, its mailbox and all messages are `Send`.
-unsafe impl<A: Actor<Context = Context<A>> + Send> Send for Migrating<A> {}
+// Its mailbox and all messages are `Send`, and the caller of `spawn` promises that the actor is.
+unsafe impl Send for Migrating {}
 
 /// Runs `actor` on this thread for as long as this thread runs `core`.
 ///
 /// # Safety
-/// As for [`Child::migrating`](super::Child::migrating).
-pub(super) unsafe fn spawn<A: Actor<Context = Context<A>> + Send>(
-    actor: Named<A>,
-    core: usize,
-    scheduler: Arc<Scheduler>,
-) {
+/// The actor must be `Send`, and keep the promise of [`Child::migrating`](super::Child::migrating).
+pub(super) unsafe fn spawn(actor: Named, core: usize, scheduler: Arc<Scheduler>) {
     actix_rt::spawn(Migrating { actor: Some(actor), core, scheduler });
 }
 
-impl<A: Actor<Context = Context<A>> + Send> Future for Migrating<A> {
+impl Future for Migrating {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, Waker};
 
-use actix::dev::ContextFut;
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Context};
 
@@ -48,7 +47,7 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
     stopwatch: Option<Stopwatch>,
     receiver: AddressReceiver<A>,
     factory: impl FnOnce(&mut Context<A>) -> A,
-) -> Named<A> {
+) -> Named {
     let name = Rc::new(name);
     let mut context = Context::with_receiver(receiver);
     let actor = {
@@ -67,22 +66,29 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
 /// Starts an unsupervised actor on this thread's arbiter.
 pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, actor: A) -> Addr<A> {
     let (addr, receiver) = mailbox(HERE_MAILBOX);
-    actix_rt::spawn(build(name.into(), None, receiver, |_| actor));
+    build(name.into(), None, receiver, |_| actor).spawn();
     addr
 }
 
 /// An actor's future, which sets the current actor while it is polled.
-pub(super) struct Named<A: Actor<Context = Context<A>>> {
+pub(super) struct Named {
     name: Rc<ActorName>,
     stopwatch: Option<Stopwatch>,
     /// Set for a supervised actor.
     pub(super) activity: Option<Arc<Activity>>,
     /// The waker that `activity` has, so that only a migration takes its lock.
     waker: Option<Waker>,
-    future: Pin<Box<ContextFut<A, Context<A>>>>,
+    future: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-impl<A: Actor<Context = Context<A>>> Future for Named<A> {
+impl Named {
+    /// Runs the actor on this thread.
+    pub(super) fn spawn(self) {
+        actix_rt::spawn(self);
+    }
+}
+
+impl Future for Named {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {

@@ -8,6 +8,7 @@
 //! higher `Generation`. actix's own `Supervisor` is not used: it restarts an actor that stopped but
 //! not one that panicked, and it would keep the actor's half-updated state.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use actix::{Actor, Addr, Context};
 use parking_lot::Mutex;
 
-use super::actor_stats::{ActorFailure, ActorStats, Kind, KindView};
+use super::actor_stats::{ActorFailure, ActorStats, Kind, KindView, Stopwatch};
 use super::clock::monotonic_ms;
 use super::migration;
 use super::named::{self, ActorName, Named};
@@ -28,7 +29,9 @@ use super::{
 
 type Factory<A> = Box<dyn Fn(&mut Context<A>, ExitNotice) -> A + Send + Sync>;
 type Publish<A> = Box<dyn Fn(Route<A>) + Send + Sync>;
-type SpawnMigrating<A> = fn(Named<A>, usize, Arc<Scheduler>);
+type SpawnMigrating = fn(Named, usize, Arc<Scheduler>);
+/// Builds an actor on its thread.
+type Build = Box<dyn FnOnce(ActorName, Option<Stopwatch>, ExitNotice) -> Named + Send>;
 
 /// What happens when an actor cannot be kept running, because its log failed or it exceeded the
 /// restart limit.
@@ -53,14 +56,22 @@ impl LastResort {
 
 /// The specification of one supervised actor.
 pub struct Child<A: Actor<Context = Context<A>>> {
+    settings: ChildSettings,
+    callbacks: Callbacks<A>,
+}
+
+struct Callbacks<A: Actor<Context = Context<A>>> {
+    factory: Factory<A>,
+    publish: Publish<A>,
+}
+
+struct ChildSettings {
     name: ActorName,
     core: usize,
     mailbox: usize,
     last_resort: LastResort,
-    factory: Factory<A>,
-    publish: Publish<A>,
     /// Set if the actor follows its core to other threads.
-    spawn_migrating: Option<SpawnMigrating<A>>,
+    spawn_migrating: Option<SpawnMigrating>,
 }
 
 impl<A: Actor<Context = Context<A>>> Child<A> {
@@ -72,13 +83,14 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
         factory: impl Fn(&mut Context<A>, ExitNotice) -> A + Send + Sync + 'static,
     ) -> Self {
         Self {
-            name: name.into(),
-            core,
-            mailbox: DEFAULT_MAILBOX,
-            last_resort,
-            factory: Box::new(factory),
-            publish: Box::new(|_| {}),
-            spawn_migrating: None,
+            settings: ChildSettings {
+                name: name.into(),
+                core,
+                mailbox: DEFAULT_MAILBOX,
+                last_resort,
+                spawn_migrating: None,
+            },
+            callbacks: Callbacks { factory: Box::new(factory), publish: Box::new(|_| {}) },
         }
     }
 
@@ -94,23 +106,23 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
     where
         A: Send,
     {
-        // SAFETY: the caller of this function has made the same promise.
+        // SAFETY: `A` is `Send`, and the caller of this function has promised the rest.
         let spawn = |actor, core, scheduler| unsafe { migration::spawn(actor, core, scheduler) };
-        self.spawn_migrating = Some(spawn);
+        self.settings.spawn_migrating = Some(spawn);
         self
     }
 
     /// Sets the mailbox capacity; the default is 1,024 messages.
     #[must_use]
     pub fn mailbox(mut self, capacity: usize) -> Self {
-        self.mailbox = capacity;
+        self.settings.mailbox = capacity;
         self
     }
 
     /// Sets the callback that publishes the address, at every start and before the factory runs.
     #[must_use]
     pub fn publish(mut self, publish: impl Fn(Route<A>) + Send + Sync + 'static) -> Self {
-        self.publish = Box::new(publish);
+        self.callbacks.publish = Box::new(publish);
         self
     }
 }
@@ -149,6 +161,11 @@ impl Supervisor {
     /// Starts a child and supervises it until it stops on request, fails permanently, or has its
     /// route removed from a [`Registry`](super::Registry).
     pub fn start<A: Actor<Context = Context<A>>>(&self, child: Child<A>) -> Arc<Addr<A>> {
+        let addr = self.supervise(child.settings, Arc::new(child.callbacks));
+        addr.downcast().expect("the address of this type of actor")
+    }
+
+    fn supervise(&self, child: ChildSettings, actor: Arc<dyn AnyActor>) -> AnyAddr {
         let mut children = self.0.children.lock();
         if children.len() == children.capacity() {
             children.retain(|it| it.strong_count() > 0);
@@ -164,6 +181,7 @@ impl Supervisor {
             kind: self.0.stats.kind(&child.name),
             supervisor: Arc::clone(&self.0),
             child,
+            actor,
             activity,
             restarts: Mutex::default(),
             wanted: Wanted::default(),
@@ -211,32 +229,48 @@ impl Supervisor {
     }
 }
 
+type AnyAddr = Arc<dyn Any + Send + Sync>;
+
+/// The only step of a start that depends on the type of the actor. The others are compiled once.
+trait AnyActor: Send + Sync {
+    /// Creates a mailbox and publishes its address.
+    fn prepare(self: Arc<Self>, of: &Supervised, generation: Generation) -> (AnyAddr, Build);
+}
+
+impl<A: Actor<Context = Context<A>>> AnyActor for Callbacks<A> {
+    fn prepare(self: Arc<Self>, of: &Supervised, generation: Generation) -> (AnyAddr, Build) {
+        let (addr, receiver) = named::mailbox::<A>(of.child.mailbox);
+        let addr = Arc::new(addr);
+        let wanted = of.wanted.clone();
+        (self.publish)(Route { addr: Arc::clone(&addr), generation, core: of.child.core, wanted });
+        let build: Build = Box::new(move |name, stopwatch, exit_notice| {
+            named::build(name, stopwatch, receiver, |it| (self.factory)(it, exit_notice))
+        });
+        (addr, build)
+    }
+}
+
 /// A supervised child and its restart history.
-struct Supervised<A: Actor<Context = Context<A>>> {
+struct Supervised {
     supervisor: Arc<Shared>,
     kind: Arc<Kind>,
-    child: Child<A>,
+    child: ChildSettings,
+    actor: Arc<dyn AnyActor>,
     activity: Arc<Activity>,
     restarts: Mutex<Restarts>,
     wanted: Wanted,
 }
 
-impl<A: Actor<Context = Context<A>>> Supervised<A> {
+impl Supervised {
     /// Whether the actor should still run.
     fn is_wanted(&self) -> bool {
         self.wanted.get() && !self.supervisor.closing.load(Ordering::Acquire)
     }
 }
 
-fn start<A: Actor<Context = Context<A>>>(
-    supervised: &Arc<Supervised<A>>,
-    generation: Generation,
-) -> Arc<Addr<A>> {
+fn start(supervised: &Arc<Supervised>, generation: Generation) -> AnyAddr {
     let child = &supervised.child;
-    let (addr, receiver) = named::mailbox::<A>(child.mailbox);
-    let addr = Arc::new(addr);
-    let wanted = supervised.wanted.clone();
-    (child.publish)(Route { addr: Arc::clone(&addr), generation, core: child.core, wanted });
+    let (addr, build) = Arc::clone(&supervised.actor).prepare(supervised, generation);
     if !supervised.wanted.get() {
         // The actor was removed from its `Registry` concurrently: return a dead address without
         // starting the actor.
@@ -257,22 +291,17 @@ fn start<A: Actor<Context = Context<A>>>(
         let child = &watched.child;
         let name = Arc::clone(&child.name);
         let stopwatch = watched.supervisor.stats.stopwatch(&name, &watched.kind);
-        let mut actor =
-            named::build(name, stopwatch, receiver, |it| (child.factory)(it, exit_notice));
+        let mut actor = build(name, stopwatch, exit_notice);
         actor.activity = Some(Arc::clone(&watched.activity));
         match migration {
             Some((spawn, scheduler)) => spawn(actor, child.core, scheduler),
-            None => drop(actix_rt::spawn(actor)),
+            None => actor.spawn(),
         }
     });
     addr
 }
 
-fn on_exit<A: Actor<Context = Context<A>>>(
-    supervised: &Arc<Supervised<A>>,
-    generation: Generation,
-    reason: ExitReason,
-) {
+fn on_exit(supervised: &Arc<Supervised>, generation: Generation, reason: ExitReason) {
     let name = &*supervised.child.name;
     match reason.reaction() {
         Reaction::Ignore => tracing::debug!(actor = name, %reason, "actor stopped"),
@@ -306,8 +335,8 @@ fn on_exit<A: Actor<Context = Context<A>>>(
     }
 }
 
-fn restart<A: Actor<Context = Context<A>>>(
-    supervised: &Arc<Supervised<A>>,
+fn restart(
+    supervised: &Arc<Supervised>,
     generation: Generation,
     reason: ExitReason,
     pause_ms: u64,
@@ -316,7 +345,7 @@ fn restart<A: Actor<Context = Context<A>>>(
     tracing::error!(actor, %reason, pause_ms, "actor failed, restarting it");
     let again = Arc::clone(supervised);
     supervised.supervisor.cores.run_on(supervised.child.core, move || {
-        actix_rt::spawn(async move {
+        super::spawn(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             if again.is_wanted() {
                 again.kind.restarted();
@@ -327,11 +356,7 @@ fn restart<A: Actor<Context = Context<A>>>(
     });
 }
 
-fn apply_last_resort<A: Actor<Context = Context<A>>>(
-    supervised: &Arc<Supervised<A>>,
-    generation: Generation,
-    reason: ExitReason,
-) {
+fn apply_last_resort(supervised: &Arc<Supervised>, generation: Generation, reason: ExitReason) {
     let name = &*supervised.child.name;
     match &supervised.child.last_resort {
         LastResort::KeepTrying => {

@@ -151,7 +151,7 @@ fn only_the_runtime_spawns_past_the_core_it_is_on() {
         let tested = path.ends_with("tests.rs") || path.contains("/tests/");
         for word in beside {
             if room && !tested && text.contains(word) {
-                let instead = "use runtime::blocking or actix_rt::spawn";
+                let instead = "use runtime::blocking or runtime::spawn";
                 problems.push(format!("{path}: {word} is for actors/runtime: {instead}"));
             }
         }

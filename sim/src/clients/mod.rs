@@ -22,10 +22,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::spawn;
 use actix_rt::task::JoinHandle;
 use ottla_client::{Admin, ClientConfig};
 use ottla_runtime::random;
+use ottla_runtime::spawn;
 
 use crate::environment::Environment;
 use crate::net::Socket;

@@ -79,7 +79,7 @@ impl Session {
             is_lost: Cell::new(false),
         });
         let (own, third) = (Rc::clone(&shared), Duration::from_millis(timeout_ms.div_ceil(3)));
-        let task = actix::spawn(async move {
+        let task = ottla_runtime::spawn(async move {
             let (reader, writer) = tokio::io::split(stream);
             tokio::select! {
                 biased;

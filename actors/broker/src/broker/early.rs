@@ -95,7 +95,7 @@ impl Responder {
         while let Some(arrival) = connections.next().await {
             if Rc::strong_count(&responder) <= MAX_CONNECTIONS {
                 let responder = Rc::clone(&responder);
-                actix_rt::spawn(async move {
+                ottla_runtime::spawn(async move {
                     _ = timeout(CONNECTION_LIMIT, responder.converse(arrival)).await;
                 });
             }

@@ -210,7 +210,7 @@ impl Actor for ControllerActor {
         if let Some(consensus) = self.consensus.take()
             && !std::thread::panicking()
         {
-            actix::spawn(consensus.shutdown());
+            ottla_runtime::spawn(consensus.shutdown());
         }
         Running::Stop
     }

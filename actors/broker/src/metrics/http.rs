@@ -57,7 +57,7 @@ pub(super) async fn serve(
         match socket.accept().await {
             Ok((stream, peer)) => {
                 let shared = Rc::clone(&shared);
-                actix_rt::spawn(async move {
+                ottla_runtime::spawn(async move {
                     let served = handle_connection(Box::new(stream), peer, shared);
                     // A client that times out is disconnected without a response.
                     _ = tokio::time::timeout(CONNECTION_TIMEOUT, served).await;

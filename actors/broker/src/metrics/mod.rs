@@ -83,7 +83,7 @@ impl Metrics {
         let thread = SideThread::start("ottla-metrics", clock)?;
         let seen = Arc::clone(&monitored);
         let scheme = if tls.is_some() { "https" } else { "http" };
-        thread.run(move || drop(actix_rt::spawn(http::serve(socket, tls, seen))));
+        thread.run(move || drop(ottla_runtime::spawn(http::serve(socket, tls, seen))));
         tracing::info!("metrics at {scheme}://{address}/metrics");
         Ok(Self { thread, address, watched: monitored })
     }

@@ -356,7 +356,7 @@ impl Partitions {
             // The actor is dead or died while stopping, so the log must be released from here.
             None => {
                 cores.run_on(core, move || {
-                    actix_rt::spawn(async move {
+                    ottla_runtime::spawn(async move {
                         release_log(&cell, core, &partition, delete).await;
                         reply.send(());
                     });

@@ -63,7 +63,7 @@ impl PartitionActor {
         let (topic, format) = (spec.partition.topic.clone(), Arc::clone(&spec.records.validation));
         let (validation, batches) = (Arc::clone(&self.schema_checks.validation), batches.collect());
         // The task is not in the actor's context, which migrates between threads.
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             reply.send(Some(validation.judge(&Rules { topic, schemas, format }, batches).await));
         });
     }

@@ -170,7 +170,7 @@ mod tests {
             let mut server = tokio::net::UnixStream::from_std(server).unwrap();
             let (turns, served) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
             let (counted, done) = (Rc::clone(&turns), Rc::clone(&served));
-            let busy = actix_rt::spawn(poll_fn(move |cx| {
+            let busy = ottla_runtime::spawn(poll_fn(move |cx| {
                 counted.set(counted.get() + 1);
                 if counted.get() == 100 {
                     (&client).write_all(b"x").unwrap();

@@ -154,7 +154,7 @@ fn start_move(
     let (cores, handles) = (Arc::clone(&handles.cores), handles.clone());
     cores.run_on(core, move || {
         let mover = Mover { handles, partition, relocation, found, copy: None, failed_swaps: 0 };
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             mover.run().await;
             drop(pause);
         });
@@ -367,7 +367,7 @@ impl Mover {
             directory: here.id(),
         };
         let handles = self.handles.clone();
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             handles.controller.request(BrokerRequest::AssignDirectories(vec![assignment])).await;
         });
     }

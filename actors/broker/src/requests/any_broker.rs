@@ -31,7 +31,7 @@ pub(super) fn route<R>(request: Request, group: GroupId, body: R, serve_here: fn
 where
     R: WireRequest<Response: Response> + Clone + Send + 'static,
 {
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let node = &request.node;
         if node.image.load().topic(CONSUMER_OFFSETS).is_none() {
             // Without the topic there is no coordinator, which `serve_here` reports.

@@ -166,7 +166,7 @@ fn append_checked(
     version: i16,
     appends: Vec<(Result<Target, PartitionError>, Append)>,
 ) {
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         for (target, mut append) in appends {
             let spec = target.as_ref().ok().and_then(|it| node.partitions.spec(&it.partition));
             let rules = || spec.as_ref().map(|spec| Arc::clone(&spec.records.validation));
@@ -271,7 +271,7 @@ fn handle_any(mut request: Request) {
     let options = AppendOptions { session, version, acks, timeout_ms, origin, conditions };
     if count > MAX_UNCHECKED_BATCHES && repeats_a_partition(&batches) {
         options.session.hold_next();
-        actix_rt::spawn(async move { done(append_in_windows(node, batches, options).await) });
+        ottla_runtime::spawn(async move { done(append_in_windows(node, batches, options).await) });
         return;
     }
     let appends = options.appends(batches, Join::ports(count, done));

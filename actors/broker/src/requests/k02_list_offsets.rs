@@ -39,9 +39,9 @@ const NOT_AVAILABLE: i16 = 5;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListOffsetsRequest>() else { return };
     if request.header.version == 0 {
-        actix_rt::spawn(serve_boundaries(request, body));
+        ottla_runtime::spawn(serve_boundaries(request, body));
     } else {
-        actix_rt::spawn(serve(request, body));
+        ottla_runtime::spawn(serve(request, body));
     }
 }
 

@@ -54,10 +54,10 @@ fn describe(mut request: Request) {
         if missing.is_empty() {
             return respond(request, body);
         }
-        actix::spawn(create(request, body, missing));
+        ottla_runtime::spawn(create(request, body, missing));
         return;
     }
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         let look = move || {
             let missing = missing(&request, &body);
             (request, body, missing)

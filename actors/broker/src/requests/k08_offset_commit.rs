@@ -38,7 +38,7 @@ pub(crate) fn handle(mut request: Request) {
             .cloned()
         {
             Some(offsets) => {
-                drop(actix_rt::spawn(zookeeper_offsets::commit(request, body, offsets)))
+                drop(ottla_runtime::spawn(zookeeper_offsets::commit(request, body, offsets)))
             }
             None if any_broker::may_forward(&request, body.topics.iter().map(|it| &it.name)) => {
                 any_broker::route(request, body.group_id.clone(), body, commit);

@@ -43,7 +43,7 @@ pub(crate) fn handle(mut request: Request) {
         0 if request.is_authorized(Resource::group(&body.group_id)) => {
             match request.node.zookeeper_offsets.get().cloned() {
                 Some(offsets) => {
-                    drop(actix_rt::spawn(zookeeper_offsets::fetch(request, body, offsets)))
+                    drop(ottla_runtime::spawn(zookeeper_offsets::fetch(request, body, offsets)))
                 }
                 None if any_broker::may_forward(&request, topics) => {
                     any_broker::route(request, body.group_id.clone(), body, fetch);
@@ -63,7 +63,7 @@ fn fetch(request: Request, body: OffsetFetchRequest) {
     let topics = groups.iter_mut().filter_map(|group| group.topics.as_mut()).flatten();
     ids.resolve(topics.map(|topic| &mut topic.name));
     add_ids(&mut groups, &ids.image);
-    actix_rt::spawn(serve(request, groups, stable, ids));
+    ottla_runtime::spawn(serve(request, groups, stable, ids));
 }
 
 async fn serve(

@@ -101,7 +101,7 @@ fn create_and_find(request: Request, body: FindCoordinatorRequest, topic: &'stat
     if request.node.image.load().topic(topic).is_some() {
         return find_and_respond(request, &body, topic);
     }
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         match request.node.controller.create_internal_topic(topic).await {
             Err(refusal) if !refusal.code.is_retriable() => reject(request, &body, refusal),
             _ => find_and_respond(request, &body, topic),

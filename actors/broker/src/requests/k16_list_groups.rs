@@ -20,7 +20,10 @@ use crate::node::Node;
 /// Queries every coordinator on this broker.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListGroupsRequest>() else { return };
-    actix_rt::spawn(serve(request, group::Request::list(&body.states_filter, &body.types_filter)));
+    ottla_runtime::spawn(serve(
+        request,
+        group::Request::list(&body.states_filter, &body.types_filter),
+    ));
 }
 
 async fn serve(request: Request, call: group::Request) {

@@ -41,7 +41,7 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_topics(rejected));
     }
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         response.topics = match request.node.controller.create_topics(body).await {
             Ok(created) => {
                 if is_real {

@@ -43,7 +43,7 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_responses(rejected));
     }
     let requested = body.clone();
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         response.responses = match request.node.controller.delete_topics(body).await {
             Ok(deleted) => {
                 request.requester().deleted(&deleted);

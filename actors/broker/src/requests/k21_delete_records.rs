@@ -16,7 +16,7 @@ use crate::storage::replies::DeleteRecordsReply;
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
     dedup(&mut body);
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 /// Keeps one entry per partition, with the last offset requested, as Kafka does.

@@ -21,7 +21,7 @@ const FENCED: i16 = 4;
 /// Responds with a producer id and an epoch.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<InitProducerIdRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: InitProducerIdRequest) {

@@ -20,7 +20,7 @@ use crate::storage::replies::EpochEndReply;
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetForLeaderEpochRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {

@@ -38,7 +38,7 @@ type Results = Vec<Result<(), ResponseError>>;
 /// Responds once the coordinators have committed the partitions.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddPartitionsToTxnRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: AddPartitionsToTxnRequest) {

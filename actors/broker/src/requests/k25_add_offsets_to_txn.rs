@@ -30,7 +30,7 @@ pub(crate) fn handle(mut request: Request) {
     if let Err(denied) = used.into_iter().try_for_each(|it| request.authorize(it)) {
         return request.respond(&AddOffsetsToTxnResponse::default().with_error_code(denied.code()));
     }
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let error = add(&request.node, request.session.id.0, body).await.err();
         let code = error.map_or(0, |error| transaction_errors::code(&request, FENCED, error));
         request.respond(&AddOffsetsToTxnResponse::default().with_error_code(code));

@@ -33,7 +33,7 @@ pub(crate) fn handle(mut request: Request) {
         commit: body.committed,
         version: if bumps_epoch { TransactionVersion::V2 } else { TransactionVersion::V1 },
     };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let mut response = EndTxnResponse::default();
         match request.node.transactions.end(end, Some(request.session.id.0)).await {
             Ok(next) if bumps_epoch => {

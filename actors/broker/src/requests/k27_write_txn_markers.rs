@@ -30,7 +30,7 @@ const WINDOW: usize = 1_024;
 /// Responds once every marker is committed or has failed.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<WriteTxnMarkersRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 /// One marker for one partition.

@@ -18,7 +18,7 @@ pub(crate) fn handle(mut request: Request) {
     }
     let Ok(body) = request.decode::<CreateAclsRequest>() else { return };
     let requested: Vec<_> = body.creations.iter().map(Acl::from_creation).collect();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let valid: Arc<[Acl]> = requested.iter().flatten().cloned().collect();
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
         let outcome = match check_change(&request, &valid, &[]).await {

@@ -21,7 +21,7 @@ pub(crate) fn handle(mut request: Request) {
     }
     let Ok(body) = request.decode::<DeleteAclsRequest>() else { return };
     let requested: Vec<_> = body.filters.iter().map(AclFilter::from_deletion).collect();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let valid: Arc<[AclFilter]> = requested.iter().flatten().cloned().collect();
         if let Err(error) = check_change(&request, &[], &valid).await {
             return reject(request, &error);

@@ -28,7 +28,7 @@ pub(crate) fn handle(mut request: Request) {
         }
     });
     let resources: Vec<_> = resources.collect();
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         let results = alter(&request, resources, body.validate_only).await;
         let asker = request.requester();
         let responses = body.resources.into_iter().zip(results).map(|(resource, result)| {

@@ -39,7 +39,7 @@ pub(crate) fn handle(mut request: Request) {
     let hosted = request.node.partitions.list();
     let bytes = hosted.iter().map(|partition| LOG_BYTES + partition.topic.len()).sum();
     let Some(request) = request.reserve(bytes) else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 /// The requested partitions; `None` means all.

@@ -31,7 +31,7 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_results(rejected));
     }
     let requested = body.clone();
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         response.results = match request.node.controller.create_partitions(body).await {
             Ok(added) => {
                 if is_real {

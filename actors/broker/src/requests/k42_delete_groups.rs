@@ -22,7 +22,7 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteGroupsRequest>() else { return };
     let mut seen = HashSet::default();
     body.groups_names.retain(|group| seen.insert(group.clone()));
-    actix_rt::spawn(serve(request, body.groups_names));
+    ottla_runtime::spawn(serve(request, body.groups_names));
 }
 
 async fn serve(request: Request, mut groups: Vec<GroupId>) {

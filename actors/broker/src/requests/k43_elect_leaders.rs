@@ -69,7 +69,7 @@ pub(crate) fn handle(mut request: Request) {
             .collect()
         }
     };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let limit = request_timeout(body.timeout_ms);
         if unclean {
             timeout(REPORT_TIMEOUT.min(limit / 2), wait_for_reports(&request.node, &elections))

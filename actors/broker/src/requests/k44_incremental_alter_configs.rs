@@ -27,7 +27,7 @@ pub(crate) fn handle(mut request: Request) {
     let loggers: Vec<_> =
         loggers.into_iter().map(|it| alter_logger(&request, it, body.validate_only)).collect();
     let others: Vec<_> = others.into_iter().map(|it| alteration(&request, it)).collect();
-    actix::spawn(async move {
+    ottla_runtime::spawn(async move {
         let others = alter(&request, others, body.validate_only).await;
         let (mut loggers, mut others) = (loggers.into_iter(), others.into_iter());
         let asker = request.requester();

@@ -36,7 +36,7 @@ pub(crate) fn handle(mut request: Request) {
         })
     });
     let alterations = alterations.collect();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let response = AlterPartitionReassignmentsResponse::default()
             .with_allow_replication_factor_change(!keeps_count && request.header.version > 0);
         let limit = request_timeout(body.timeout_ms);

@@ -15,7 +15,7 @@ use super::admin::{DEFAULT_TIMEOUT_MS, code, message, request_timeout};
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterClientQuotasRequest>() else { return };
     let requested: Vec<_> = body.entries.iter().map(read_quota_alteration).collect();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let valid: Arc<[_]> = requested.iter().flatten().flatten().cloned().collect();
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
         let outcome = request.node.controller.alter_quotas(&valid, body.validate_only, limit).await;

@@ -37,7 +37,7 @@ pub(crate) fn handle(mut request: Request) {
         }
     }
     let changes: Arc<[ScramChange]> = users.values().flatten().cloned().collect();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
         let outcomes = request.node.controller.alter_scram(&changes, limit).await;
         let outcomes = outcomes.unwrap_or_else(|error| vec![Err(error); changes.len()]);

@@ -55,7 +55,7 @@ pub(crate) fn handle(mut request: Request) {
     for topic in body.topics.iter_mut().filter(|it| it.topic_name.as_str() == CLUSTER_METADATA) {
         topic.partitions.retain(|partition| seen.insert(partition.partition_index));
     }
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let version = request.header.version;
         let found = match request.node.controller.cluster() {
             Some(cluster) => cluster.quorum_status().await,

@@ -16,7 +16,7 @@ use super::admin::{message, request_timeout};
 /// Applies all updates of the request, or none.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<UpdateFeaturesRequest>() else { return };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let updates = body.feature_updates.iter().map(read_update).collect();
         let updates = FeatureUpdates { updates, validate_only: body.validate_only };
         let limit = request_timeout(body.timeout_ms);

@@ -13,7 +13,7 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
     let (sender, response) = (Sender::of(&body), cluster.respond(&body, &request.session));
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let response = response.await;
         if let Some(control) = request.node.access.as_ref().filter(|_| response.error_code == 0)
             && let Some(Sender { node_id, .. }) = sender

@@ -44,7 +44,7 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_error_code(denied.code()));
     }
     let filter = String::from_utf8_lossy(filter).into_owned();
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let report = actor_report::take(&request.node.supervisor, &filter).await;
         let field = serde_json::to_vec(&report).map(|json| (ActorReport::TAG, json.into()));
         response.unknown_tagged_fields.extend(field);

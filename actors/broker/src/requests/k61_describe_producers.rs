@@ -23,7 +23,7 @@ pub(crate) fn handle(mut request: Request) {
         let name = &topic.name;
         topic.partition_indexes.retain(|partition| seen.insert((name.clone(), *partition)));
     }
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: DescribeProducersRequest) {

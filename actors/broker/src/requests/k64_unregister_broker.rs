@@ -21,7 +21,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// Unregisters the node and removes it from the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<UnregisterBrokerRequest>() else { return };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let done = unregister(&request, BrokerId(body.broker_id.0)).await;
         let code = done.as_ref().err().map_or(0, |refusal| refusal.code.code());
         let response = UnregisterBrokerResponse::default()

@@ -22,7 +22,7 @@ use crate::transaction::{
 /// Responds once the coordinator of every id has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeTransactionsRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: DescribeTransactionsRequest) {

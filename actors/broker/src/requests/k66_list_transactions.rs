@@ -31,7 +31,7 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListTransactionsRequest>() else { return };
     let pattern = body.transactional_id_pattern.as_deref().filter(|it| !it.is_empty());
     match pattern.map(compile).transpose() {
-        Ok(pattern) => drop(actix_rt::spawn(serve(request, body, pattern))),
+        Ok(pattern) => drop(ottla_runtime::spawn(serve(request, body, pattern))),
         Err(_) => reject(request, ResponseError::InvalidRegularExpression),
     }
 }

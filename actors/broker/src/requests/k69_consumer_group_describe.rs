@@ -30,7 +30,7 @@ pub(crate) fn handle(mut request: Request) {
         let groups = body.group_ids.into_iter().map(refuse).collect();
         return request.respond(&ConsumerGroupDescribeResponse::default().with_groups(groups));
     }
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: ConsumerGroupDescribeRequest) {

@@ -17,7 +17,7 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<ShareGroupDescribeRequest>() else { return };
     let mut seen = HashSet::default();
     body.group_ids.retain(|group| seen.insert(group.clone()));
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: ShareGroupDescribeRequest) {

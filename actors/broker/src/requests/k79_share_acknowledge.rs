@@ -36,7 +36,7 @@ pub(crate) fn handle(mut request: Request) {
     }
     let confirmations = turn.acknowledge(&request, &named, body.is_renew_ack);
     let lock_ms = if request.header.version >= 2 { turn.lock_ms } else { 0 };
-    actix_rt::spawn(respond(
+    ottla_runtime::spawn(respond(
         request,
         response.with_acquisition_lock_timeout_ms(lock_ms),
         confirmations,

@@ -12,7 +12,7 @@ use super::voters::{RoleChange, change_role, check_cluster};
 /// Promotes the node. Its endpoint is the one that the node itself reported.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddRaftVoterRequest>() else { return };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let what = RoleChange { node: BrokerId(body.voter_id), role: QuorumRole::Voter };
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
             Ok(()) => change_role(&request, what, body.timeout_ms).await,

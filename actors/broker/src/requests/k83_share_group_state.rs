@@ -29,7 +29,7 @@ pub(crate) fn handle(mut request: Request) {
         protocol::decode_request(api, version, &body).map_err(|_| WireError::Body { version })
     });
     if let Ok(calls) = calls {
-        actix_rt::spawn(serve(request, calls));
+        ottla_runtime::spawn(serve(request, calls));
     }
 }
 

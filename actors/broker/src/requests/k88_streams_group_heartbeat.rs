@@ -37,7 +37,7 @@ pub(crate) fn handle(mut request: Request) {
     let (call, (done, reply)) =
         (group::Request::StreamsHeartbeat(Box::new(body)), oneshot::channel());
     request.node.call_group(&group_id, caller, call, |response| _ = done.send(response));
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let Ok(Response::StreamsHeartbeat(mut response, missing)) = reply.await else { return };
         if !missing.is_empty()
             && let Err(reason) = create(&request, missing).await

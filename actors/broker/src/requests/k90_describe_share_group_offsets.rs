@@ -53,7 +53,7 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeShareGroupOffsetsRequest>() else { return };
     let mut seen = HashSet::default();
     body.groups.retain(|group| seen.insert(group.group_id.clone()));
-    actix_rt::spawn(serve(request, body));
+    ottla_runtime::spawn(serve(request, body));
 }
 
 async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {

@@ -17,7 +17,7 @@ use super::{Request, share_call, targets};
 /// Responds once the share coordinators have stored the offsets.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterShareGroupOffsetsRequest>() else { return };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let response = match reset(&request, &body).await {
             Ok(topics) => AlterShareGroupOffsetsResponse::default().with_responses(topics),
             Err(error) => AlterShareGroupOffsetsResponse::default().with_error_code(error.code()),

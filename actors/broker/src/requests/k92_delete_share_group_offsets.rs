@@ -16,7 +16,7 @@ const NO_OFFSETS: &str = "The group has no offsets in this topic.";
 /// Responds once the share coordinators have deleted the state.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DeleteShareGroupOffsetsRequest>() else { return };
-    actix_rt::spawn(async move {
+    ottla_runtime::spawn(async move {
         let response = match delete(&request, &body).await {
             Ok(topics) => DeleteShareGroupOffsetsResponse::default().with_responses(topics),
             Err(error) => DeleteShareGroupOffsetsResponse::default().with_error_code(error.code()),

@@ -151,7 +151,7 @@ impl Request {
     /// turned out to need can be reserved, and runs the handler again.
     pub(super) fn restart_with_memory(mut self) {
         let needed = std::mem::take(&mut self.memory).needed;
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             // Reserve a quarter extra, so that the handler need not run yet again if the broker's
             // state grows meanwhile.
             let bytes = needed.saturating_add(needed / 4);
@@ -168,7 +168,7 @@ impl Request {
             self.charge_reply();
             return build(self);
         }
-        actix_rt::spawn(async move { build(self.wait_for_memory(bytes).await) });
+        ottla_runtime::spawn(async move { build(self.wait_for_memory(bytes).await) });
     }
 
     /// Calls `send` on a core's thread once `bytes` bytes are reserved from the memory budget.
@@ -177,7 +177,7 @@ impl Request {
         let cores = Arc::clone(&self.node.cores);
         // If the core has stopped, dropping the request closes its connection.
         cores.run_on(Cores::here().unwrap_or(0), move || {
-            actix_rt::spawn(async move { send(self.wait_for_memory(bytes).await) });
+            ottla_runtime::spawn(async move { send(self.wait_for_memory(bytes).await) });
         });
     }
 

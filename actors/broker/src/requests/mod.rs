@@ -113,7 +113,7 @@ use memory::{Cost, ResponseMemory};
 use ottla_runtime::sleep;
 pub(crate) use ottla_wire::codec::RequestHeader;
 use ottla_wire::codec::legacy::Conversion;
-use ottla_wire::codec::{self, ApiKey, WireError};
+use ottla_wire::codec::{self, AnyMessage, ApiKey, WireError};
 use table::Entry;
 pub(crate) use table::dispatchers;
 
@@ -155,6 +155,17 @@ pub(crate) struct Request {
 pub(crate) trait Response: Encodable + Codes + Clone + Send + 'static {}
 
 impl<T: Encodable + Codes + Clone + Send + 'static> Response for T {}
+
+/// A [`Response`] as a trait object, so that sending is not compiled for each type.
+trait AnyResponse: AnyMessage + Codes + Send {
+    fn clone_boxed(&self) -> Box<dyn AnyResponse>;
+}
+
+impl<T: Response> AnyResponse for T {
+    fn clone_boxed(&self) -> Box<dyn AnyResponse> {
+        Box::new(self.clone())
+    }
+}
 
 /// Handles one request; runs on the connection's core.
 pub(crate) type Handler = fn(Request);
@@ -208,7 +219,7 @@ impl Request {
         if is_settled(&self.node) {
             return proceed(self);
         }
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             while !is_settled(&self.node) {
                 sleep(FAILOVER_POLL_INTERVAL).await;
             }
@@ -240,21 +251,25 @@ impl Request {
     }
 
     /// Encodes and sends the response, once the memory budget covers its encoded size.
-    pub(crate) fn respond<T: Response>(mut self, response: &T) {
+    pub(crate) fn respond<T: Response>(self, response: &T) {
+        self.respond_any(response);
+    }
+
+    fn respond_any(mut self, response: &dyn AnyResponse) {
         if !matches!(self.entry.cost, Cost::InHandler) {
             // If the size cannot be computed, the response cannot be encoded either, and `send`
             // reports that error.
-            let bytes = response.compute_size(self.codec_version()).unwrap_or(0);
+            let bytes = response.encoded_size(self.codec_version()).unwrap_or(0);
             if !self.memory.covers(&self.node.budget, bytes) {
-                let response = response.clone();
-                return self.send_with_memory(bytes, move |request| request.send(&response));
+                let response = response.clone_boxed();
+                return self.send_with_memory(bytes, move |request| request.send(&*response));
             }
         }
         self.charge_reply();
         self.send(response);
     }
 
-    fn send<T: Response>(self, response: &T) {
+    fn send(self, response: &dyn AnyResponse) {
         let RequestHeader { api_key, version, correlation_id, .. } = self.header;
         if let Some(counts) = &self.node.requests {
             response.each_code(&mut |code| counts.record_error(api_key, code));
@@ -271,11 +286,11 @@ impl Request {
 }
 
 /// Encodes a complete response: length, header and body.
-pub(crate) fn encode<T: Encodable>(
+pub(crate) fn encode(
     api_key: ApiKey,
     version: i16,
     correlation_id: i32,
-    response: &T,
+    response: &dyn AnyMessage,
 ) -> Result<Bytes, WireError> {
     if let Some(conversion) = Conversion::of(api_key, version) {
         return conversion.encode_response(correlation_id, response);

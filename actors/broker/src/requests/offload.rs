@@ -38,7 +38,7 @@ impl Request {
         if steps <= MAX_INLINE_STEPS {
             return serve(self);
         }
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             // If `serve` panics, the request is dropped, which closes its connection just as a
             // panic on the core would.
             _ = run_on_worker(move || serve(self)).await;

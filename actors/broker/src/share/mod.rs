@@ -112,7 +112,7 @@ impl Env {
 
     fn spawn(&self, work: impl Future<Output = Event> + 'static) -> tokio::task::JoinHandle<()> {
         let port = self.port();
-        actix_rt::spawn(async move { port.send(Some(work.await)) })
+        ottla_runtime::spawn(async move { port.send(Some(work.await)) })
     }
 
     fn rules(&self) -> Rules {

@@ -44,7 +44,7 @@ impl StorageActor {
         // This is the runtime's time, not the broker's clock, which a test may have stopped.
         match (slot.group_commit.on_due(Instant::now(), slot.waiting.len()), self.me.clone()) {
             (Start::By(deadline), Some(me)) => {
-                actix_rt::spawn(async move {
+                ottla_runtime::spawn(async move {
                     sleep_until(deadline).await;
                     tell(&me, FlushDue(id));
                 });

@@ -127,7 +127,7 @@ impl Lane {
             (self.running, self.is_flushing) = (self.running + 1, is_flush);
             let lane = job.lane();
             let (me, dir) = (Arc::clone(me), Arc::clone(dir));
-            actix_rt::spawn(async move {
+            ottla_runtime::spawn(async move {
                 if let Job::Open(attach) = &job {
                     dir.offloaded().await_return(&attach.spec.partition).await;
                 }

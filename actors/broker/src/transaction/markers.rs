@@ -302,7 +302,7 @@ impl MarkerSender {
     /// Finds out whether an ambiguous marker may be sent, in place of an attempt.
     fn clear(&self, mut delivery: Delivery) {
         let (transactions, addr) = (self.transactions.clone(), Arc::clone(&self.addr));
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             delivery.is_cleared = transactions.may_send(&delivery.order, &delivery.partition).await;
             tell(&addr, MarkersAttempted { lane: None, failed: vec![delivery] });
         });
@@ -324,7 +324,7 @@ impl MarkerSender {
             return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
         };
         let transactions = self.transactions.clone();
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             let TransactionHost { partitions, groups, .. } = &*transactions.0.host;
             let id = &order.markers.transactional_id;
             match transactions.end_other_transaction(id, &partition, marker, decided_ms).await {

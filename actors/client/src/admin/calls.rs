@@ -1,45 +1,98 @@
 //! Retry loops for admin calls.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
+use ottla_wire::codec::{WireError, decode_response};
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Route};
+use crate::connection::AnyRequest;
 use crate::error::ClientError;
 
 /// The number of attempts for a request that fails because its topic is unknown. The topic may have
 /// just been created, so a retry can succeed.
 const UNKNOWN_TOPIC_ATTEMPTS: u32 = 3;
 
+/// A response whose type only the caller knows.
+pub(super) type AnyResponse = Box<dyn Any + Send>;
+
+/// Decodes a response in a version, and returns it with its top-level error code.
+type Decode = Box<dyn Fn(Bytes, i16) -> Result<(AnyResponse, i16), WireError> + Send>;
+
+/// A call without the types of its messages, so that the retries are compiled only once.
+pub(super) struct AnyCall {
+    key: i16,
+    first_version: i16,
+    last_version: i16,
+    build: Box<dyn Fn(i16) -> Box<dyn AnyRequest> + Send>,
+    decode: Decode,
+}
+
+impl AnyCall {
+    pub(super) fn new<R>(
+        versions: RangeInclusive<i16>,
+        build: impl Fn(i16) -> R + Send + 'static,
+        code: impl Fn(&R::Response) -> i16 + Send + 'static,
+    ) -> Self
+    where
+        R: Request + 'static,
+        R::Response: Send,
+    {
+        Self {
+            key: R::KEY,
+            first_version: R::VERSIONS.min.max(*versions.start()),
+            last_version: R::VERSIONS.max.min(*versions.end()),
+            build: Box::new(move |version| Box::new(build(version))),
+            decode: Box::new(move |mut body, version| {
+                let response = decode_response::<R>(&mut body, version)?;
+                let code = code(&response);
+                Ok((Box::new(response) as AnyResponse, code))
+            }),
+        }
+    }
+
+    async fn attempt(
+        &self,
+        cluster: &Cluster,
+        route: &Route,
+    ) -> Result<(AnyResponse, i16), ClientError> {
+        let connection = cluster.connection(route).await?;
+        let version = connection.version_of(self.key, self.first_version, self.last_version)?;
+        let request = (self.build)(version);
+        let timeout = cluster.config().request_timeout;
+        let body = connection.call_undecoded(version, &*request, timeout).await?;
+        Ok((self.decode)(body, version)?)
+    }
+}
+
 /// Retries a request until it succeeds or fails with a non-retriable error. `last` holds the error
 /// to report on timeout: the connect error, if the last attempt failed with one.
-pub(super) async fn call_with_retries<R: Request>(
+pub(super) async fn call_with_retries(
     cluster: &Cluster,
     route: &Route,
-    versions: RangeInclusive<i16>,
-    build: impl Fn(i16) -> R,
-    code: impl Fn(&R::Response) -> i16,
+    call: &AnyCall,
     last: &RefCell<ClientError>,
-) -> Result<R::Response, ClientError> {
+) -> Result<AnyResponse, ClientError> {
     loop {
-        let response = cluster.call_within(route, versions.clone(), &build).await;
+        let response = call.attempt(cluster, route).await;
         let retriable = match &response {
-            Ok(response) => {
-                let error = ResponseError::try_from_code(code(response));
-                error.is_some_and(|error| error.is_retriable())
+            Ok((_, code)) => {
+                ResponseError::try_from_code(*code).is_some_and(|error| error.is_retriable())
             }
             // The bootstrap address may be wrong, so report the error instead of retrying.
             Err(ClientError::Connect { .. }) if *route == Route::Any => false,
             Err(error) => cluster.should_retry(error),
         };
         if !retriable {
-            return response;
+            return response.map(|(response, _)| response);
         }
         last.replace(match response {
             Err(error @ ClientError::Connect { .. }) => error,

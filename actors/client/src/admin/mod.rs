@@ -30,7 +30,7 @@ use actix::{Actor, Addr, Context, Handler, Message};
 pub use configs::{ConfigChange, ConfigEntry, ConfigSource, ConfigSynonym, ResourceKind};
 pub use describe::{PartitionDescription, Reassignment, TopicDescription};
 pub use describe_groups::{GroupDescription, GroupMember, Node};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 pub use group_offsets::CommittedOffset;
 pub use groups::GroupFilter;
 use kafka_protocol::error::ResponseError;
@@ -48,6 +48,7 @@ pub use transactions::{
     TransactionFilter, TransactionListing,
 };
 
+use self::calls::{AnyCall, AnyResponse};
 use super::cluster::{Cluster, Route};
 use super::{ClientConfig, ClientError};
 
@@ -160,7 +161,7 @@ impl Admin {
         code: impl Fn(&R::Response) -> i16 + Send + 'static,
     ) -> Result<R::Response, ClientError>
     where
-        R: Request,
+        R: Request + 'static,
         R::Response: Send + 'static,
     {
         self.request_within(route, 0..=max, build, code).await
@@ -176,21 +177,24 @@ impl Admin {
         code: impl Fn(&R::Response) -> i16 + Send + 'static,
     ) -> Result<R::Response, ClientError>
     where
-        R: Request,
+        R: Request + 'static,
         R::Response: Send + 'static,
     {
-        self.run(move |cluster| {
+        let response = self.call(route, AnyCall::new(versions, build, code)).await?;
+        Ok(*response.downcast().expect("the response to this type of request"))
+    }
+
+    fn call(&self, route: Route, call: AnyCall) -> BoxFuture<'_, Result<AnyResponse, ClientError>> {
+        Box::pin(self.run(move |cluster| {
             Box::pin(async move {
                 let limit = cluster.config().api_timeout;
                 // On timeout, the last connect error is more informative than `TimedOut`.
                 let last = RefCell::new(ClientError::TimedOut);
-                let tries =
-                    calls::call_with_retries(&cluster, &route, versions, build, code, &last);
+                let tries = calls::call_with_retries(&cluster, &route, &call, &last);
                 let response = tokio::time::timeout(limit, tries).await;
                 response.unwrap_or_else(|_| Err(last.into_inner()))
             })
-        })
-        .await
+        }))
     }
 
     /// Runs `work` on the actor's thread. The work continues if the caller is cancelled.

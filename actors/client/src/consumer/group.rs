@@ -361,7 +361,7 @@ impl ConsumerActor {
         let Some(group) = &self.group else { return };
         let is_classic = group.membership.is_classic();
         let (cluster, group) = (Rc::clone(&self.cluster), group.id());
-        actix_rt::spawn(async move { leave(&cluster, &group, &identity, is_classic).await });
+        ottla_runtime::spawn(async move { leave(&cluster, &group, &identity, is_classic).await });
     }
 
     /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.

@@ -38,7 +38,7 @@ impl Handler<RunLookup> for ConsumerActor {
     type Result = ();
 
     fn handle(&mut self, RunLookup(work): RunLookup, _: &mut Context<Self>) {
-        actix_rt::spawn(work(Rc::clone(&self.cluster)));
+        ottla_runtime::spawn(work(Rc::clone(&self.cluster)));
     }
 }
 
@@ -82,7 +82,7 @@ impl Handler<End> for ConsumerActor {
             state if state.is_transactional => Offsets::new(),
             state => group::offsets(state.fetcher.positions()),
         };
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             if let (Some(group), Some(rebalance)) = (group, rebalance) {
                 let goodbye = commit_and_leave(&cluster, group, &rebalance, offsets);
                 if tokio::time::timeout(CLOSE_TIMEOUT, goodbye).await.is_err() {

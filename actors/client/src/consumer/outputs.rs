@@ -69,7 +69,7 @@ impl ConsumerActor {
     ) {
         // A weak address, so that in-flight requests do not keep a dropped consumer alive.
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address().downgrade());
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             let response = request(cluster).await;
             if let Some(actor) = actor.upgrade() {
                 tell(&actor, Answered(response));

@@ -42,7 +42,7 @@ pub async fn log_in(
         return Ok(stream);
     };
     let (outer, inner) = duplex(PIPE_BYTES);
-    actix_rt::spawn(relay(inner, stream, Arc::clone(login), renew_at));
+    ottla_runtime::spawn(relay(inner, stream, Arc::clone(login), renew_at));
     Ok(Box::new(outer))
 }
 
@@ -185,7 +185,7 @@ mod tests {
         actix_rt::System::new().block_on(async {
             tokio::time::pause();
             let (near, far) = duplex(64);
-            actix_rt::spawn(serve(far));
+            ottla_runtime::spawn(serve(far));
             let settings = [
                 ("security.protocol", "SASL_PLAINTEXT"),
                 ("sasl.mechanism", "PLAIN"),

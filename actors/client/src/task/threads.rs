@@ -32,7 +32,7 @@ impl EventLoop {
 
     pub(crate) fn on_current_thread() -> Self {
         let (sender, jobs) = mpsc::unbounded_channel();
-        actix_rt::spawn(serve(jobs));
+        ottla_runtime::spawn(serve(jobs));
         Self(sender)
     }
 
@@ -43,7 +43,7 @@ impl EventLoop {
 
 async fn serve(mut jobs: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = jobs.recv().await {
-        actix_rt::spawn(async move { job().await });
+        ottla_runtime::spawn(async move { job().await });
     }
 }
 

@@ -89,20 +89,39 @@ fn skip_tags(frame: &mut Bytes) -> Result<(), WireError> {
     Ok(())
 }
 
+/// `Encodable` as a trait object, so that the code around a message is not compiled for each type.
+pub trait AnyMessage {
+    /// The size of the message in bytes.
+    fn encoded_size(&self, version: i16) -> anyhow::Result<usize>;
+
+    /// Appends the message to `out`.
+    fn encode_to(&self, out: &mut BytesMut, version: i16) -> anyhow::Result<()>;
+}
+
+impl<T: Encodable> AnyMessage for T {
+    fn encoded_size(&self, version: i16) -> anyhow::Result<usize> {
+        self.compute_size(version)
+    }
+
+    fn encode_to(&self, out: &mut BytesMut, version: i16) -> anyhow::Result<()> {
+        self.encode(out, version)
+    }
+}
+
 /// Writes a whole response: 4 bytes of length, header, body.
-pub fn encode_response<T: Encodable>(
+pub fn encode_response(
     header_version: i16,
     correlation_id: i32,
-    body: &T,
+    body: &dyn AnyMessage,
     version: i16,
 ) -> Result<BytesMut, WireError> {
     let failed = WireError::Response { version };
-    let size = body.compute_size(version).map_err(|_| failed)?;
+    let size = body.encoded_size(version).map_err(|_| failed)?;
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
     let mut out = BytesMut::with_capacity(size.saturating_add(16));
     out.put_i32(0);
     header.encode(&mut out, header_version).map_err(|_| failed)?;
-    body.encode(&mut out, version).map_err(|_| failed)?;
+    body.encode_to(&mut out, version).map_err(|_| failed)?;
     let length = i32::try_from(out.len() - 4).map_err(|_| failed)?;
     out.get_mut(..4).ok_or(failed)?.copy_from_slice(&length.to_be_bytes());
     Ok(out)

@@ -19,6 +19,8 @@
 //! Nested arrays that are each within the count limit can still multiply to a huge total, so the
 //! guard also limits the number of fields in a whole request.
 
+use std::any::Any;
+
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
@@ -79,23 +81,39 @@ fn request<T: Decodable + HeaderVersion + 'static>(
     body: &mut Bytes,
     version: i16,
 ) -> Result<(T, RequestSize), WireError> {
-    // Requests use header version 2 from their first flexible version on (KIP-482).
-    let passes = if T::header_version(version) < 2 { classic::<T> } else { flexible::<T> };
-    let (mut message, seen) = match passes(body, version, Input::Request) {
+    let mut message = None::<T>;
+    let seen = request_passes(&mut message, body, version, T::header_version(version))?;
+    let mut message = message.ok_or(WireError::Body { version })?;
+    let size = check_strings(&mut message, seen)?;
+    Ok((message, size))
+}
+
+fn request_passes(
+    target: &mut dyn Target,
+    body: &mut Bytes,
+    version: i16,
+    header_version: i16,
+) -> Result<PassResult, WireError> {
+    match passes(target, body, version, header_version, Input::Request) {
         // The `kafka-protocol` crate reports invalid UTF-8 like any other error, so decode again
         // with invalid UTF-8 replaced. Valid requests never need this second attempt.
-        Err(WireError::Body { .. }) => passes(body, version, Input::LossyRequest)?,
-        decoded => decoded?,
-    };
+        Err(WireError::Body { .. }) => {
+            passes(target, body, version, header_version, Input::LossyRequest)
+        }
+        decoded => decoded,
+    }
+}
+
+fn check_strings(message: &mut dyn Any, seen: PassResult) -> Result<RequestSize, WireError> {
     if let Some(replacements) = seen.replacements {
-        replacements.restore_byte_fields(&mut message)?;
+        replacements.restore_byte_fields(message)?;
     }
     // `seen.long` counts the string and bytes fields longer than `LONGEST_TEXT`. Only bytes fields
     // may be that long, so if they do not account for all of them, a string is too long.
-    if seen.long > 0 && seen.long != long_byte_fields(&mut message) {
+    if seen.long > 0 && seen.long != long_byte_fields(message) {
         return Err(WireError::Text);
     }
-    Ok((message, seen.size))
+    Ok(seen.size)
 }
 
 /// Decodes a response body on the client side. The encoding follows from the request's header
@@ -104,55 +122,58 @@ pub fn decode_response<R: Request>(
     body: &mut Bytes,
     version: i16,
 ) -> Result<R::Response, WireError> {
-    if R::header_version(version) >= 2 {
-        flexible(body, version, Input::Other).map(|(message, _)| message)
-    } else {
-        decode_classic(body, version)
+    let mut message = None::<R::Response>;
+    passes(&mut message, body, version, R::header_version(version), Input::Response)?;
+    message.ok_or(WireError::Body { version })
+}
+
+/// Holds the decoded message and hides its type, so that the passes are compiled only once.
+trait Target {
+    /// Replaces the message. Returns false if the input is malformed.
+    fn decode(&mut self, guard: &mut Guard, version: i16) -> bool;
+}
+
+impl<T: Decodable> Target for Option<T> {
+    fn decode(&mut self, guard: &mut Guard, version: i16) -> bool {
+        // Free the message of an earlier pass first.
+        *self = None;
+        *self = T::decode(guard, version).ok();
+        self.is_some()
     }
 }
 
-/// Decodes a message whose versions are all classic, such as the consumer protocol's metadata.
-pub fn decode_classic<T: Decodable>(body: &mut Bytes, version: i16) -> Result<T, WireError> {
-    classic(body, version, Input::Other).map(|(message, _)| message)
-}
-
-fn classic<T: Decodable>(
+/// Runs the decoder as often as the encoding needs, and advances `body` past the message.
+fn passes(
+    target: &mut dyn Target,
     body: &mut Bytes,
     version: i16,
+    header_version: i16,
     input: Input,
-) -> Result<(T, PassResult), WireError> {
-    let pass = |mode, lengths: &[usize]| {
+) -> Result<PassResult, WireError> {
+    let mut pass = |mode, lengths: Vec<usize>| {
         let mut guard = Guard::new(body, mode, input);
-        guard.lengths = lengths.to_vec();
-        let result = T::decode(&mut guard, version);
-        guard.finish(result, WireError::Body { version })
+        guard.lengths = lengths;
+        let is_decoded = target.decode(&mut guard, version);
+        let seen = guard.finish()?;
+        if is_decoded { Ok(seen) } else { Err(WireError::Body { version }) }
     };
-    let (first, probe) = pass(Mode::Probing, &[])?;
-    let (message, seen) = if probe.poisoned || probe.undecided {
-        drop(first);
-        if probe.undecided {
-            pass(Mode::Poisoning, &probe.lengths)?;
-        }
-        pass(Mode::Trusting, &probe.lengths)?
+    // Requests use header version 2 from their first flexible version on (KIP-482).
+    let seen = if header_version >= 2 {
+        pass(Mode::Flexible, Vec::new())?
     } else {
-        (first, probe)
+        let mut seen = pass(Mode::Probing, Vec::new())?;
+        if seen.undecided {
+            pass(Mode::Poisoning, seen.lengths.clone())?;
+        }
+        if seen.poisoned || seen.undecided {
+            seen = pass(Mode::Trusting, seen.lengths)?;
+        }
+        // Report no overlong strings: in a classic version a string's length has 16 bits, so it
+        // cannot exceed `LONGEST_TEXT`.
+        PassResult { long: 0, ..seen }
     };
     body.advance(seen.read.min(body.len()));
-    // Report no overlong strings: in a classic (non-flexible) version a string's length has 16
-    // bits, so it cannot exceed `LONGEST_TEXT`.
-    Ok((message, PassResult { long: 0, ..seen }))
-}
-
-fn flexible<T: Decodable>(
-    body: &mut Bytes,
-    version: i16,
-    input: Input,
-) -> Result<(T, PassResult), WireError> {
-    let mut guard = Guard::new(body, Mode::Flexible, input);
-    let result = T::decode(&mut guard, version);
-    let (message, seen) = guard.finish(result, WireError::Body { version })?;
-    body.advance(seen.read.min(body.len()));
-    Ok((message, seen))
+    Ok(seen)
 }
 
 /// The kind of message being decoded.
@@ -162,8 +183,8 @@ enum Input {
     Request,
     /// A request in which invalid UTF-8 is replaced.
     LossyRequest,
-    /// A response or an embedded message.
-    Other,
+    /// A response.
+    Response,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -242,7 +263,7 @@ impl Guard {
             poisoned: false,
             undecided: false,
             size: RequestSize::default(),
-            max_fields: if input == Input::Other { usize::MAX } else { MAX_FIELDS },
+            max_fields: if input == Input::Response { usize::MAX } else { MAX_FIELDS },
             last_text: 0,
             replacements: (input == Input::LossyRequest).then(Replacements::default),
         }
@@ -252,19 +273,14 @@ impl Guard {
         self.total - self.bytes.len()
     }
 
-    fn finish<T, E>(
-        mut self,
-        result: Result<T, E>,
-        failed: WireError,
-    ) -> Result<(T, PassResult), WireError> {
+    fn finish(mut self) -> Result<PassResult, WireError> {
         self.resolve_pending();
         if let Some(refused) = self.rejected {
             return Err(refused);
         }
         let read = self.position();
         let Self { lengths, poisoned, undecided, long, size, replacements, .. } = self;
-        let seen = PassResult { read, lengths, poisoned, undecided, long, size, replacements };
-        result.map(|message| (message, seen)).map_err(|_| failed)
+        Ok(PassResult { read, lengths, poisoned, undecided, long, size, replacements })
     }
 
     /// Handles a large number that was replaced by a placeholder and turned out not to be a length,

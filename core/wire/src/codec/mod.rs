@@ -17,8 +17,8 @@ mod strings;
 
 pub use api::ApiKey;
 pub use error::WireError;
-pub use frame::{HeaderDecoder, RequestHeader, decode_header, encode_response};
-pub use guard::{MAX_COUNT, RequestSize, decode, decode_classic, decode_response, measure};
+pub use frame::{AnyMessage, HeaderDecoder, RequestHeader, decode_header, encode_response};
+pub use guard::{MAX_COUNT, RequestSize, decode, decode_response, measure};
 pub use raw_body::{RawBody, RawResponse};
 pub use reason::reason;
 pub use strings::LONGEST_TEXT;

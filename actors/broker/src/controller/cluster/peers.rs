@@ -84,7 +84,7 @@ impl Peers for PeerSet {
         let address = self.handles.directory.address_of(node);
         let transport = Arc::clone(&self.handles.transport);
         // A connection cannot leave the core that opens it.
-        let probed = actix_rt::spawn(async move {
+        let probed = ottla_runtime::spawn(async move {
             let Some(address) = address else { return false };
             probe(&*transport, &address).await.is_ok()
         });

@@ -59,7 +59,7 @@ impl Connection {
                 self.barrier = Some(self.outbox.next_number());
                 let reply = self.outbox.open(key, RequestTicket::new(memory));
                 (self.draining, self.close) = (true, Some(CloseReason::Login(cause)));
-                actix_rt::spawn(async move {
+                ottla_runtime::spawn(async move {
                     sleep(delay).await;
                     match response.is_empty() {
                         true => reply.none(),

@@ -176,7 +176,7 @@ async fn read(
             })
             .collect();
         if !watchers.is_empty() {
-            actix::spawn(async move {
+            ottla_runtime::spawn(async move {
                 sleep(pause).await;
                 // The throttle pause is over. Dropping a watcher marks its partition as changed, so
                 // the throttled partitions are read again.

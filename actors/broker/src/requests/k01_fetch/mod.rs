@@ -101,7 +101,7 @@ pub(crate) fn handle(mut request: Request) {
     if version < BATCHES {
         let bytes = PARTITION_BYTES * requested.partitions.len();
         return request.with_memory(bytes, move |request| {
-            actix_rt::spawn(old_consumer::serve(request, requested.partitions, limits));
+            ottla_runtime::spawn(old_consumer::serve(request, requested.partitions, limits));
         });
     }
     let is_salvage = parameters.replica_id == SALVAGE_REPLICA_ID && version >= TOPIC_IDS;
@@ -112,12 +112,12 @@ pub(crate) fn handle(mut request: Request) {
     }
     if let Some(replica) = limits.replica {
         return request.with_memory(bytes, move |request| {
-            actix_rt::spawn(Box::pin(follower::serve(request, requested, limits, replica)));
+            ottla_runtime::spawn(follower::serve(request, requested, limits, replica));
         });
     }
     if is_salvage {
         return request.with_memory(bytes, move |request| {
-            actix_rt::spawn(Box::pin(salvage::serve(request, requested.partitions)));
+            ottla_runtime::spawn(salvage::serve(request, requested.partitions));
         });
     }
     match request.node.fetch_sessions.begin(requested) {
@@ -125,7 +125,7 @@ pub(crate) fn handle(mut request: Request) {
             let bytes = PARTITION_BYTES * context.partitions.len();
             request.with_memory(bytes, move |request| {
                 // Boxed, because spawning copies the future, which is large, six times.
-                actix_rt::spawn(Box::pin(consumer::serve(request, context, limits, rack)));
+                ottla_runtime::spawn(consumer::serve(request, context, limits, rack));
             });
         }
         Err(error) => reject(request, error.code()),

@@ -48,10 +48,10 @@ pub(crate) fn handle(mut request: Request) {
         Ok(fetch) => {
             let bytes = PARTITION_BYTES * (fetch.partitions.len() + fetch.confirmations.len());
             request.with_memory(bytes, move |request| {
-                actix_rt::spawn(Box::pin(serve(request, fetch)));
+                ottla_runtime::spawn(serve(request, fetch));
             });
         }
-        Err(error) => drop(actix_rt::spawn(refuse(request, error, wait_ms))),
+        Err(error) => drop(ottla_runtime::spawn(refuse(request, error, wait_ms))),
     }
 }
 

@@ -10,13 +10,12 @@ mod list_offsets;
 mod rewrite;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::protocol::Encodable;
 pub use list_offsets::{OffsetList, encode_offset_lists, max_offset_counts};
 pub use rewrite::ADDED_FIELD_TAG;
 use rewrite::{Encoding, Rewriter};
 
-use super::WireError;
 use super::guard::MAX_FIELDS;
+use super::{AnyMessage, WireError};
 use crate::codec::ApiKey;
 
 /// A version of an API that is rewritten.
@@ -57,17 +56,17 @@ impl Conversion {
     }
 
     /// Writes a whole response: 4 bytes of length, header, body.
-    pub fn encode_response<T: Encodable>(
+    pub fn encode_response(
         self,
         correlation_id: i32,
-        body: &T,
+        body: &dyn AnyMessage,
     ) -> Result<Bytes, WireError> {
         let failed = WireError::Response { version: self.version };
         let Some(fields) = self.layout.response else {
             return super::encode_response(1, correlation_id, body, self.version).map(Bytes::from);
         };
         let mut base = BytesMut::new();
-        body.encode(&mut base, self.base()).map_err(|_| failed)?;
+        body.encode_to(&mut base, self.base()).map_err(|_| failed)?;
         let mut out = start_frame(correlation_id, base.len());
         if self.is_newer() {
             // The header's tagged fields.
