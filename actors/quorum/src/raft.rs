@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::metrics::WaitError;
 use openraft::{Config, ReadPolicy, SnapshotPolicy, StorageHelper};
@@ -217,7 +218,18 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The log is damaged, or cannot be read or written.
-    pub async fn open(
+    pub fn open(
+        settings: RaftSettings,
+        quorum: Quorum,
+        committed: mpsc::Sender<Committed>,
+        now: Tick,
+    ) -> LocalBoxFuture<'static, Result<Self, ConsensusError>> {
+        // An `async fn` is compiled in the crate that polls it, and this one would take all of
+        // openraft along.
+        Box::pin(Self::open_node(settings, quorum, committed, now))
+    }
+
+    async fn open_node(
         settings: RaftSettings,
         quorum: Quorum,
         committed: mpsc::Sender<Committed>,
@@ -269,22 +281,24 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The node has stopped, or its directory cannot be written.
-    pub async fn bootstrap(&self) -> Result<(), ConsensusError> {
-        let configured = self.node.voter.configured();
-        match configured {
-            // A single voter has no joining mark, which saves a sync.
-            [_] => self.node.voter.on_caught_up(),
-            _ => self.mark_joined()?,
-        }
-        // Every voter writes the same first entry, so it does not matter which is first.
-        let voters: BTreeSet<_> = configured.iter().copied().map(node_id).collect();
-        match self.node.raft.initialize(voters).await {
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => {
-                tracing::error!(%error, "cannot bootstrap the metadata quorum");
-                Err(ConsensusError::Stopped)
+    pub fn bootstrap(&self) -> LocalBoxFuture<'_, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            let configured = self.node.voter.configured();
+            match configured {
+                // A single voter has no joining mark, which saves a sync.
+                [_] => self.node.voter.on_caught_up(),
+                _ => self.mark_joined()?,
             }
-        }
+            // Every voter writes the same first entry, so it does not matter which is first.
+            let voters: BTreeSet<_> = configured.iter().copied().map(node_id).collect();
+            match self.node.raft.initialize(voters).await {
+                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+                Err(error) => {
+                    tracing::error!(%error, "cannot bootstrap the metadata quorum");
+                    Err(ConsensusError::Stopped)
+                }
+            }
+        })
     }
 
     /// Records durably that the cluster relies on nothing that this node may have lost.
@@ -430,14 +444,21 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The change is not possible, or not now.
-    pub async fn set_role(&self, node: BrokerId, role: QuorumRole) -> Result<(), RoleChangeError> {
-        let (view, leader) = (&self.node.view, self.leader().ok_or(RoleChangeError::Unavailable)?);
-        if leader == view.me {
-            return self.members().set_role(node, role).await;
-        }
-        view.call(leader, &Request::SetRole { node, role })
-            .await
-            .unwrap_or(Err(RoleChangeError::Unavailable))
+    pub fn set_role(
+        &self,
+        node: BrokerId,
+        role: QuorumRole,
+    ) -> LocalBoxFuture<'_, Result<(), RoleChangeError>> {
+        Box::pin(async move {
+            let (view, leader) =
+                (&self.node.view, self.leader().ok_or(RoleChangeError::Unavailable)?);
+            if leader == view.me {
+                return self.members().set_role(node, role).await;
+            }
+            view.call(leader, &Request::SetRole { node, role })
+                .await
+                .unwrap_or(Err(RoleChangeError::Unavailable))
+        })
     }
 
     /// Handles a request from another node, and returns the response.

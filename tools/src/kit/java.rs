@@ -28,7 +28,8 @@ pub(crate) fn hash_order<T>(
         buckets *= 2;
     }
     let mask = u32::try_from(buckets - 1).unwrap_or(u32::MAX);
-    items.sort_by_key(|item| {
+    // This sorts only the keys, so all callers share one copy of the sorting code.
+    items.sort_by_cached_key(|item| {
         let hash = hash(item).cast_unsigned();
         (hash ^ (hash >> 16)) & mask
     });

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpStream;
 
 use super::reach;
@@ -15,12 +16,19 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 ///
 /// Ctrl-C exits the process immediately unless the command awaits [`interrupted`].
 pub fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let mut output = None;
+    run_system(Box::pin(async { output = Some(work.await) }));
+    output.expect("the system ends after the work")
+}
+
+/// Not generic, so that the runtime is not compiled again for each command.
+fn run_system(work: LocalBoxFuture<'_, ()>) {
     actix::System::new().block_on(async {
         // This background task warns about unreachable brokers. It needs no cancelling, because it
         // ends with the actix system.
         actix_rt::spawn(reach::explain());
-        work.await
-    })
+        work.await;
+    });
 }
 
 /// Returns on Ctrl-C (SIGINT) or SIGTERM. After the first call, neither signal terminates the

@@ -25,6 +25,7 @@ use arc_swap::ArcSwap;
 pub use dirs::{startup_settings, with_stored_id};
 pub use dry_run::dry_run;
 pub use error::StartError;
+use futures_util::future::LocalBoxFuture;
 pub use gateway::{Gateway, HttpTls};
 pub use in_process::InProcess;
 use kafka_protocol::error::ResponseError;
@@ -91,23 +92,25 @@ impl Broker {
     ///
     /// # Errors
     /// Returns the cause of the failed startup, with advice for the operator.
-    pub async fn start_with_options(
+    pub fn start_with_options(
         settings: Arc<Settings>,
         disk: Arc<dyn Disk>,
         options: StartOptions,
-    ) -> Result<Self, StartError> {
-        let mut startup = Box::pin(Startup::prepare(settings, disk, options)).await?;
-        Box::pin(startup.generate_id()).await?;
-        loop {
-            match Box::pin(startup.attempt()).await? {
-                Some(broker) => return Ok(broker),
-                // The simulator must reset the machine's connections before the next attempt.
-                None if startup.options.network.simulated().is_some() => {
-                    return Err(StartError::Interrupted);
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let mut startup = Box::pin(Startup::prepare(settings, disk, options)).await?;
+            Box::pin(startup.generate_id()).await?;
+            loop {
+                match Box::pin(startup.attempt()).await? {
+                    Some(broker) => return Ok(broker),
+                    // The simulator must reset the machine's connections before the next attempt.
+                    None if startup.options.network.simulated().is_some() => {
+                        return Err(StartError::Interrupted);
+                    }
+                    None => {}
                 }
-                None => {}
             }
-        }
+        })
     }
 
     /// The handles of this broker's actors and shared state.

@@ -124,7 +124,6 @@ pub(crate) fn handle(mut request: Request) {
         Ok(context) => {
             let bytes = PARTITION_BYTES * context.partitions.len();
             request.with_memory(bytes, move |request| {
-                // Boxed, because spawning copies the future, which is large, six times.
                 ottla_runtime::spawn(consumer::serve(request, context, limits, rack));
             });
         }
