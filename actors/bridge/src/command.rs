@@ -28,6 +28,7 @@ use ottla_metadata::{
     ResourceType, alter_configs, alter_partitions, create_partitions, create_topics, delete_topics,
 };
 use ottla_wire::base::{BrokerId, TopicId};
+use ottla_wire::codec::text;
 
 use crate::layout::{Config, Listed};
 
@@ -196,10 +197,6 @@ impl Command {
         outcome.refusals.truncate(MAX_REFUSALS);
         Decision { records: outcome.records, response: Some(outcome.refusals) }
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 fn wire_ids(ids: &[BrokerId]) -> Vec<kafka_protocol::messages::BrokerId> {

@@ -4,14 +4,10 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::{BrokerId as WireBroker, CreateTopicsRequest};
-use kafka_protocol::protocol::StrBytes;
+use ottla_wire::codec::text;
 
 use super::super::testing::{FixedRng, cluster, context};
 use super::super::*;
-
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
 
 fn topic(name: &str, partitions: i32, replication_factor: i16) -> CreatableTopic {
     CreatableTopic::default()

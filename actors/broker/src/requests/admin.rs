@@ -5,6 +5,7 @@ use std::time::Duration;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::ApiError;
+pub(super) use ottla_wire::codec::text;
 
 /// The upper bound on a request's timeout.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,11 +31,6 @@ pub(super) fn bounded_timeout(timeout_ms: i32) -> Duration {
 /// The error code of a rejection, or 0.
 pub(super) fn code(refusal: Option<&ApiError>) -> i16 {
     refusal.map_or(0, |refusal| refusal.code.code())
-}
-
-/// Converts a string for a response.
-pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// The error message of a rejection, if any.

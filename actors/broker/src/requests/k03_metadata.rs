@@ -29,6 +29,7 @@ use ottla_metadata::{
     validate_topic_name,
 };
 use ottla_wire::base::{BrokerId, HashSet, TopicName};
+use ottla_wire::codec::text;
 use uuid::Uuid;
 
 use super::offload::run_on_worker;
@@ -228,10 +229,6 @@ struct View<'a> {
 
 fn wire(ids: &[BrokerId]) -> Vec<WireBroker> {
     ids.iter().map(|id| WireBroker(id.0)).collect()
-}
-
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
 }
 
 impl View<'_> {

@@ -39,6 +39,7 @@ pub use log_dirs::{LogDirDescription, ReplicaInfo};
 pub use offsets::{ListedOffset, OffsetSpec};
 use ottla_runtime::{start_here, tell};
 use ottla_wire::codec::reason;
+use ottla_wire::codec::text;
 pub use quotas::{QuotaMatch, Quotas, ScramUser};
 pub use replicas::ReplicaRecords;
 use tokio::sync::{Semaphore, oneshot};
@@ -238,10 +239,6 @@ impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Admin")
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 fn owned(text: &StrBytes) -> String {

@@ -12,9 +12,9 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
-use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::{monotonic_ms, tell};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
+pub(crate) use ottla_wire::codec::text;
 
 use super::commit::{self, Offsets};
 use super::messages::{Answered, Completion};
@@ -186,8 +186,4 @@ pub(crate) fn list_offsets(
         .with_replica_id((-1).into())
         .with_isolation_level(isolation.code())
         .with_topics(topics.collect())
-}
-
-pub(crate) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }

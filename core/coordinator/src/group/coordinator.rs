@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{Tick, TimerWheel};
+pub(super) use ottla_wire::codec::text as wire_string;
 use ottla_wire::record::Marker;
 
 use super::cluster::EmptyCluster;
@@ -393,9 +393,4 @@ impl Coordinator for GroupCoordinator {
     fn validate(&self) -> usize {
         self.validate_state()
     }
-}
-
-/// Copies a string for use in a response.
-pub(super) fn wire_string(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }

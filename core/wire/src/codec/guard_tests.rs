@@ -15,14 +15,11 @@ use kafka_protocol::messages::{
     GroupId, JoinGroupRequest, MetadataRequest, OffsetCommitRequest, ProduceRequest,
     SyncGroupRequest, TopicName,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
 use proptest::prelude::*;
 
 use super::{LONGEST_TEXT, MAX_COUNT, RequestSize, WireError, decode, measure};
-
-fn text(s: &str) -> StrBytes {
-    StrBytes::from_string(s.to_owned())
-}
+use crate::codec::text;
 
 /// Asserts that a message round-trips in every version.
 fn round_trip<T>(of: impl Fn(i16) -> T)

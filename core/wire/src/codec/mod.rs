@@ -21,4 +21,4 @@ pub use frame::{AnyMessage, HeaderDecoder, RequestHeader, decode_header, encode_
 pub use guard::{MAX_COUNT, RequestSize, decode, decode_response, measure};
 pub use raw_body::{RawBody, RawResponse};
 pub use reason::reason;
-pub use strings::LONGEST_TEXT;
+pub use strings::{LONGEST_TEXT, text};

@@ -24,6 +24,12 @@ use crate::base::HashMap;
 /// The maximum length of a string in a request, a response or the metadata, in bytes.
 pub const LONGEST_TEXT: usize = i16::MAX as usize;
 
+/// Copies a string for a field of a message.
+#[must_use]
+pub fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
 /// Visits the bytes fields of a request. Only these of the supported requests have any.
 fn each_byte_field(message: &mut dyn Any, mut visit: impl FnMut(&mut Bytes)) {
     if let Some(request) = message.downcast_mut::<ProduceRequest>() {

@@ -17,11 +17,11 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest};
-use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_runtime::{ReplyPort, new_id};
 use ottla_wire::base::TopicPartition;
+pub(super) use ottla_wire::codec::text;
 
 use super::GroupsHandle;
 use crate::coordinator::CoordinatorHost;
@@ -33,10 +33,6 @@ pub(super) const GROUP: &str = "g";
 pub(super) fn run(test: impl AsyncFnOnce(&Path)) {
     let dir = tempfile::tempdir().expect("a directory");
     actix_rt::System::new().block_on(test(dir.path()));
-}
-
-pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Partition 0 of the offsets topic with its coordinator.

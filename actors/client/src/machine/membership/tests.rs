@@ -6,7 +6,7 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{JoinGroupResponse, MetadataResponse, SyncGroupResponse};
-use kafka_protocol::protocol::StrBytes;
+use ottla_wire::codec::text;
 
 use super::*;
 use crate::machine::assignor::protocol;
@@ -21,10 +21,6 @@ fn set(indexes: &[i32]) -> Partitions {
 
 fn topics(names: &[&str]) -> BTreeSet<TopicName> {
     names.iter().map(|name| TopicName::from(*name)).collect()
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Metadata in which topic `t` has this many partitions.

@@ -13,8 +13,8 @@ use kafka_protocol::messages::{
     EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
 };
-use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicName, TopicPartition};
+use ottla_wire::codec::text;
 
 use super::TransactionConfig;
 use crate::ClientError;
@@ -149,10 +149,6 @@ impl Response {
         let worst = codes.filter_map(ResponseError::try_from_code).min_by_key(rank);
         worst.map_or(Ok(Self::Done), |error| Err(ClientError::Refused(error)))
     }
-}
-
-fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 pub(super) fn init(config: &TransactionConfig, current: Option<ProducerIdAndEpoch>) -> Request {

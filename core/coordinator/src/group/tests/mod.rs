@@ -38,7 +38,7 @@ use kafka_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, SyncGroupRequest, SyncGroupResponse,
 };
-use kafka_protocol::protocol::StrBytes;
+pub(super) use ottla_wire::codec::text;
 use uuid::Uuid;
 
 use self::cluster::FakeCluster;
@@ -67,10 +67,6 @@ impl DerefMut for Harness {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.driver
     }
-}
-
-pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// A consumer's subscription to `topics`.

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use time::{Duration, OffsetDateTime};
 use uuid::Uuid;
 
 use super::{Owner, layout};
@@ -165,33 +166,14 @@ fn holds_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
 
 /// Formats a time as `java.util.Date` does, in UTC: `Sat Nov 21 04:40:30 UTC 2026`.
 fn java_date(wall_ms: i64) -> String {
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    let seconds = wall_ms.div_euclid(1000);
-    let (days, time) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Count days from 1 March of year 0, in eras of 400 years. Starting the year in March puts each
-    // leap day at a year's end.
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = (month + 2) % 12;
-    let year = era * 400 + year_of_era + i64::from(month < 2);
-    let name = |names: &[&'static str], at: i64| {
-        usize::try_from(at).ok().and_then(|at| names.get(at).copied()).unwrap_or("???")
-    };
+    let at = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::milliseconds(wall_ms));
+    let (hour, minute, second) = at.to_hms();
     format!(
-        "{} {} {day:02} {:02}:{:02}:{:02} UTC {year}",
-        name(&DAYS, days.rem_euclid(7)),
-        name(&MONTHS, month),
-        time / 3600,
-        time / 60 % 60,
-        time % 60
+        "{:.3} {:.3} {:02} {hour:02}:{minute:02}:{second:02} UTC {}",
+        at.weekday().to_string(),
+        at.month().to_string(),
+        at.day(),
+        at.year()
     )
 }
 
