@@ -1,7 +1,5 @@
 //! ZooKeeper's reads and writes, as plain data.
 
-use std::fmt;
-
 /// A read. If the znode exists, the read can leave a watch, which has the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
@@ -116,24 +114,15 @@ impl Op {
 }
 
 /// Why a request to ZooKeeper failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ZkError {
     /// A multi was not applied, because a znode was not in the expected state.
+    #[error("another client changed the znodes meanwhile")]
     Conflict,
     /// No server responded. A write may have been applied.
+    #[error("no server responds")]
     Unreachable,
     /// The request is invalid or not permitted, for this reason.
+    #[error("{0}")]
     Rejected(String),
 }
-
-impl fmt::Display for ZkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Conflict => "another client changed the znodes meanwhile",
-            Self::Unreachable => "no server responds",
-            Self::Rejected(reason) => reason,
-        })
-    }
-}
-
-impl std::error::Error for ZkError {}

@@ -33,8 +33,9 @@ pub struct Security {
 }
 
 /// Why security settings cannot be used. It never contains a password or a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{key}: {reason}")]
 pub struct SecurityError {
     /// The property to change, or the path of a property file that cannot be read.
     pub key: String,
@@ -53,14 +54,6 @@ impl From<ConfigError> for SecurityError {
         Self::new(error.key, error.reason)
     }
 }
-
-impl fmt::Display for SecurityError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.key, self.reason)
-    }
-}
-
-impl std::error::Error for SecurityError {}
 
 impl Security {
     /// Reads `security.protocol` and the properties that it needs, under the names of Kafka's Java

@@ -36,10 +36,10 @@ mod wire;
 mod write;
 
 use std::future::Future;
+use std::io;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::{fmt, io};
 
 pub use log_lock::LogLock;
 pub use members::{QuorumRole, RoleChangeError};
@@ -70,30 +70,21 @@ pub struct Proposed {
 }
 
 /// An error of the metadata quorum.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConsensusError {
     /// The log or a snapshot could not be read or written.
+    #[error("{0}")]
     Storage(StorageError),
     /// The log or a snapshot is damaged.
+    #[error("{0}")]
     Entry(EntryError),
     /// The proposal conflicts with the metadata, and has changed nothing on any node.
+    #[error("the change conflicts with earlier metadata")]
     Rejected,
     /// The node has stopped, and must be opened again from its log.
+    #[error("the metadata quorum has stopped")]
     Stopped,
 }
-
-impl fmt::Display for ConsensusError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Storage(error) => error.fmt(f),
-            Self::Entry(error) => error.fmt(f),
-            Self::Rejected => f.write_str("the change conflicts with earlier metadata"),
-            Self::Stopped => f.write_str("the metadata quorum has stopped"),
-        }
-    }
-}
-
-impl std::error::Error for ConsensusError {}
 
 impl From<StorageError> for ConsensusError {
     fn from(error: StorageError) -> Self {

@@ -1,8 +1,6 @@
 //! Runs blocking work on worker threads.
 
 use std::any::Any;
-use std::error::Error;
-use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -38,16 +36,9 @@ impl Drop for ThreadWorkers {
 }
 
 /// Blocking work did not complete: it panicked, or the calling thread was exiting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a task on a worker thread panicked")]
 pub struct BlockingError;
-
-impl fmt::Display for BlockingError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a task on a worker thread panicked")
-    }
-}
-
-impl Error for BlockingError {}
 
 /// Runs `f` on a worker thread, with this thread's clock. `f` runs even if the returned future is
 /// dropped, and the calling core waits for `f` at shutdown. If no thread can be spawned, `f` stays

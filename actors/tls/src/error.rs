@@ -5,7 +5,8 @@ use std::{fmt, io};
 use rustls::{AlertDescription, CertificateError, Error};
 
 /// Why TLS cannot be set up. It never contains a password or a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {reason}")]
 pub struct ConfigError {
     /// The setting to change, with its listener prefix if it has one.
     pub key: String,
@@ -18,14 +19,6 @@ impl ConfigError {
         Self { key: key.into(), reason: reason.into() }
     }
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.key, self.reason)
-    }
-}
-
-impl std::error::Error for ConfigError {}
 
 /// Why a handshake failed.
 #[derive(Debug)]

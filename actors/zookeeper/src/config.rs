@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::{error, fmt};
 
 /// The prefixes of the keys that ask for TLS or SASL.
 const SECURITY_KEYS: [&str; 7] = [
@@ -47,20 +46,13 @@ pub struct Config {
 }
 
 /// Why the settings cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key} {problem}")]
 pub struct ConfigError {
     /// The offending key.
     pub key: String,
     problem: &'static str,
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.key, self.problem)
-    }
-}
-
-impl error::Error for ConfigError {}
 
 fn invalid(key: &str, problem: &'static str) -> ConfigError {
     ConfigError { key: key.to_owned(), problem }

@@ -5,8 +5,6 @@
 //! changes and voter changes are control batches (KIP-595, KIP-853). A snapshot is a sequence of
 //! such batches between a header and a footer (KIP-630).
 
-use std::fmt;
-
 use bytes::Bytes;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 use ottla_wire::record::{
@@ -71,33 +69,24 @@ pub struct SnapshotContent {
 }
 
 /// Why an entry of the metadata log cannot be decoded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     /// The batch is corrupt.
+    #[error("corrupt batch in the metadata log: {0}")]
     Batch(RecordError),
     /// The batch has no record, or more than its type allows.
+    #[error("metadata batch with {0} records")]
     RecordCount(usize),
     /// A metadata record is corrupt.
+    #[error("{0}")]
     Codec(CodecError),
     /// A control record has an unexpected type.
+    #[error("unexpected control record of type {0}")]
     UnknownControl(i16),
     /// The snapshot has no footer, so it is incomplete.
+    #[error("metadata snapshot has no footer")]
     NoFooter,
 }
-
-impl fmt::Display for EntryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Batch(error) => write!(f, "corrupt batch in the metadata log: {error}"),
-            Self::RecordCount(n) => write!(f, "metadata batch with {n} records"),
-            Self::Codec(error) => error.fmt(f),
-            Self::UnknownControl(kind) => write!(f, "unexpected control record of type {kind}"),
-            Self::NoFooter => f.write_str("metadata snapshot has no footer"),
-        }
-    }
-}
-
-impl std::error::Error for EntryError {}
 
 impl From<RecordError> for EntryError {
     fn from(error: RecordError) -> Self {

@@ -1,9 +1,8 @@
 //! The errors of settings and of logins.
 
-use std::fmt;
-
 /// A SASL setting that cannot be honoured.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {reason}")]
 pub struct ConfigError {
     /// The setting to change.
     pub key: String,
@@ -17,14 +16,6 @@ impl ConfigError {
     }
 }
 
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.key, self.reason)
-    }
-}
-
-impl std::error::Error for ConfigError {}
-
 /// The class of a [`Failure`], which selects the error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
@@ -37,7 +28,8 @@ pub enum FailureKind {
 }
 
 /// A failed login. The connection must be closed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{cause}")]
 pub struct Failure {
     /// The class of the failure.
     pub kind: FailureKind,
@@ -70,14 +62,6 @@ impl Failure {
         Self { cause, ..Self::rejected("Invalid username or password") }
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.cause)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 /// Checks the identity that a client wants to act as, which must be absent or its own.
 pub(crate) fn check_authorization_id(wanted: &str, user: &str) -> Result<(), Failure> {

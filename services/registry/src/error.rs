@@ -32,8 +32,9 @@ pub(crate) const TIMED_OUT: u32 = 50002;
 pub(crate) const UNREACHABLE: u32 = 503;
 
 /// Why a call of the registry failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[error("{message}")]
 pub struct RegistryError {
     /// The `error_code` of the REST API, such as 40401 for an unknown subject.
     pub code: u32,
@@ -86,11 +87,3 @@ impl From<ottla_client::Error> for RegistryError {
         error(STORE_FAILED, format!("the schema registry is unavailable: {cause}"))
     }
 }
-
-impl fmt::Display for RegistryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for RegistryError {}

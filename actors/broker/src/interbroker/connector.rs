@@ -1,6 +1,5 @@
 //! Opens connections to other brokers: the one place that knows their addresses and the transport.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,31 +19,21 @@ use crate::controller::ControllerHandle;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a broker could not be reached.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     /// The broker is unknown or does not respond.
+    #[error("{0}")]
     Client(ClientError),
     /// The broker has no listener with this name, the value of `inter.broker.listener.name`.
+    #[error(
+        "the broker has no listener {0}: set inter.broker.listener.name to a listener that all \
+         brokers have"
+    )]
     NoListener(String),
     /// Another node responds at the broker's address; holds a description of that node.
+    #[error("{0}")]
     WrongNode(String),
 }
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Client(error) => error.fmt(f),
-            Self::NoListener(name) => write!(
-                f,
-                "the broker has no listener {name}: set inter.broker.listener.name to a listener \
-                 that all brokers have"
-            ),
-            Self::WrongNode(found) => f.write_str(found),
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {}
 
 impl From<ClientError> for ConnectError {
     fn from(error: ClientError) -> Self {

@@ -1,7 +1,6 @@
 //! The interface through which a connection passes requests to their handlers, so that the network
 //! layer does not depend on the handlers.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,29 +49,18 @@ pub(crate) enum Stage {
 }
 
 /// Why a request closes the connection instead of getting a response, as in Kafka.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RequestError {
     /// The header cannot be parsed or has an unknown API key.
+    #[error("{0}")]
     Header(WireError),
     /// The API exists in Kafka but is not supported here.
+    #[error("api {0:?} is not supported")]
     NotServed(ApiKey),
     /// The API version is not supported.
+    #[error("version {1} of api {0:?} is not supported")]
     UnsupportedVersion(ApiKey, i16),
     /// The body cannot be parsed.
+    #[error("{0:?}: {1}")]
     Body(ApiKey, WireError),
 }
-
-impl fmt::Display for RequestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Header(error) => error.fmt(f),
-            Self::NotServed(key) => write!(f, "api {key:?} is not supported"),
-            Self::UnsupportedVersion(key, version) => {
-                write!(f, "version {version} of api {key:?} is not supported")
-            }
-            Self::Body(key, error) => write!(f, "{key:?}: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for RequestError {}

@@ -1,7 +1,5 @@
 //! Conditional append: a batch that is written only if its partition ends at an expected offset.
 
-use std::fmt;
-
 use actix::{Context, Handler, Message};
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -13,11 +11,12 @@ use super::{Producer, ProducerActor};
 use crate::machine::accumulator::{NewRecord, Outputs, ProduceError, RecordMetadata};
 
 /// Why [`Producer::append_at`] failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendAtError {
     /// The partition does not end at the expected offset. Nothing was written.
     #[non_exhaustive]
+    #[error("the partition ends at offset {end}, not at {expected}")]
     Mismatch {
         /// The offset that the caller expected.
         expected: Offset,
@@ -25,32 +24,18 @@ pub enum AppendAtError {
         end: Offset,
     },
     /// The partition's leader has no conditional append. Nothing was sent to it.
+    #[error("the broker does not support conditional append")]
     Unsupported,
     /// The producer is not idempotent, so a retry could conflict with its own first attempt.
+    #[error("conditional append needs acks=all and enable.idempotence")]
     NotIdempotent,
     /// There are no records to append.
+    #[error("there are no records to append")]
     Empty,
     /// The batch failed for another reason. After a timeout it may have been written.
+    #[error("{0}")]
     Failed(ProduceError),
 }
-
-impl fmt::Display for AppendAtError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Mismatch { expected, end } => {
-                write!(f, "the partition ends at offset {end}, not at {expected}")
-            }
-            Self::Unsupported => f.write_str("the broker does not support conditional append"),
-            Self::NotIdempotent => {
-                f.write_str("conditional append needs acks=all and enable.idempotence")
-            }
-            Self::Empty => f.write_str("there are no records to append"),
-            Self::Failed(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for AppendAtError {}
 
 impl From<ProduceError> for AppendAtError {
     fn from(error: ProduceError) -> Self {

@@ -15,7 +15,8 @@ use crate::{Security, SecurityError};
 const PROVIDERS: &str = "config.providers";
 
 /// Why client properties cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct PropertyError(String);
 
 impl PropertyError {
@@ -23,14 +24,6 @@ impl PropertyError {
         Self(reason.to_string())
     }
 }
-
-impl fmt::Display for PropertyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for PropertyError {}
 
 /// Client properties by name. Tracks which of them have been read.
 #[derive(Clone, Debug, Default)]

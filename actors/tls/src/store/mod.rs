@@ -8,8 +8,6 @@ pub(crate) mod pem;
 #[cfg(feature = "pkcs12")]
 mod pkcs12;
 
-use std::fmt;
-
 use crate::certificate::Certificate;
 
 /// The first byte of an ASN.1 sequence.
@@ -25,30 +23,21 @@ pub struct Passwords<'a> {
 }
 
 /// Why a store cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The store's password is wrong or missing.
+    #[error("the store's password is wrong or missing")]
     StorePassword,
     /// A private key's password is wrong or missing.
+    #[error("the private key's password is wrong or missing")]
     KeyPassword,
     /// The contents are cut short or are not a store.
+    #[error("it is not a complete JKS, PKCS12 or PEM store")]
     Malformed,
     /// The store uses a format or cipher that Ottla lacks; says which, and what to do.
+    #[error("{0}")]
     Unsupported(String),
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::StorePassword => "the store's password is wrong or missing",
-            Self::KeyPassword => "the private key's password is wrong or missing",
-            Self::Malformed => "it is not a complete JKS, PKCS12 or PEM store",
-            Self::Unsupported(reason) => reason,
-        })
-    }
-}
-
-impl std::error::Error for StoreError {}
 
 /// The decrypted contents of a store.
 #[derive(Default)]

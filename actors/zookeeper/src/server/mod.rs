@@ -5,9 +5,9 @@ mod acceptor;
 mod actor;
 mod connection;
 
+use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::{error, fmt, io};
 
 use ottla_log::storage::Disk;
 use ottla_runtime::{Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor};
@@ -23,31 +23,21 @@ use crate::store::{Store, StoreError};
 const REQUEST_MEMORY_BYTES: usize = 64 << 20;
 
 /// Why a server did not start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Its files cannot be used.
+    #[error("{0}")]
     Store(StoreError),
     /// It cannot listen on this port.
+    #[error(
+        "cannot listen on port {0}: {1}; stop the program that uses it, or change clientPort or \
+         clientPortAddress"
+    )]
     Listen(u16, io::Error),
     /// Its thread cannot be created.
+    #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Store(error) => error.fmt(f),
-            Self::Listen(port, error) => write!(
-                f,
-                "cannot listen on port {port}: {error}; stop the program that uses it, or change \
-                 clientPort or clientPortAddress"
-            ),
-            Self::Thread(error) => write!(f, "cannot start a thread: {error}"),
-        }
-    }
-}
-
-impl error::Error for StartError {}
 
 /// What the actors of one server share.
 struct Shared {

@@ -12,7 +12,6 @@ mod tests;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{error, fmt};
 
 use bytes::{Buf, Bytes};
 use ottla_log::storage::{DirLock, Disk, DiskFile, OpenMode, StorageError, create_dir_durably};
@@ -35,49 +34,30 @@ const MAX_FILE_BYTES: usize = 2 << 30;
 const MIN_SNAPSHOT_LOG_BYTES: u64 = 4 << 20;
 
 /// Why the server's files cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// A file operation failed.
+    #[error("{0}")]
     Io(StorageError),
     /// Another server uses this directory.
+    #[error("another ZooKeeper server uses {0}: stop it, or set another dataDir")]
     Locked(PathBuf),
     /// This directory holds the data of Apache ZooKeeper.
+    #[error(
+        "{0} holds the data of Apache ZooKeeper, which this server cannot read: keep running \
+         Apache ZooKeeper on it, or set another dataDir"
+    )]
     Foreign(PathBuf),
     /// This file is missing or corrupt.
+    #[error(
+        "{0} is missing or corrupt: restore its directory from a backup, or move that directory \
+         away to start without any znodes"
+    )]
     Corrupt(PathBuf),
     /// This file was written by a later release.
+    #[error("{0} was written by a later release of Ottla")]
     UnknownFormat(PathBuf),
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Locked(dir) => write!(
-                f,
-                "another ZooKeeper server uses {}: stop it, or set another dataDir",
-                dir.display()
-            ),
-            Self::Foreign(dir) => write!(
-                f,
-                "{} holds the data of Apache ZooKeeper, which this server cannot read: keep \
-                 running Apache ZooKeeper on it, or set another dataDir",
-                dir.display()
-            ),
-            Self::Corrupt(file) => write!(
-                f,
-                "{} is missing or corrupt: restore its directory from a backup, or move that \
-                 directory away to start without any znodes",
-                file.display()
-            ),
-            Self::UnknownFormat(file) => {
-                write!(f, "{} was written by a later release of Ottla", file.display())
-            }
-        }
-    }
-}
-
-impl error::Error for StoreError {}
 
 fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io(StorageError::Io { action, path: path.to_owned(), source })

@@ -2,7 +2,6 @@
 //!
 //! Ottla adds two tagged fields: the due time of a range, and the mark of a partial snapshot.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -94,11 +93,13 @@ pub(super) struct Snapshot {
 }
 
 /// Why share state cannot be read or written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// A field is malformed.
+    #[error("malformed share state: {0:?}")]
     Field(FieldError),
     /// The named part has a value that is not allowed.
+    #[error("invalid {0} in share state")]
     Invalid(&'static str),
 }
 
@@ -107,17 +108,6 @@ impl From<FieldError> for FormatError {
         Self::Field(error)
     }
 }
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Field(error) => write!(f, "malformed share state: {error:?}"),
-            Self::Invalid(part) => write!(f, "invalid {part} in share state"),
-        }
-    }
-}
-
-impl std::error::Error for FormatError {}
 
 /// About how many bytes a record with that many ranges takes in the log.
 pub(super) fn estimated_size(key: &ShareKey, ranges: usize) -> usize {

@@ -2,7 +2,6 @@
 //!
 //! Value versions 0 and 1 are read. Version 1 is written, because only it has tagged fields.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -84,17 +83,22 @@ pub struct TransactionRecord {
 }
 
 /// Why a record cannot be read or written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// A field is malformed.
+    #[error("malformed field: {0:?}")]
     Field(FieldError),
     /// The key has this unknown version.
+    #[error("unknown key version {0}")]
     KeyVersion(i16),
     /// The value has this unknown version.
+    #[error("unknown value version {0}")]
     ValueVersion(i16),
     /// The value has this unknown state.
+    #[error("unknown transaction state {0}")]
     State(i8),
     /// The transactional id has this many bytes, which is more than a key can hold.
+    #[error("a transactional id of {0} bytes is too long")]
     IdTooLong(usize),
 }
 
@@ -103,20 +107,6 @@ impl From<FieldError> for RecordError {
         Self::Field(error)
     }
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Field(error) => write!(f, "malformed field: {error:?}"),
-            Self::KeyVersion(version) => write!(f, "unknown key version {version}"),
-            Self::ValueVersion(version) => write!(f, "unknown value version {version}"),
-            Self::State(code) => write!(f, "unknown transaction state {code}"),
-            Self::IdTooLong(bytes) => write!(f, "a transactional id of {bytes} bytes is too long"),
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 impl TransactionRecord {
     pub(super) fn new(transactional_id: TransactionalId, transaction: Option<Transaction>) -> Self {

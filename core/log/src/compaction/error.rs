@@ -1,23 +1,27 @@
 //! Why a pass of the cleaner ended early.
 
-use std::{fmt, io};
+use std::io;
 
 use ottla_wire::base::Offset;
 
 use crate::storage::{ErrorClass, ReplaceError, StorageError};
 
 /// Why a pass ended early. The replacements that it has already made remain valid.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, deleted, moved or closed, its cleanup policy changed, or retention
     /// deleted a segment in use.
+    #[error("the log changed while it was being compacted")]
     Stale,
     /// A file is corrupt, or cannot be read or written.
+    #[error("{0}")]
     Storage(StorageError),
     /// The key map cannot be allocated.
+    #[error("cannot allocate the key map: {0}; lower log.cleaner.dedupe.buffer.size")]
     KeyMap(io::Error),
     /// The transaction index lacks the transaction that the marker at this offset aborts. Its
     /// records would count as committed and supersede committed ones.
+    #[error("the transaction that is aborted at offset {0} is missing from the transaction index")]
     AbortNotIndexed(Offset),
 }
 
@@ -33,26 +37,6 @@ impl CleanError {
         }
     }
 }
-
-impl fmt::Display for CleanError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stale => f.write_str("the log changed while it was being compacted"),
-            Self::Storage(error) => error.fmt(f),
-            Self::KeyMap(error) => write!(
-                f,
-                "cannot allocate the key map: {error}; lower log.cleaner.dedupe.buffer.size"
-            ),
-            Self::AbortNotIndexed(marker) => write!(
-                f,
-                "the transaction that is aborted at offset {marker} is missing from the \
-                 transaction index"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for CleanError {}
 
 impl From<StorageError> for CleanError {
     fn from(error: StorageError) -> Self {

@@ -1,18 +1,19 @@
 //! The errors with which a partition rejects a request, and their Kafka error codes.
 
-use std::fmt;
-
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Retriable};
 
 /// Why a partition rejects a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionError {
     /// This broker does not host the partition.
+    #[error("this broker does not host the partition")]
     UnknownPartition,
     /// This broker does not host any partition of a topic with that id.
+    #[error("this broker does not host the topic id")]
     UnknownTopicId,
     /// Another broker leads the partition, or none does, or this one is still opening its log.
+    #[error("not the leader: broker {leader} leads in epoch {epoch}")]
     NotLeader {
         /// The last known leader; -1 if there is none.
         leader: BrokerId,
@@ -20,16 +21,19 @@ pub enum PartitionError {
         epoch: LeaderEpoch,
     },
     /// The client's leader epoch is older than the current one (KIP-320).
+    #[error("leader epoch is older than the current one, {current}")]
     FencedLeaderEpoch {
         /// The current leader epoch.
         current: LeaderEpoch,
     },
     /// The client knows a newer leader epoch than this broker (KIP-320).
+    #[error("leader epoch is newer than the one known here, {current}")]
     UnknownLeaderEpoch {
         /// This broker's current leader epoch.
         current: LeaderEpoch,
     },
     /// The offset is outside the log.
+    #[error("offset {requested} is out of range: the log start offset is {log_start}")]
     OffsetOutOfRange {
         /// The requested offset.
         requested: Offset,
@@ -37,6 +41,7 @@ pub enum PartitionError {
         log_start: Offset,
     },
     /// The records at the offset are corrupt on disk; later records can be read.
+    #[error("offsets {from} to {} are corrupt on disk: resume at {next}", .next.0 - 1)]
     Damaged {
         /// The first offset that cannot be read.
         from: Offset,
@@ -44,22 +49,31 @@ pub enum PartitionError {
         next: Offset,
     },
     /// The log directory of the partition is offline.
+    #[error("the log directory is offline")]
     StorageError,
     /// `acks` is not -1, 0 or 1.
+    #[error("acks must be -1, 0 or 1")]
     InvalidRequiredAcks,
     /// The ISR is too small to accept an append with acks=all.
+    #[error("too few in-sync replicas: the ISR is below min.insync.replicas")]
     NotEnoughReplicas,
     /// The records were written, but the ISR has since become too small.
+    #[error("records written, but the ISR is below min.insync.replicas")]
     NotEnoughReplicasAfterAppend,
     /// The records were not replicated in time.
+    #[error("timed out waiting for replication")]
     TimedOut,
     /// `cleanup.policy` does not allow deleting records.
+    #[error("cleanup.policy does not allow deleting records")]
     PolicyViolation,
     /// The operation is not allowed on an internal topic.
+    #[error("not allowed on an internal topic")]
     InternalTopic,
     /// The partition has too many pending requests.
+    #[error("too many pending requests for the partition")]
     Busy,
     /// The ACLs deny the operation on the topic.
+    #[error("access to the topic is denied")]
     NotAuthorized,
 }
 
@@ -106,42 +120,3 @@ impl PartitionError {
         }
     }
 }
-
-impl fmt::Display for PartitionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownPartition => f.write_str("this broker does not host the partition"),
-            Self::UnknownTopicId => f.write_str("this broker does not host the topic id"),
-            Self::NotLeader { leader, epoch } => {
-                write!(f, "not the leader: broker {leader} leads in epoch {epoch}")
-            }
-            Self::FencedLeaderEpoch { current } => {
-                write!(f, "leader epoch is older than the current one, {current}")
-            }
-            Self::UnknownLeaderEpoch { current } => {
-                write!(f, "leader epoch is newer than the one known here, {current}")
-            }
-            Self::OffsetOutOfRange { requested, log_start } => {
-                write!(f, "offset {requested} is out of range: the log start offset is {log_start}")
-            }
-            Self::Damaged { from, next } => {
-                write!(f, "offsets {from} to {} are corrupt on disk: resume at {next}", next.0 - 1)
-            }
-            Self::StorageError => f.write_str("the log directory is offline"),
-            Self::InvalidRequiredAcks => f.write_str("acks must be -1, 0 or 1"),
-            Self::NotEnoughReplicas => {
-                f.write_str("too few in-sync replicas: the ISR is below min.insync.replicas")
-            }
-            Self::NotEnoughReplicasAfterAppend => {
-                f.write_str("records written, but the ISR is below min.insync.replicas")
-            }
-            Self::TimedOut => f.write_str("timed out waiting for replication"),
-            Self::PolicyViolation => f.write_str("cleanup.policy does not allow deleting records"),
-            Self::InternalTopic => f.write_str("not allowed on an internal topic"),
-            Self::NotAuthorized => f.write_str("access to the topic is denied"),
-            Self::Busy => f.write_str("too many pending requests for the partition"),
-        }
-    }
-}
-
-impl std::error::Error for PartitionError {}

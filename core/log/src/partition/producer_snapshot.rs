@@ -16,8 +16,6 @@
 //! written. A producer of old timestamps first gets an entry without a batch, with the time of its
 //! last such write.
 
-use std::fmt;
-
 use bytes::{Buf, BufMut};
 use ottla_wire::base::{Offset, ProducerEpoch, ProducerId};
 
@@ -34,9 +32,10 @@ const CRC_START: usize = 6;
 const RECENT_PRODUCERS: usize = 10_000;
 
 /// Why a snapshot file cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The file is too short or too long.
+    #[error("snapshot has {found} bytes instead of {expected}")]
     Length {
         /// The size according to the header, in bytes.
         expected: u64,
@@ -44,8 +43,10 @@ pub enum SnapshotError {
         found: u64,
     },
     /// The version is unknown.
+    #[error("unknown snapshot version {0}")]
     Version(i16),
     /// The contents do not match their checksum.
+    #[error("snapshot is corrupt: crc {stored} stored, {computed} computed")]
     Crc {
         /// The CRC stored in the file.
         stored: u32,
@@ -53,22 +54,6 @@ pub enum SnapshotError {
         computed: u32,
     },
 }
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Length { expected, found } => {
-                write!(f, "snapshot has {found} bytes instead of {expected}")
-            }
-            Self::Version(version) => write!(f, "unknown snapshot version {version}"),
-            Self::Crc { stored, computed } => {
-                write!(f, "snapshot is corrupt: crc {stored} stored, {computed} computed")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 /// Encodes `states` as a snapshot file.
 #[must_use]

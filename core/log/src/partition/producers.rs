@@ -10,7 +10,6 @@
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry as MapEntry;
-use std::fmt;
 
 use ottla_wire::base::{Bug, HashMap, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::Marker;
@@ -297,9 +296,13 @@ pub(crate) enum SequenceVerdict {
 }
 
 /// Why the producer state does not allow a batch or a marker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SequenceError {
     /// The batch's sequence does not follow the producer's last batch.
+    #[error(
+        "out of order sequence number for producer {producer_id}: {incoming} (incoming), \
+         {last_sequence} (current end)"
+    )]
     OutOfOrder {
         /// The producer id.
         producer_id: ProducerId,
@@ -309,6 +312,7 @@ pub enum SequenceError {
         incoming: i32,
     },
     /// The producer was fenced by a newer epoch.
+    #[error("epoch {incoming} of producer {producer_id} is fenced: it has reached {current}")]
     InvalidProducerEpoch {
         /// The producer id.
         producer_id: ProducerId,
@@ -318,17 +322,20 @@ pub enum SequenceError {
         incoming: ProducerEpoch,
     },
     /// The batch is not transactional, but its producer has an open transaction.
+    #[error("producer {producer_id} has an open transaction, but the batch is in none")]
     OpenTransaction {
         /// The producer id.
         producer_id: ProducerId,
     },
     /// The producer has an open transaction of an earlier epoch, whose marker was lost. That one
     /// must end first, or it would share the outcome of the later one.
+    #[error("an earlier transaction of producer {producer_id} has no marker yet")]
     EarlierTransactionOpen {
         /// The producer id.
         producer_id: ProducerId,
     },
     /// The marker is from a coordinator that has been replaced.
+    #[error("coordinator epoch {incoming} is below the last seen, {current}")]
     CoordinatorFenced {
         /// The coordinator epoch of the producer's last marker.
         current: i32,
@@ -336,41 +343,9 @@ pub enum SequenceError {
         incoming: i32,
     },
     /// The partition has its maximum number of open transactions.
+    #[error("the partition has too many open transactions")]
     TooManyTransactions,
 }
-
-impl fmt::Display for SequenceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::OutOfOrder { producer_id, last_sequence, incoming } => write!(
-                f,
-                "out of order sequence number for producer {producer_id}: {incoming} (incoming), \
-                 {last_sequence} (current end)"
-            ),
-            Self::InvalidProducerEpoch { producer_id, current, incoming } => write!(
-                f,
-                "epoch {incoming} of producer {producer_id} is fenced: it has reached {current}"
-            ),
-            Self::OpenTransaction { producer_id } => {
-                write!(
-                    f,
-                    "producer {producer_id} has an open transaction, but the batch is in none"
-                )
-            }
-            Self::EarlierTransactionOpen { producer_id } => {
-                write!(f, "an earlier transaction of producer {producer_id} has no marker yet")
-            }
-            Self::CoordinatorFenced { current, incoming } => {
-                write!(f, "coordinator epoch {incoming} is below the last seen, {current}")
-            }
-            Self::TooManyTransactions => {
-                f.write_str("the partition has too many open transactions")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SequenceError {}
 
 /// The previous state of producers that a pending write adds or moves to a new epoch, for rollback.
 #[derive(Debug, Default)]

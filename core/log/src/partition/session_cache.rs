@@ -1,7 +1,5 @@
 //! The broker's cache of incremental fetch sessions, and its eviction policy (KIP-227).
 
-use std::fmt;
-
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::HashMap;
 
@@ -37,13 +35,16 @@ pub enum SessionKind {
 }
 
 /// Why a request cannot use the session it names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// The session does not exist: it was evicted, or the broker restarted.
+    #[error("fetch session not found")]
     NotFound,
     /// The epoch is unexpected: a request was lost or duplicated.
+    #[error("invalid fetch session epoch")]
     InvalidEpoch,
     /// The session identifies topics by id and the request by name, or vice versa.
+    #[error("fetch session mixes topic ids and topic names")]
     TopicId,
 }
 
@@ -58,18 +59,6 @@ impl SessionError {
         }
     }
 }
-
-impl fmt::Display for SessionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotFound => "fetch session not found",
-            Self::InvalidEpoch => "invalid fetch session epoch",
-            Self::TopicId => "fetch session mixes topic ids and topic names",
-        })
-    }
-}
-
-impl std::error::Error for SessionError {}
 
 /// The session fields of a fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]

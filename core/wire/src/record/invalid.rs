@@ -1,7 +1,5 @@
 //! The reasons for rejecting produced records, and their Kafka error codes.
 
-use std::fmt;
-
 use kafka_protocol::error::ResponseError;
 
 use super::{DELIVER_AT_HEADER, EXPECTED_OFFSET_HEADER, RecordError};
@@ -163,19 +161,25 @@ impl FaultyRecords {
 }
 
 /// Why a produced batch is rejected as a whole.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecords {
     /// There is no complete batch.
+    #[error("no record batch")]
     NoBatch,
     /// More than one batch for a partition.
+    #[error("more than one record batch for a partition")]
     ManyBatches,
     /// A message format other than 2.
+    #[error("message format {0} is not accepted")]
     Magic(i8),
     /// The batch is malformed or fails its checksum.
+    #[error("corrupt batch: {0}")]
     Corrupt(RecordError),
     /// The base offset is not 0, as it must be from a client; the leader assigns the real one.
+    #[error("base offset is {0} instead of 0")]
     BaseOffset(Offset),
     /// The batch is larger than `max.message.bytes`.
+    #[error("batch of {size} bytes is larger than the {limit} allowed")]
     TooLarge {
         /// The batch size in bytes.
         size: usize,
@@ -183,6 +187,7 @@ pub enum InvalidRecords {
         limit: usize,
     },
     /// The last offset delta is negative, the record count is not positive, or the two disagree.
+    #[error("last offset delta {last_offset_delta} does not match {count} records")]
     OffsetRange {
         /// The last offset delta.
         last_offset_delta: i32,
@@ -190,16 +195,22 @@ pub enum InvalidRecords {
         count: i32,
     },
     /// A client sent control records, which only the broker may write.
+    #[error("clients may not write control records")]
     ControlBatch,
     /// A producer id without a sequence number.
+    #[error("invalid sequence number {0} in a batch with a producer id")]
     Sequence(i32),
     /// The records cannot be parsed.
+    #[error("unreadable records: {0}")]
     Unreadable(RecordError),
     /// The records cannot be decompressed.
+    #[error("unreadable compressed records: {0}")]
     Compressed(RecordError),
     /// Zstandard needs Produce version 7 (KIP-110).
+    #[error("zstd requires produce request version 7 or later")]
     ZstdTooEarly,
     /// Some records are invalid, so the whole batch is rejected; the list is never empty.
+    #[error("{} records are invalid", .0.total)]
     Records(FaultyRecords),
 }
 
@@ -264,31 +275,3 @@ impl InvalidRecords {
         Some(format!("record {}: {}{more}", first.batch_index(), first.message(partition)))
     }
 }
-
-impl fmt::Display for InvalidRecords {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoBatch => f.write_str("no record batch"),
-            Self::ManyBatches => f.write_str("more than one record batch for a partition"),
-            Self::Magic(magic) => write!(f, "message format {magic} is not accepted"),
-            Self::Corrupt(error) => write!(f, "corrupt batch: {error}"),
-            Self::BaseOffset(offset) => write!(f, "base offset is {offset} instead of 0"),
-            Self::TooLarge { size, limit } => {
-                write!(f, "batch of {size} bytes is larger than the {limit} allowed")
-            }
-            Self::OffsetRange { last_offset_delta, count } => {
-                write!(f, "last offset delta {last_offset_delta} does not match {count} records")
-            }
-            Self::ControlBatch => f.write_str("clients may not write control records"),
-            Self::Sequence(sequence) => {
-                write!(f, "invalid sequence number {sequence} in a batch with a producer id")
-            }
-            Self::Unreadable(error) => write!(f, "unreadable records: {error}"),
-            Self::Compressed(error) => write!(f, "unreadable compressed records: {error}"),
-            Self::ZstdTooEarly => f.write_str("zstd requires produce request version 7 or later"),
-            Self::Records(records) => write!(f, "{} records are invalid", records.total),
-        }
-    }
-}
-
-impl std::error::Error for InvalidRecords {}

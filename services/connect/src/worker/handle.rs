@@ -27,33 +27,22 @@ const MAX_CALL_THREADS: usize = 8;
 pub(super) type Reply<T> = Result<T, WorkerError>;
 
 /// Why a call of a [`Worker`] failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkerError {
     /// No connector has this name.
+    #[error("connector {0} does not exist")]
     NotFound(String),
     /// A connector has this name already.
+    #[error("connector {0} already exists")]
     Exists(String),
     /// These settings cannot be used. Nothing was changed.
+    #[error("{}", Vec::from_iter(.0.iter().map(Problem::to_string)).join("\n"))]
     Invalid(Vec<Problem>),
     /// The call was refused or, if the error is retriable, got no answer.
+    #[error("{0}")]
     Failed(Error),
 }
-
-impl fmt::Display for WorkerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotFound(name) => write!(f, "connector {name} does not exist"),
-            Self::Exists(name) => write!(f, "connector {name} already exists"),
-            Self::Invalid(all) => {
-                f.write_str(&Vec::from_iter(all.iter().map(Problem::to_string)).join("\n"))
-            }
-            Self::Failed(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for WorkerError {}
 
 impl From<Error> for WorkerError {
     fn from(error: Error) -> Self {

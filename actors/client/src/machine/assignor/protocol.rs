@@ -4,7 +4,6 @@
 //! versions too; missing fields take their defaults.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ottla_wire::base::fields::FieldError;
@@ -19,24 +18,15 @@ use super::{Assignor, Member, MemberAssignment};
 pub const PROTOCOL_TYPE: &str = "consumer";
 
 /// Why another member's subscription or assignment cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// A version below 0.
+    #[error("invalid consumer protocol version {0}")]
     Version(i16),
     /// The bytes are not a subscription or an assignment.
+    #[error("malformed consumer protocol data")]
     Malformed,
 }
-
-impl fmt::Display for ProtocolError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => write!(f, "invalid consumer protocol version {version}"),
-            Self::Malformed => f.write_str("malformed consumer protocol data"),
-        }
-    }
-}
-
-impl std::error::Error for ProtocolError {}
 
 impl From<FieldError> for ProtocolError {
     fn from(_: FieldError) -> Self {

@@ -1,7 +1,5 @@
 //! Fetch settings of the consumer.
 
-use std::fmt;
-
 /// Where to start in a partition that has no position, or whose position is out of range
 /// (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,16 +16,9 @@ pub enum ResetPolicy {
 }
 
 /// An invalid value for `auto.offset.reset`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("must be earliest, latest, none or by_duration:PnDTnHnMn.nS")]
 pub struct UnknownReset;
-
-impl fmt::Display for UnknownReset {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("must be earliest, latest, none or by_duration:PnDTnHnMn.nS")
-    }
-}
-
-impl std::error::Error for UnknownReset {}
 
 impl ResetPolicy {
     /// Parses a value of `auto.offset.reset`.

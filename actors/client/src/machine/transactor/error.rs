@@ -7,21 +7,27 @@ use crate::machine::accumulator::ProduceError;
 
 /// Why a call of a transactional producer failed. The variant says what became of the transaction
 /// and what to do next.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
     /// The transaction will never be committed. Abort it, then begin another.
+    #[error("the transaction cannot be committed: {0}")]
     Abortable(TransactionCause),
     /// The transaction will never be committed, and the producer cannot be used again.
+    #[error("the transactional producer has failed: {0}")]
     Fatal(TransactionCause),
     /// The commit has not completed in time, and continues. Call `commit` again for its outcome.
+    #[error("the commit has not completed yet: {0}")]
     CommitPending(TransactionCause),
     /// The transaction may or may not be committed, and the producer cannot be used again. Once a
     /// new producer with the same id has started, the log and the committed offsets show which.
+    #[error("the outcome of the commit is unknown: {0}")]
     CommitUnknown(TransactionCause),
     /// Starting, beginning or aborting has not completed in time. The call may be repeated.
+    #[error("no result from the transaction coordinator in max.block.ms: {0}")]
     TimedOut(TransactionCause),
     /// The call is not allowed now, for the given reason. It has changed nothing.
+    #[error("{0}")]
     InvalidState(&'static str),
 }
 
@@ -77,25 +83,6 @@ impl TransactionError {
         }
     }
 }
-
-impl fmt::Display for TransactionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Abortable(cause) => write!(f, "the transaction cannot be committed: {cause}"),
-            Self::Fatal(cause) => write!(f, "the transactional producer has failed: {cause}"),
-            Self::CommitPending(cause) => write!(f, "the commit has not completed yet: {cause}"),
-            Self::CommitUnknown(cause) => {
-                write!(f, "the outcome of the commit is unknown: {cause}")
-            }
-            Self::TimedOut(cause) => {
-                write!(f, "no result from the transaction coordinator in max.block.ms: {cause}")
-            }
-            Self::InvalidState(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for TransactionError {}
 
 impl fmt::Display for TransactionCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,7 +6,6 @@
 mod decode;
 mod encode;
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -129,33 +128,24 @@ impl MemberMetadata {
 }
 
 /// Why a record of `__consumer_offsets` cannot be read or written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The record ends in the middle of a field.
+    #[error("record of the offsets topic is truncated")]
     Truncated,
     /// A length or count is invalid.
+    #[error("invalid length {0}")]
     BadLength(i64),
     /// A string is not valid UTF-8.
+    #[error("string is not valid utf-8")]
     NotUtf8,
     /// The value has an unknown version.
+    #[error("unknown value version {0}")]
     UnknownVersion(i16),
     /// A string is too long for the format.
+    #[error("string of {0} bytes is too long to store")]
     TooLong(usize),
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("record of the offsets topic is truncated"),
-            Self::BadLength(length) => write!(f, "invalid length {length}"),
-            Self::NotUtf8 => f.write_str("string is not valid utf-8"),
-            Self::UnknownVersion(version) => write!(f, "unknown value version {version}"),
-            Self::TooLong(length) => write!(f, "string of {length} bytes is too long to store"),
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 impl From<FieldError> for RecordError {
     fn from(error: FieldError) -> Self {

@@ -15,9 +15,9 @@
 //! A [`ReplaceJob`] does steps 2 to 5 on a thread that may block. Meanwhile the log takes appends
 //! and serves the offsets above the range. It refuses anything else with a transient error.
 
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use ottla_wire::base::{Offset, Retriable, Tick, TopicPartition, may_block};
 
@@ -29,24 +29,15 @@ use crate::storage::shortage::is_out_of_descriptors;
 use crate::storage::{Expired, LogDir, StorageError};
 
 /// Why segments were not replaced.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
     /// The log has changed since the snapshot, or is no longer open. Nothing was replaced.
+    #[error("the log has changed since its segments were read")]
     Stale,
     /// A file operation failed. The log is unchanged, unless its directory is now offline.
+    #[error("{0}")]
     Storage(StorageError),
 }
-
-impl fmt::Display for ReplaceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Stale => f.write_str("the log has changed since its segments were read"),
-            Self::Storage(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ReplaceError {}
 
 impl From<StorageError> for ReplaceError {
     fn from(error: StorageError) -> Self {
