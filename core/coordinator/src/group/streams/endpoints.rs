@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
-use ottla_wire::messages::field::Field;
+use ottla_wire::messages::field::{Field, Version};
 use ottla_wire::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, TaskIds, TopicPartition,
 };
@@ -38,7 +38,7 @@ impl Endpoints {
         }
         let table: Vec<_> = by_address.into_values().collect();
         let mut hasher = DefaultHasher::new();
-        Field::write(&table, &mut |bytes| hasher.write(bytes), 0);
+        Field::write(&table, &mut |bytes| hasher.write(bytes), Version::flexible(0));
         let epoch = if table.is_empty() { 0 } else { ((hasher.finish() >> 33) as i32).max(1) };
         Self { epoch, table }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::Tick;
-use ottla_wire::messages::field::Field;
+use ottla_wire::messages::field::{Field, Version};
 use ottla_wire::messages::streams_group_heartbeat_request::Topology;
 use ottla_wire::messages::streams_group_heartbeat_response::Status;
 use ottla_wire::messages::{
@@ -71,7 +71,10 @@ fn invalid(message: impl Into<String>) -> Rejection {
 /// Makes the checks that need no group, and returns the request's size in bytes.
 fn check_request(request: &Request) -> Result<usize, Rejection> {
     let (mut size, mut longest) = (0, 0);
-    request.write(&mut |field| (size, longest) = (size + field.len(), field.len().max(longest)), 0);
+    request.write(
+        &mut |field| (size, longest) = (size + field.len(), field.len().max(longest)),
+        Version::flexible(0),
+    );
     let joins = request.member_epoch == 0;
     let owned = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
         .map(|list| list.as_ref().map(Vec::len));
