@@ -27,7 +27,7 @@ pub fn to_json(schema: &Schema, version: i16, bytes: &mut &[u8]) -> Result<Strin
     let mut fields = fields::Reader::classic(bytes);
     fields.set_flexible(version >= schema.flexible);
     let mut out = String::new();
-    let mut reader = Reader { fields, version, schema };
+    let mut reader = Reader { fields, version, embedded: schema.embedded };
     reader.value(schema.kind, false, &mut out)?;
     *bytes = reader.fields.rest();
     Ok(out)
@@ -43,7 +43,7 @@ pub(super) fn take_version(bytes: &mut &[u8]) -> Result<i16, Malformed> {
 struct Reader<'a> {
     fields: fields::Reader<'a, Malformed>,
     version: i16,
-    schema: &'a Schema,
+    embedded: &'static [(&'static str, Schema)],
 }
 
 impl Reader<'_> {
@@ -77,7 +77,7 @@ impl Reader<'_> {
                 let mut inner = Reader {
                     fields: fields::Reader::new(section.rest()),
                     version,
-                    schema: self.schema,
+                    embedded: self.embedded,
                 };
                 found.insert(tag, inner.field(field)?);
             }
@@ -88,7 +88,7 @@ impl Reader<'_> {
 
     fn field(&mut self, field: &FieldSchema) -> Result<String, Malformed> {
         let mut out = String::new();
-        match self.schema.embedded.iter().find(|(name, _)| *name == field.name) {
+        match self.embedded.iter().find(|(name, _)| *name == field.name) {
             Some((_, schema)) => {
                 let length = self.fields.length()?.ok_or(Malformed)?;
                 nested(schema, self.fields.take(length)?, &mut out);

@@ -142,7 +142,7 @@ impl Address {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, FieldError> {
-        let mut fields = Reader::new(bytes);
+        let mut fields = Reader::<FieldError>::new(bytes);
         Ok(Self { host: fields.string()?, port: fields.u16()? })
     }
 }
