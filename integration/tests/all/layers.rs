@@ -46,7 +46,7 @@ const CRATES: [&str; 29] = [
 const FOLDERS: [&str; 9] =
     ["config", "core", "actors", "services", "benches", "sim", "tools", "src", "integration"];
 
-/// The crates with a stable API.
+/// The crates of which our others use only the stable API.
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.

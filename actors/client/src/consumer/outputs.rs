@@ -12,9 +12,9 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
-use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::{monotonic_ms, tell};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
+pub(crate) use ottla_wire::codec::text;
 
 use super::commit::{self, Offsets};
 use super::messages::{Answered, Completion};
@@ -69,7 +69,7 @@ impl ConsumerActor {
     ) {
         // A weak address, so that in-flight requests do not keep a dropped consumer alive.
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address().downgrade());
-        actix_rt::spawn(async move {
+        ottla_runtime::spawn(async move {
             let response = request(cluster).await;
             if let Some(actor) = actor.upgrade() {
                 tell(&actor, Answered(response));
@@ -186,8 +186,4 @@ pub(crate) fn list_offsets(
         .with_replica_id((-1).into())
         .with_isolation_level(isolation.code())
         .with_topics(topics.collect())
-}
-
-pub(crate) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }

@@ -1,12 +1,12 @@
 //! Key stores and trust stores. The format is recognised by content, because `keytool` writes
 //! PKCS#12 even into a file named `.jks`, and Kafka then reads it as type JKS.
 
+#[cfg(feature = "pkcs12")]
 mod encryption;
 mod jks;
 pub(crate) mod pem;
+#[cfg(feature = "pkcs12")]
 mod pkcs12;
-
-use std::fmt;
 
 use crate::certificate::Certificate;
 
@@ -23,30 +23,21 @@ pub struct Passwords<'a> {
 }
 
 /// Why a store cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The store's password is wrong or missing.
+    #[error("the store's password is wrong or missing")]
     StorePassword,
     /// A private key's password is wrong or missing.
+    #[error("the private key's password is wrong or missing")]
     KeyPassword,
     /// The contents are cut short or are not a store.
+    #[error("it is not a complete JKS, PKCS12 or PEM store")]
     Malformed,
     /// The store uses a format or cipher that Ottla lacks; says which, and what to do.
+    #[error("{0}")]
     Unsupported(String),
 }
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::StorePassword => "the store's password is wrong or missing",
-            Self::KeyPassword => "the private key's password is wrong or missing",
-            Self::Malformed => "it is not a complete JKS, PKCS12 or PEM store",
-            Self::Unsupported(reason) => reason,
-        })
-    }
-}
-
-impl std::error::Error for StoreError {}
 
 /// The decrypted contents of a store.
 #[derive(Default)]
@@ -82,7 +73,10 @@ impl Store {
         let mut store = Self::default();
         match store.add_certificate(bytes, true) {
             Ok(()) => Ok(store),
+            #[cfg(feature = "pkcs12")]
             Err(_) => pkcs12::read(bytes, passwords),
+            #[cfg(not(feature = "pkcs12"))]
+            Err(_) => Err(needs_pkcs12("a PKCS12 store")),
         }
     }
 
@@ -94,6 +88,11 @@ impl Store {
         self.certificates.push(certificate);
         Ok(())
     }
+}
+
+#[cfg(not(feature = "pkcs12"))]
+fn needs_pkcs12(what: &str) -> StoreError {
+    StoreError::Unsupported(format!("{what} needs the cargo feature `pkcs12` of ottla-client"))
 }
 
 #[cfg(test)]

@@ -1,23 +1,11 @@
-//! The records of `__consumer_offsets`, in Kafka's layouts.
+//! The records of offsets and classic groups in `__consumer_offsets`.
 //!
-//! ```text
-//! key    offset commit:  i16 version 0|1, group, topic, partition i32
-//!        group metadata: i16 version 2, group
-//! value  OffsetCommitValue  v0–v4: i16 version, offset, leader epoch (3+), metadata,
-//!                                  commit timestamp, expire timestamp (1 only); 4+ is flexible
-//!        GroupMetadataValue v0–v4: i16 version, protocol type, generation, protocol, leader,
-//!                                  state timestamp (2+), members; 4+ is flexible
-//! no value: a tombstone
-//! ```
-//!
-//! Before the flexible versions, strings have an i16 length and bytes an i32 length. The versions
-//! written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets, or version 1
-//! if the request set its own retention time, and version 3 for groups.
+//! The versions written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets,
+//! or version 1 if the request set its own retention time, and version 3 for groups.
 
 mod decode;
 mod encode;
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -140,33 +128,24 @@ impl MemberMetadata {
 }
 
 /// Why a record of `__consumer_offsets` cannot be read or written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The record ends in the middle of a field.
+    #[error("record of the offsets topic is truncated")]
     Truncated,
     /// A length or count is invalid.
+    #[error("invalid length {0}")]
     BadLength(i64),
     /// A string is not valid UTF-8.
+    #[error("string is not valid utf-8")]
     NotUtf8,
     /// The value has an unknown version.
+    #[error("unknown value version {0}")]
     UnknownVersion(i16),
     /// A string is too long for the format.
+    #[error("string of {0} bytes is too long to store")]
     TooLong(usize),
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("record of the offsets topic is truncated"),
-            Self::BadLength(length) => write!(f, "invalid length {length}"),
-            Self::NotUtf8 => f.write_str("string is not valid utf-8"),
-            Self::UnknownVersion(version) => write!(f, "unknown value version {version}"),
-            Self::TooLong(length) => write!(f, "string of {length} bytes is too long to store"),
-        }
-    }
-}
-
-impl std::error::Error for RecordError {}
 
 impl From<FieldError> for RecordError {
     fn from(error: FieldError) -> Self {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::Tick;
-use ottla_wire::messages::field::Field;
+use ottla_wire::messages::field::{Field, Version};
 use ottla_wire::messages::streams_group_heartbeat_request::Topology;
 use ottla_wire::messages::streams_group_heartbeat_response::Status;
 use ottla_wire::messages::{
@@ -12,11 +12,12 @@ use ottla_wire::messages::{
 };
 
 use super::endpoints::Endpoints;
-use super::kind::{Streams, TOPOLOGY, sorted};
+use super::kind::{Streams, sorted};
 use super::layout::Condition;
-use super::records::{self, Details, detached};
+use super::records::{Details, detached};
 use super::tasks::{self, Task};
 use super::topology;
+use crate::group::layouts::TOPOLOGY_KEY;
 use crate::group::modern::{
     Context, Entry, Group, Heartbeat, MAX_STRING_BYTES, Member, Outcome, Rejection,
 };
@@ -70,7 +71,10 @@ fn invalid(message: impl Into<String>) -> Rejection {
 /// Makes the checks that need no group, and returns the request's size in bytes.
 fn check_request(request: &Request) -> Result<usize, Rejection> {
     let (mut size, mut longest) = (0, 0);
-    request.write(&mut |field| (size, longest) = (size + field.len(), field.len().max(longest)), 0);
+    request.write(
+        &mut |field| (size, longest) = (size + field.len(), field.len().max(longest)),
+        Version::flexible(0),
+    );
     let joins = request.member_epoch == 0;
     let owned = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
         .map(|list| list.as_ref().map(Vec::len));
@@ -144,7 +148,7 @@ fn admit(
     let was_empty = group.members.is_empty();
     group.admit(cx, beat, |details| update(details, request))?;
     if let Some(topology) = topology {
-        group.store(cx, TOPOLOGY, None, |out| records::write(&topology, out));
+        group.store(cx, TOPOLOGY_KEY, None, &topology);
         group.kind.set_topology(Some(topology));
         group.invalidate();
     }
