@@ -364,10 +364,10 @@ fn apply_plan(
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     // Opening the logs removes the signs of these losses, perhaps before they are reported.
     for dir in dirs.iter() {
-        if !plan.recreate.is_empty() {
-            dir.revoke_incarnation()?;
-        } else if dir.may_have_lost_writes() {
+        if plan.recreate.is_empty() {
             dir.record_lost_writes()?;
+        } else {
+            dir.revoke_incarnation()?;
         }
     }
     let notes = notes(disk, seen, dirs);

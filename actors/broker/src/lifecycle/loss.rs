@@ -1,11 +1,12 @@
-//! Judges the condition of a starting broker's logs. The registration reports it, so that no
-//! follower copies a replica that has fewer records than it acknowledged.
+//! Gathers the evidence about a starting broker's logs, which [`ottla_log::storage::Trust`] judges.
+//! The registration reports the result, so that no follower copies a replica that has fewer records
+//! than it acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures_util::future::{Either, join_all};
-use ottla_log::storage::{Continuity, Incarnation, LogDir};
+use futures_util::future::join_all;
+use ottla_log::storage::{Incarnation, LogDir, ReplicaEvidence, ReplicaHistory, RunState};
 use ottla_metadata::{
     BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel, PartitionImage,
 };
@@ -24,14 +25,12 @@ const RUNNING_WITHIN_MS: i64 = 500;
 #[derive(Clone, Copy, Debug)]
 struct DirEvidence {
     was_clean: bool,
-    lost_writes: bool,
     incarnation: Option<Incarnation>,
 }
 
 impl DirEvidence {
     fn of(dir: &LogDir) -> Self {
-        let incarnation = dir.previous_incarnation();
-        Self { was_clean: dir.was_clean(), lost_writes: dir.may_have_lost_writes(), incarnation }
+        Self { was_clean: dir.was_clean(), incarnation: dir.trust().incarnation }
     }
 
     /// Whether the directory missed the end of the run that the cluster knows as `registered`.
@@ -42,20 +41,10 @@ impl DirEvidence {
             return has_registered_since(registered, remembered);
         }
         self.incarnation.is_none_or(|last| {
+            let has_stopped = last.state == RunState::Stopped || self.was_clean;
             last.id != registered.incarnation_id
-                || registered.in_controlled_shutdown && !last.has_stopped && !self.was_clean
+                || registered.in_controlled_shutdown && !has_stopped
         })
-    }
-
-    fn condition(self, is_outdated: bool) -> LogCondition {
-        let may_be_copy =
-            self.incarnation.is_some_and(|it| it.continuity == Continuity::MaybeCopied);
-        match (is_outdated || self.lost_writes, self.was_clean) {
-            (true, _) if is_outdated || may_be_copy => LogCondition::Restored,
-            (true, _) => LogCondition::Incomplete,
-            (false, false) => LogCondition::Crashed,
-            (false, true) => LogCondition::Intact,
-        }
     }
 }
 
@@ -74,7 +63,7 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
         && image.broker(node.broker_id).is_none_or(|it| it.is_placeholder());
     // Kafka's ISR is all that is known about the run before a takeover.
     let previous = if is_takeover { Arc::clone(&image) } else { previous };
-    let dirs = dir_conditions(node, &image, &previous);
+    let outdated = &outdated_dirs(node, &image, &previous);
     let mut has_lost_dirs = node.lost_dirs.is_fresh_start || !node.lost_dirs.ids.is_empty();
     let (mut judged, mut sole_replicas) = (Vec::new(), Vec::new());
     for topic in image.topics() {
@@ -86,16 +75,13 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
             if state.replicas.len() == 1 && assigned.is_some() {
                 sole_replicas.push(partition.clone());
             }
-            judged.push(match is_takeover {
-                true => Either::Left(kafka_log_condition(node, partition, state)),
-                false => Either::Right(log_condition(node, &dirs, partition, assigned)),
+            judged.push(async move {
+                let condition = log_condition(node, &partition, state, outdated, is_takeover).await;
+                (partition, condition)
             });
         }
     }
-    let others = match has_lost_dirs {
-        true => LogCondition::Lost,
-        false => dirs.values().copied().max().unwrap_or_default(),
-    };
+    let others = if has_lost_dirs { LogCondition::Lost } else { worst_condition(node, outdated) };
     let judged = join_all(judged).await.into_iter();
     let logs: BTreeMap<_, _> = judged.map(|(log, found)| (log, found.unwrap_or(others))).collect();
     if has_lost_dirs {
@@ -113,12 +99,18 @@ pub(super) async fn assess_standalone(node: &Node) -> LossReport {
         // Applying the metadata opens the logs.
         node.controller.request(BrokerRequest::CatchUp).await;
     }
-    let dirs = node.storage.dirs().iter();
-    let worst = dirs.map(|dir| DirEvidence::of(dir.log_dir()).condition(false)).max();
-    LossReport {
-        pending: unreported_pending(node),
-        ..LossReport::uniform(worst.unwrap_or_default())
-    }
+    let worst = worst_condition(node, &BTreeSet::new());
+    LossReport { pending: unreported_pending(node), ..LossReport::uniform(worst) }
+}
+
+/// The condition of an undamaged log in the worst of the directories.
+fn worst_condition(node: &Node, outdated: &BTreeSet<Uuid>) -> LogCondition {
+    let conditions = node.storage.dirs().iter().map(|dir| {
+        let is_outdated = outdated.contains(&dir.id());
+        let history = ReplicaHistory::Own { is_outdated, is_fresh_start: false };
+        dir.log_dir().trust().replica_condition(ReplicaEvidence { history, lacks_records: false })
+    });
+    conditions.max().unwrap_or_default()
 }
 
 fn unreported_pending(node: &Node) -> BTreeSet<TopicPartition> {
@@ -135,14 +127,10 @@ async fn running_nodes(node: &Node) -> Vec<BrokerId> {
     heard.map(|node| node.id).collect()
 }
 
-/// The condition of the logs that each directory holds, by directory id.
-fn dir_conditions(
-    node: &Node,
-    image: &MetadataImage,
-    previous: &MetadataImage,
-) -> BTreeMap<Uuid, LogCondition> {
+/// The ids of the directories that missed the end of the broker's last registered run.
+fn outdated_dirs(node: &Node, image: &MetadataImage, previous: &MetadataImage) -> BTreeSet<Uuid> {
     let remembered = previous.broker(node.broker_id).map(|it| &**it);
-    let mut conditions = BTreeMap::new();
+    let mut outdated = BTreeSet::new();
     for dir in node.storage.dirs() {
         let (evidence, registered) = (DirEvidence::of(dir.log_dir()), image.broker(node.broker_id));
         let is_outdated = registered.is_some_and(|it| evidence.is_outdated(it, remembered));
@@ -158,64 +146,45 @@ fn dir_conditions(
                  partitions without another replica stay as in the copy"
             );
         }
-        conditions.insert(dir.id(), evidence.condition(is_outdated));
+        outdated.extend(is_outdated.then(|| dir.id()));
     }
-    conditions
+    outdated
 }
 
-/// The condition of one log, which the metadata places in the directory `assigned`; `None` if it is
-/// neither on disk nor known to have been.
+/// The condition of one log; `None` if it is neither on disk nor known to have been.
 async fn log_condition(
     node: &Node,
-    dirs: &BTreeMap<Uuid, LogCondition>,
-    partition: TopicPartition,
-    assigned: Option<Uuid>,
-) -> (TopicPartition, Option<LogCondition>) {
-    let Some(dir) = node.storage.dir_at_startup(&partition) else {
-        return (partition, assigned.map(|id| missing_log_condition(node, id)));
+    partition: &TopicPartition,
+    state: &PartitionImage,
+    outdated: &BTreeSet<Uuid>,
+    is_takeover: bool,
+) -> Option<LogCondition> {
+    let dir = node.storage.dir_at_startup(partition).map(|dir| dir.log_dir());
+    if is_takeover && !dir.is_some_and(|dir| dir.is_from_kafka(partition)) {
+        return Some(LogCondition::Lost);
+    }
+    let Some(dir) = dir else {
+        let assigned = state.directory_of(node.broker_id);
+        return (!assigned.is_nil()).then(|| missing_log_condition(node, assigned));
     };
-    if Bug::BootIdTrusted.is_planted() && !dir.log_dir().lost_power() {
-        return (partition, Some(LogCondition::Intact));
+    if Bug::BootIdTrusted.is_planted() && !dir.lost_power() {
+        return Some(LogCondition::Intact);
     }
-    let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
-    if condition >= LogCondition::Incomplete && node.lost_dirs.is_fresh_start {
-        // An earlier start on the new disk created this log but did not get to register.
-        condition = LogCondition::Lost;
-    }
-    if lacks_records(node, dir.log_dir(), &partition).await {
-        condition = condition.max(LogCondition::Incomplete);
-    }
-    (partition, Some(condition))
+    let history = if is_takeover {
+        let mut others = state.replicas.iter().filter(|id| **id != node.broker_id);
+        ReplicaHistory::Kafka { was_alone_in_isr: others.all(|id| state.is_stale_from_kafka(*id)) }
+    } else {
+        let is_outdated = outdated.contains(&dir.meta().directory_id);
+        ReplicaHistory::Own { is_outdated, is_fresh_start: node.lost_dirs.is_fresh_start }
+    };
+    let lacks_records = lacks_records(node, dir, partition).await;
+    Some(dir.trust().replica_condition(ReplicaEvidence { history, lacks_records }))
 }
 
 async fn lacks_records(node: &Node, dir: &LogDir, partition: &TopicPartition) -> bool {
     let reached = dir.state_of(partition).end;
     let extent = node.partitions.extent(partition, LeaderEpoch::NONE).await;
     dir.progress().is_incomplete(partition) || !extent.is_ok_and(|log| log.end >= reached)
-}
-
-/// The condition of a log that Kafka should have left. If Kafka's ISR had other members, the logs
-/// are compared as after a crash: one of them may have records that were written with `acks=1`.
-async fn kafka_log_condition(
-    node: &Node,
-    partition: TopicPartition,
-    state: &PartitionImage,
-) -> (TopicPartition, Option<LogCondition>) {
-    let dir = node.storage.dir_at_startup(&partition).map(|dir| dir.log_dir());
-    let Some(dir) = dir.filter(|dir| dir.is_from_kafka(&partition)) else {
-        return (partition, Some(LogCondition::Lost));
-    };
-    let mut others = state.replicas.iter().filter(|id| **id != node.broker_id);
-    // Kafka leaves nothing that tells a crash from a power loss, or that from a restore.
-    // Its truncations are not fsynced either, so a power loss can bring back older records.
-    let condition = if dir.has_legacy_loss() || lacks_records(node, dir, &partition).await {
-        LogCondition::Restored
-    } else if dir.was_clean() && others.all(|id| state.is_stale_from_kafka(*id)) {
-        LogCondition::Intact
-    } else {
-        LogCondition::Crashed
-    };
-    (partition, Some(condition))
 }
 
 /// The condition of a log that belongs in the directory `assigned` but was not found.
@@ -266,10 +235,11 @@ mod tests {
     fn dir(run: u8, has_stopped: bool) -> DirEvidence {
         let incarnation = Some(Incarnation {
             id: Uuid::from_u128(run.into()),
-            has_stopped,
-            continuity: Continuity::Undisturbed,
+            state: if has_stopped { RunState::Stopped } else { RunState::Running },
+            is_original: true,
+            was_cached: true,
         });
-        DirEvidence { was_clean: false, lost_writes: false, incarnation }
+        DirEvidence { was_clean: false, incarnation }
     }
 
     #[test]

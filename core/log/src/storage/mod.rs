@@ -75,9 +75,9 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, CleanerState, Continuity, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
-    base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
-    read_partition_metadata, write_partition_metadata,
+    Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
+    ReplicaEvidence, ReplicaHistory, RunState, Trust, base64_uuid, complete_interrupted_moves,
+    create_dir_durably, parse_base64_uuid, read_partition_metadata, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

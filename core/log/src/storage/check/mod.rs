@@ -20,7 +20,7 @@ pub(crate) use corruption::{LogCorruption, find_corruption};
 pub use finding::{Finding, FindingKind, Severity};
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::dir::{CLEAN_SHUTDOWN, LOCK, boot_has_changed, read_checkpoint};
+use super::dir::{BootRecord, CLEAN_SHUTDOWN, LOCK, read_checkpoint};
 use super::names::{self, DirKind, METADATA_LOG_DIR};
 use super::{Checkpoint, Disk, LogDir, MetaProperties, StorageError};
 
@@ -138,7 +138,7 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
     // `checkpoints` reports a file that cannot be read.
     let first_dirty = read_checkpoint(disk, path, Checkpoint::Cleaner).unwrap_or_default();
     let may_be_torn = in_use || !clean;
-    let recovery_points = (!in_use && !clean && boot_has_changed(disk, path))
+    let recovery_points = (!in_use && !clean && BootRecord::read(disk, path).has_changed())
         .then(|| read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default());
     let mut context =
         Context { disk, partition, may_be_torn, in_use, recovery_points, first_dirty, read };

@@ -40,7 +40,7 @@ pub enum Checkpoint {
 }
 
 impl Checkpoint {
-    /// All checkpoint files.
+    /// All checkpoint files, in the order of their indexes.
     pub(crate) const ALL: [Self; 5] = [
         Self::RecoveryPoint,
         Self::LogStart,

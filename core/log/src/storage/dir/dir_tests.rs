@@ -1,5 +1,8 @@
 //! Tests of a log directory's lifecycle.
 
+use ottla_metadata::LogCondition;
+
+use super::trust::Continuity;
 use super::*;
 use crate::storage::crash::{CrashDisk, ErrnoDisk, Fault, Survival};
 use crate::storage::{LogConfig, OpenLog, RealDisk};
@@ -249,7 +252,7 @@ fn no_io_error_makes_a_start_forget_a_loss_under_an_earlier_release() {
         let has_failed = failing.calls() > call;
         if let Ok(dir) = opened {
             assert!(dir.has_legacy_loss(), "call {call}");
-            dir.boot.persist(&disk, path).unwrap();
+            layout::write_atomically(&disk, &path.join(".boot"), b"0").unwrap();
         }
         assert!(open_data(&disk).has_legacy_loss(), "call {call}");
         if !has_failed {
@@ -280,8 +283,8 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     open_data(&disk).record_incarnation(id).unwrap();
     let dir = open_data(&disk);
     assert_eq!(
-        dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: false, continuity: Continuity::Undisturbed })
+        dir.trust.incarnation,
+        Some(Incarnation { id, state: RunState::Running, is_original: true, was_cached: true })
     );
     dir.record_incarnation(id).unwrap();
     dir.mark_clean(-1).unwrap();
@@ -290,12 +293,12 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     let dir = open_data(&disk);
     assert!(!dir.was_clean());
     assert_eq!(
-        dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: true, continuity: Continuity::Undisturbed })
+        dir.trust.incarnation,
+        Some(Incarnation { id, state: RunState::Stopped, is_original: true, was_cached: true })
     );
     dir.revoke_incarnation().unwrap();
     drop(dir);
-    assert_eq!(open_data(&disk).previous_incarnation(), None);
+    assert_eq!(open_data(&disk).trust.incarnation, None);
 }
 
 #[test]
@@ -303,9 +306,12 @@ fn a_remount_or_a_copy_is_told_from_a_crash_although_the_boot_id_is_the_same() {
     let disk = CrashDisk::new();
     open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
     let crashed = disk.restart(Survival::Written);
-    assert!(!open_data(&crashed).may_have_lost_writes());
-    assert!(open_data(&crashed.copy_files()).may_have_lost_writes());
-    assert!(open_data(&crashed.remount(Survival::Synced)).may_have_lost_writes());
+    assert_eq!(open_data(&crashed).trust.condition, LogCondition::Crashed);
+    assert_eq!(open_data(&crashed.copy_files()).trust.condition, LogCondition::Restored);
+    assert_eq!(
+        open_data(&crashed.remount(Survival::Synced)).trust.condition,
+        LogCondition::Restored
+    );
 }
 
 #[test]
@@ -326,7 +332,7 @@ fn a_remount_is_recovered_like_a_power_loss_even_if_the_first_start_crashes() {
 
 #[test]
 fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
-    let continuity = |disk: &CrashDisk| open_data(disk).previous_incarnation().unwrap().continuity;
+    let continuity = |disk: &CrashDisk| open_data(disk).trust.continuity;
     let disk = CrashDisk::new();
     open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
     assert_eq!(continuity(&disk.remount(Survival::Synced)), Continuity::MaybeCopied);
@@ -336,7 +342,7 @@ fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
     dir.record_lost_writes().unwrap();
     dir.mark_clean(-1).unwrap();
     drop(dir);
-    assert!(open_data(&disk).may_have_lost_writes());
+    assert_eq!(open_data(&disk).trust.condition, LogCondition::Incomplete);
     assert_eq!(continuity(&disk), Continuity::Interrupted);
 }
 
@@ -348,11 +354,11 @@ fn the_metadata_log_dates_a_remounted_volume_for_one_start() {
     dir.record_incarnation(Uuid::from_u128(7)).unwrap();
     let disk = disk.remount(Survival::Synced);
     let dir = open_data(&disk);
-    assert_eq!(dir.previous_incarnation().unwrap().continuity, Continuity::Remounted);
-    assert!(dir.may_have_lost_writes());
+    assert_eq!(dir.trust.continuity, Continuity::Remounted);
+    assert_eq!(dir.trust.condition, LogCondition::Incomplete);
     dir.record_lost_writes().unwrap();
     drop(dir);
-    assert_eq!(open_data(&disk).previous_incarnation(), None);
+    assert_eq!(open_data(&disk).trust.incarnation, None);
 }
 
 #[test]

@@ -15,10 +15,12 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use ottla_metadata::LogCondition;
 use uuid::Uuid;
 
-use super::{LogDir, base64_uuid, boot, layout, meta, parse_base64_uuid};
-use crate::storage::{Disk, OpenMode, StorageError, names};
+use super::trust::{Continuity, LastWriter};
+use super::{LogDir, base64_uuid, layout, meta, parse_base64_uuid};
+use crate::storage::{Disk, OpenMode, StorageError};
 
 const FILE: &str = "ottla.incarnation";
 /// The size limit, in bytes, for reading the file.
@@ -28,18 +30,16 @@ const STOPPED: &str = "stopped";
 const INTERRUPTED: &str = "interrupted";
 const VERSION: &str = "2";
 
-/// How the files of a directory relate to those that its last process left, from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Continuity {
-    /// They are the same files, and their page cache has outlived the process.
-    Undisturbed,
-    /// They are the same files, but a reboot or a disk failure may have taken unsynced writes.
+/// How far a registered process has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunState {
+    /// It has not closed the directory.
+    Running,
+    /// It has closed the directory. Unlike the clean shutdown marker, this survives a start that
+    /// is aborted before it registers.
+    Stopped,
+    /// A later start has found that writes may be lost, and has not reported that yet.
     Interrupted,
-    /// Their volume was detached, or restored from a snapshot. It also holds the metadata log,
-    /// which shows their age until this process writes to it.
-    Remounted,
-    /// They may be a copy from any moment of that process's run.
-    MaybeCopied,
 }
 
 /// The registered process that last used a log directory.
@@ -47,44 +47,36 @@ pub enum Continuity {
 pub struct Incarnation {
     /// The incarnation id with which the process registered.
     pub id: Uuid,
-    /// Whether that process closed the directory. Unlike the clean shutdown marker, this survives a
-    /// start that is aborted before it registers.
-    pub has_stopped: bool,
-    /// What has happened to its files since.
-    pub continuity: Continuity,
+    /// How far it has got.
+    pub state: RunState,
+    /// Whether the directory is the one that it used, and not a copy made file by file.
+    pub is_original: bool,
+    /// Whether the file was still in the page cache.
+    pub was_cached: bool,
 }
 
-impl Incarnation {
-    /// Whether the files may lack what the process had written but not synced.
-    pub(super) fn may_have_lost_writes(self) -> bool {
-        self.continuity != Continuity::Undisturbed && !self.has_stopped
-    }
-}
-
-/// Reads the file; `None` if it is missing or unreadable.
-pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
+/// Reads the process, unless the file is missing or invalid, and the release that wrote the file.
+pub(super) fn read(disk: &dyn Disk, dir: &Path) -> (Option<Incarnation>, LastWriter) {
     let path = dir.join(FILE);
-    let was_cached = disk.open(&path, OpenMode::Read).ok()?.is_resident(0);
-    let text = layout::read_text(disk, &path, MAX_FILE).ok()?;
-    let mut words = text.split_whitespace();
-    let (id, state) = (parse_base64_uuid(words.next()?)?, words.next()?);
-    let is_original = words.next()?.parse() == Ok(identity(disk, dir));
-    let has_metadata = || disk.exists(&dir.join(names::METADATA_LOG_DIR)).unwrap_or(false);
-    let continuity = match (is_original, was_cached) {
-        (true, _) if state == INTERRUPTED => Continuity::Interrupted,
-        (true, true) => Continuity::Undisturbed,
-        (true, false) if boot::has_changed(disk, dir) => Continuity::Interrupted,
-        (true, false) if has_metadata() => Continuity::Remounted,
-        _ => Continuity::MaybeCopied,
+    let was_cached = disk.open(&path, OpenMode::Read).is_ok_and(|file| file.is_resident(0));
+    let text = layout::read_text(disk, &path, MAX_FILE).unwrap_or_default();
+    let parse = || {
+        let mut words = text.split_whitespace();
+        let id = parse_base64_uuid(words.next()?)?;
+        let state = match words.next()? {
+            STOPPED => RunState::Stopped,
+            INTERRUPTED => RunState::Interrupted,
+            _ => RunState::Running,
+        };
+        let is_original = words.next()?.parse() == Ok(identity(disk, dir));
+        Some(Incarnation { id, state, is_original, was_cached })
     };
-    Some(Incarnation { id, has_stopped: state == STOPPED, continuity })
-}
-
-/// Whether the last registered process kept the segment manifests and the copy of the log start
-/// offsets up to date; `None` if there is no record of one.
-pub(super) fn has_kept_manifests(disk: &dyn Disk, dir: &Path) -> Option<bool> {
-    let text = layout::read_text(disk, &dir.join(FILE), MAX_FILE).ok()?;
-    (!text.is_empty()).then(|| text.split_whitespace().nth(3).is_some())
+    let writer = match text.split_whitespace().nth(3) {
+        Some(_version) => LastWriter::CurrentRelease,
+        None if text.is_empty() => LastWriter::Unknown,
+        None => LastWriter::EarlierRelease,
+    };
+    (parse(), writer)
 }
 
 /// A number that differs for a copy of the directory; 0 if the file system has none.
@@ -93,12 +85,6 @@ fn identity(disk: &dyn Disk, dir: &Path) -> u64 {
 }
 
 impl LogDir {
-    /// The process that had last used the directory when it was opened.
-    #[must_use]
-    pub fn previous_incarnation(&self) -> Option<Incarnation> {
-        self.previous_incarnation
-    }
-
     /// Records that the process `id` has registered, and so has reported any loss. Blocks on fsync.
     ///
     /// # Errors
@@ -122,13 +108,18 @@ impl LogDir {
         }
     }
 
-    /// Like [`Self::revoke_incarnation`], for a directory that [may have lost
-    /// writes](Self::may_have_lost_writes). It keeps the evidence that the files are not a copy.
+    /// Like [`Self::revoke_incarnation`], if the directory may have lost writes. It keeps the
+    /// evidence that the files are not a copy.
     ///
     /// # Errors
     /// Fails if the file can be neither written nor removed.
     pub fn record_lost_writes(&self) -> Result<(), StorageError> {
-        match self.previous_incarnation.filter(|it| it.continuity <= Continuity::Interrupted) {
+        if self.trust.condition < LogCondition::Incomplete {
+            return Ok(());
+        }
+        let has_same_files =
+            matches!(self.trust.continuity, Continuity::Undisturbed | Continuity::Interrupted);
+        match self.trust.incarnation.filter(|_| has_same_files) {
             Some(last) if self.write_incarnation(last.id, INTERRUPTED).is_ok() => Ok(()),
             _ => self.revoke_incarnation(),
         }
@@ -139,16 +130,6 @@ impl LogDir {
         if self.incarnation.get().is_some() {
             read(&*self.env.disk, &self.path);
         }
-    }
-
-    /// Whether writes of the previous process may be missing from any log of this directory.
-    #[must_use]
-    pub fn may_have_lost_writes(&self) -> bool {
-        let disturbed = self.previous_incarnation.filter(|last| last.may_have_lost_writes());
-        // A start that stopped cleanly before it registered has not reported the interruption.
-        self.lost_power()
-            || disturbed
-                .is_some_and(|it| !self.was_clean || it.continuity == Continuity::Interrupted)
     }
 
     pub(super) fn record_stop(&self) -> Result<(), StorageError> {

@@ -4,12 +4,14 @@ mod boot;
 mod checkpoint;
 mod cleaner;
 mod epochs;
+mod evidence;
 mod incarnation;
 mod layout;
 mod meta;
 mod moved;
 mod removals;
 mod takeover;
+mod trust;
 mod unconfirmed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,20 +19,22 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-pub(super) use boot::has_changed as boot_has_changed;
+pub(super) use boot::BootRecord;
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
-pub use incarnation::{Continuity, Incarnation};
+pub use incarnation::{Incarnation, RunState};
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub(super) use layout::{read_text, write_atomically, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
-use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
+use ottla_wire::base::{HashSet, Offset, Tick, TopicPartition};
 use parking_lot::Mutex;
 pub use takeover::DirOrigin;
+use trust::{Evidence, LastWriter, PageLoss};
+pub use trust::{ReplicaEvidence, ReplicaHistory, Trust};
 use uuid::Uuid;
 
 use super::disk::DirLock;
@@ -61,18 +65,14 @@ pub struct LogDir {
     env: LogEnv,
     path: PathBuf,
     meta: MetaProperties,
-    was_clean: bool,
-    boot: boot::Boot,
-    /// Whether the previous process kept abort journals.
-    has_abort_journals: bool,
-    has_legacy_loss: bool,
-    previous_incarnation: Option<Incarnation>,
+    trust: Trust,
+    /// The current boot id, until `.boot` has it.
+    unrecorded_boot_id: Mutex<Option<String>>,
     /// The incarnation id of this process, once it has registered with a cluster.
     incarnation: OnceLock<Uuid>,
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
-    is_taken_over: bool,
     /// The logs that Kafka left, if this process takes the directory over.
     kafka_logs: BTreeSet<TopicPartition>,
     checkpoints: Mutex<Checkpoints>,
@@ -101,6 +101,27 @@ struct Checkpoints {
 }
 
 impl Checkpoints {
+    /// Reads the checkpoint files of a directory that holds the sorted `partitions`.
+    fn read(
+        disk: &dyn Disk,
+        dir: &Path,
+        partitions: &[TopicPartition],
+        trust: Trust,
+    ) -> Result<Self, StorageError> {
+        let mut this = Self::default();
+        let slots = this.entries.iter_mut().zip(&mut this.changed);
+        for (which, (entries, changed)) in Checkpoint::ALL.into_iter().zip(slots) {
+            *entries = checkpoint::read_or_warn(disk, dir, which)?;
+            if which == Checkpoint::LogStart {
+                let is_copy_current = trust.last_writer == LastWriter::CurrentRelease;
+                *changed = checkpoint::reconcile_log_starts(disk, dir, entries, is_copy_current);
+            }
+        }
+        let named = this.entries.iter().flat_map(BTreeMap::keys);
+        this.deleted = named.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
+        Ok(this)
+    }
+
     fn set(&mut self, which: Checkpoint, partition: &TopicPartition, offset: Option<Offset>) {
         let Some(map) = self.entries.get_mut(which.index()) else { return };
         let changed = match offset {
@@ -128,8 +149,8 @@ impl Checkpoints {
 }
 
 impl LogDir {
-    /// Opens a log directory, creating it if missing: takes its lock, verifies its owner, reads its
-    /// checkpoints and removes the clean shutdown marker.
+    /// Opens a log directory, creating it if missing: takes its lock, verifies its owner, decides
+    /// what to [trust](Trust), and removes the clean shutdown marker.
     ///
     /// A directory without `meta.properties` gets one, with `fresh_id` as its `directory.id`.
     pub fn open(
@@ -146,75 +167,36 @@ impl LogDir {
         let lock = lock.map_err(|error| StorageError::io("lock", &lock_path, error))?;
         let lock = lock.ok_or_else(|| StorageError::Locked { dir: path.to_owned() })?;
         let meta = meta::load_or_create(&*disk, path, owner, fresh_id, now.wall_ms)?;
-        let previous_incarnation = incarnation::read(&*disk, path);
-        if previous_incarnation.is_some_and(Incarnation::may_have_lost_writes)
-            && !Bug::BootIdTrusted.is_planted()
-        {
-            // Closed segments may be torn too, and must not stay in the log as corrupt ranges.
-            boot::record_failure(&*disk, path);
-        }
-        let was_clean = take_clean_mark(&*disk, path)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
-        let boot = boot::Boot::detect(&*disk, path, !was_clean && !partitions.is_empty())?;
-        let mut checkpoints = Checkpoints::default();
-        for which in Checkpoint::ALL {
-            if let Some(slot) = checkpoints.entries.get_mut(which.index()) {
-                *slot = checkpoint::read_or_warn(&*disk, path, which)?;
-            }
-        }
-        let is_taken_over = DirOrigin::of(&*disk, path) == DirOrigin::Takeover;
-        let is_current =
-            if is_taken_over { Some(false) } else { incarnation::has_kept_manifests(&*disk, path) };
-        if is_current == Some(false) {
-            discard_manifests(&*disk, path, &partitions)?;
-        }
-        let has_abort_journals =
-            is_current != Some(false) && exists(&*disk, &path.join(names::ABORT_JOURNAL))?;
-        let is_synced = was_clean || partitions.is_empty();
-        let is_legacy_loss = !has_abort_journals && !is_synced && boot.may_have_holes();
-        let has_legacy_loss = remember_legacy_loss(&*disk, path, is_legacy_loss)?;
-        if !has_abort_journals {
-            begin_abort_journals(&*disk, path, &*lock, is_synced, &boot);
-        }
-        let at = Checkpoint::LogStart.index();
-        if let Some((starts, changed)) =
-            checkpoints.entries.get_mut(at).zip(checkpoints.changed.get_mut(at))
-        {
-            *changed =
-                checkpoint::reconcile_log_starts(&*disk, path, starts, is_current == Some(true));
-        }
-        let named = checkpoints.entries.iter().flat_map(BTreeMap::keys);
-        let gone = named.filter(|named| partitions.binary_search(named).is_err());
-        checkpoints.deleted = gone.cloned().collect();
+        let evidence = Evidence::read(&*disk, path, !partitions.is_empty())?;
+        let trust = Trust::of(evidence);
+        let is_boot_recorded = evidence.boot == BootRecord::Same && trust.page_loss.is_none();
+        let is_taken_over = trust.last_writer == LastWriter::Kafka;
         let progress = Arc::new(RecoveryProgress::of_logs(partitions.len()));
         // After a clean shutdown there is nothing to recover.
         let unopened =
-            if was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
+            if trust.was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
         let kafka_logs =
             if is_taken_over { takeover::read(&*disk, path)? } else { BTreeSet::new() };
         // Kafka does not record whether its high watermarks lag.
-        let confirmed = match was_clean && !is_taken_over {
+        let confirmed = match trust.was_clean && !is_taken_over {
             true => unconfirmed::read_confirmed(&*disk, path, &partitions),
             false => HashSet::default(),
         };
         let health = DirHealth::new(path);
         let (failed_disk, failed_dir) = (Arc::clone(&disk), path.to_owned());
         health.on_failure(move || boot::record_failure(&*failed_disk, &failed_dir));
-        Ok(Self {
-            previous_incarnation,
+        let mut this = Self {
+            trust,
+            unrecorded_boot_id: Mutex::new(disk.boot_id().filter(|_| !is_boot_recorded)),
             incarnation: OnceLock::new(),
             env: LogEnv { disk, health },
             path: path.to_owned(),
             meta,
-            was_clean,
-            boot,
-            has_abort_journals,
-            has_legacy_loss,
             unopened: Mutex::new(unopened),
             partitions,
-            is_taken_over,
             kafka_logs,
-            checkpoints: Mutex::new(checkpoints),
+            checkpoints: Mutex::default(),
             confirmed: Mutex::new(confirmed),
             progress,
             stale: Mutex::new(stale),
@@ -223,7 +205,11 @@ impl LogDir {
             unsynced_removals: Mutex::default(),
             writing: Mutex::new(()),
             lock,
-        })
+        };
+        this.record_start(evidence)?;
+        this.checkpoints =
+            Checkpoints::read(&*this.env.disk, path, &this.partitions, trust)?.into();
+        Ok(this)
     }
 
     /// Makes the directory reject client records when its disk is low on free space, as set by
@@ -260,7 +246,7 @@ impl LogDir {
     /// Whether the directory may have lost writes under Kafka or version 0.1.0, at any time.
     #[must_use]
     pub fn has_legacy_loss(&self) -> bool {
-        self.has_legacy_loss
+        self.trust.has_legacy_loss
     }
 
     /// The directory's path.
@@ -278,7 +264,7 @@ impl LogDir {
     /// Whether the last shutdown was clean.
     #[must_use]
     pub fn was_clean(&self) -> bool {
-        self.was_clean
+        self.trust.was_clean
     }
 
     /// The partitions found when the directory was opened.
@@ -324,13 +310,13 @@ impl LogDir {
     /// failed, was detached or was copied, so that unsynced writes may be lost.
     #[must_use]
     pub fn lost_power(&self) -> bool {
-        !self.was_clean && self.boot.lost_power()
+        !self.trust.was_clean && self.trust.page_loss == Some(PageLoss::PowerLoss)
     }
 
     /// Whether the directory has [lost power](Self::lost_power), or may have under Kafka.
     #[must_use]
     pub fn may_have_holes(&self) -> bool {
-        !self.was_clean && self.boot.may_have_holes()
+        !self.trust.was_clean && self.trust.page_loss.is_some()
     }
 
     /// A partition's checkpointed state, for [`super::OpenLog`].
@@ -343,16 +329,18 @@ impl LogDir {
         let start = self.checkpoint(Checkpoint::LogStart, partition);
         let high = self.checkpoint(Checkpoint::HighWatermark, partition);
         // Kafka's cleaner may have passed the checkpointed recovery point.
-        let synced =
-            if self.boot.follows_kafka_crash() { point.max(cleaned) } else { point.or(cleaned) };
+        let synced = match self.trust.page_loss {
+            Some(PageLoss::KafkaCrash) => point.max(cleaned),
+            Some(PageLoss::PowerLoss) | None => point.or(cleaned),
+        };
         LogState {
             recovery_point: synced.unwrap_or(Offset::ZERO),
             log_start: start.unwrap_or(Offset::ZERO),
             first_dirty: cleaned.unwrap_or(Offset::ZERO),
-            is_start_recorded: self.previous_incarnation.is_some() && !self.is_taken_over,
-            clean: self.was_clean,
-            lost_power: self.boot.may_have_holes(),
-            has_abort_journal: self.has_abort_journals,
+            is_start_recorded: self.trust.incarnation.is_some() && !self.is_taken_over(),
+            clean: self.trust.was_clean,
+            lost_power: self.trust.page_loss.is_some(),
+            has_abort_journal: self.trust.has_abort_journals,
             end: point.max(high).unwrap_or(Offset::ZERO),
         }
     }
@@ -417,8 +405,7 @@ impl LogDir {
         }
         self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
         if self.unopened.lock().is_empty() {
-            let written = self.boot.persist(&*self.env.disk, &self.path);
-            written.map_err(|error| self.env.health.handle_error(error))?;
+            self.record_boot().map_err(|error| self.env.health.handle_error(error))?;
         }
         Ok(())
     }
@@ -670,58 +657,6 @@ fn scan(disk: &dyn Disk, path: &Path) -> Result<Scan, StorageError> {
     }
     scan.partitions.sort_unstable();
     Ok(scan)
-}
-
-/// Removes the manifests of logs that Kafka or an earlier release may have changed since.
-fn discard_manifests(
-    disk: &dyn Disk,
-    dir: &Path,
-    partitions: &[TopicPartition],
-) -> Result<(), StorageError> {
-    for path in partitions.iter().map(|it| dir.join(it.dir_name()).join(names::MANIFEST)) {
-        if exists(disk, &path)? {
-            disk.remove_file(&path).map_err(|error| StorageError::io("delete", &path, error))?;
-        }
-    }
-    Ok(())
-}
-
-/// Marks the directory as one whose unsynced abort markers are all in a journal, once those that an
-/// earlier release has written are durable. After a failure, the next start tries again.
-fn begin_abort_journals(
-    disk: &dyn Disk,
-    dir: &Path,
-    lock: &dyn DirLock,
-    is_synced: bool,
-    boot: &boot::Boot,
-) {
-    // The logs of an interrupted recovery must not pass for journaled ones at the next start.
-    if is_synced || !boot.may_have_holes() && lock.sync_file_system().is_ok() {
-        drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
-    }
-}
-
-/// Returns whether this start or an earlier one has found a loss without abort journals. The
-/// transactions that it leaves in doubt may outlast any number of restarts.
-fn remember_legacy_loss(disk: &dyn Disk, dir: &Path, is_found: bool) -> Result<bool, StorageError> {
-    let path = dir.join(names::LEGACY_LOSS);
-    let was_found = exists(disk, &path)?;
-    if is_found && !was_found {
-        layout::write_atomically(disk, &path, &[])?;
-    }
-    Ok(is_found || was_found)
-}
-
-/// Durably removes the clean shutdown marker and returns whether it existed. This must happen
-/// before any log is written, so that a later crash is not mistaken for a clean shutdown.
-fn take_clean_mark(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
-    let mark = path.join(CLEAN_SHUTDOWN);
-    let there = exists(disk, &mark)?;
-    if there {
-        let removed = disk.remove_file(&mark).and_then(|()| disk.sync_dir(path));
-        removed.map_err(|error| StorageError::io("delete", &mark, error))?;
-    }
-    Ok(there)
 }
 
 #[cfg(test)]

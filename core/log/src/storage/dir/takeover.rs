@@ -10,6 +10,7 @@ use std::path::Path;
 
 use ottla_wire::base::TopicPartition;
 
+use super::trust::LastWriter;
 use super::{LogDir, layout, meta};
 use crate::storage::names::{self, DirKind};
 use crate::storage::{Disk, StorageError};
@@ -80,7 +81,7 @@ impl LogDir {
     /// Whether this process takes over the directory from Kafka.
     #[must_use]
     pub fn is_taken_over(&self) -> bool {
-        self.is_taken_over
+        self.trust.last_writer == LastWriter::Kafka
     }
 
     /// Records that the cluster knows the condition of Kafka's logs. Blocks on fsync.

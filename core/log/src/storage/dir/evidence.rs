@@ -1,0 +1,89 @@
+//! The files behind a [`Trust`]: a start reads them all, decides, and only then updates them.
+
+use std::path::Path;
+
+use ottla_wire::base::{Bug, TopicPartition};
+
+use super::boot::{self, BootRecord};
+use super::trust::{Evidence, LastWriter, Trust};
+use super::{CLEAN_SHUTDOWN, DirOrigin, LogDir, incarnation, layout};
+use crate::storage::error::exists;
+use crate::storage::{Disk, StorageError, names};
+
+impl Evidence {
+    /// Reads the evidence in `dir`, and changes no file.
+    pub(super) fn read(disk: &dyn Disk, dir: &Path, has_logs: bool) -> Result<Self, StorageError> {
+        let has = |name| exists(disk, &dir.join(name));
+        let has_clean_marker = has(CLEAN_SHUTDOWN)?;
+        let has_metadata_log = has(names::METADATA_LOG_DIR)?;
+        let has_journal_marker = has(names::ABORT_JOURNAL)?;
+        let has_legacy_loss_marker = has(names::LEGACY_LOSS)?;
+        let is_takeover = DirOrigin::of(disk, dir) == DirOrigin::Takeover;
+        // This comes after all that can fail, because only the first read shows a remount.
+        let (incarnation, last_writer) = incarnation::read(disk, dir);
+        Ok(Self {
+            boot: BootRecord::read(disk, dir),
+            incarnation,
+            last_writer: if is_takeover { LastWriter::Kafka } else { last_writer },
+            has_clean_marker,
+            has_logs,
+            has_metadata_log,
+            has_journal_marker,
+            has_legacy_loss_marker,
+        })
+    }
+}
+
+impl LogDir {
+    /// What this start may assume about the directory.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        self.trust
+    }
+
+    /// Updates the files that `found` was read from, before any log is opened.
+    pub(super) fn record_start(&self, found: Evidence) -> Result<(), StorageError> {
+        let disk = &*self.env.disk;
+        let Self { trust, path: dir, .. } = self;
+        if trust.is_disturbed && !Bug::BootIdTrusted.is_planted() {
+            // Reading `ottla.incarnation` has cached it, so the next start would see no remount.
+            boot::record_failure(disk, dir);
+        }
+        if trust.is_disturbed || found.boot == BootRecord::Failed {
+            boot::evict_cached_files(disk, dir);
+        }
+        if found.has_clean_marker {
+            // A later crash must not pass for a clean shutdown.
+            let marker = dir.join(CLEAN_SHUTDOWN);
+            let removed = disk.remove_file(&marker).and_then(|()| disk.sync_dir(dir));
+            removed.map_err(|error| StorageError::io("delete", &marker, error))?;
+        }
+        if trust.page_loss.is_none() {
+            self.record_boot()?;
+        }
+        if !trust.has_manifests {
+            self.partitions.iter().try_for_each(|partition| self.discard_manifest(partition))?;
+        }
+        if trust.has_legacy_loss && !found.has_legacy_loss_marker {
+            // The transactions that the loss leaves in doubt may outlast any number of restarts.
+            layout::write_atomically(disk, &dir.join(names::LEGACY_LOSS), &[])?;
+        }
+        // The journals begin once the abort markers without one are durable. Logs that may have
+        // lost some must not pass for journaled ones if their recovery is interrupted.
+        let make_durable = || trust.page_loss.is_none() && self.lock.sync_file_system().is_ok();
+        if !trust.has_abort_journals && (!found.has_unclosed_logs() || make_durable()) {
+            // After a failure, the next start tries again.
+            drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
+        }
+        Ok(())
+    }
+
+    /// Removes the manifest of a log that Kafka or an earlier release may have changed since.
+    fn discard_manifest(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        let path = self.partition_dir(partition).join(names::MANIFEST);
+        if !exists(&*self.env.disk, &path)? {
+            return Ok(());
+        }
+        self.env.disk.remove_file(&path).map_err(|error| StorageError::io("delete", &path, error))
+    }
+}
