@@ -3,9 +3,10 @@
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ottla_integration::raw::{self, RawClient};
-use ottla_integration::{OttlaCluster, OttlaOptions, tools};
+use ottla_integration::{OttlaCluster, OttlaOptions, tools, wait_for};
 use ottla_wire::record::BatchIter;
 use rustix::process::Signal;
 
@@ -20,6 +21,7 @@ fn options() -> OttlaOptions {
         .set("replica.high.watermark.checkpoint.interval.ms", 600_000)
 }
 
+const LIMIT: Duration = Duration::from_secs(60);
 const ALL: [u64; 3] = [1, 2, 3];
 
 fn kill(cluster: &mut OttlaCluster, ids: &[u64]) {
@@ -236,6 +238,18 @@ fn a_recreated_partition_directory_does_not_lead() {
     cluster.start_again(&[2]);
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn a_removed_replica_is_copied_again_without_an_override() {
+    let mut cluster = cluster_with_records(&options());
+    cluster.node(3).stop();
+    let segment = segment(&cluster.node(3).data_dir(), TOPIC);
+    let records = std::fs::read(&segment).expect("readable");
+    std::fs::remove_dir_all(segment.parent().expect("a directory")).expect("removed");
+    cluster.start_again(&[3]);
+    wait_for("the copy", LIMIT, || (std::fs::read(&segment).ok()? == records).then_some(()));
+    cluster.wait_for_isr(TOPIC, 3);
 }
 
 #[test]

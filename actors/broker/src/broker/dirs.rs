@@ -75,6 +75,11 @@ pub fn startup_settings(settings: &Settings) -> StartupSettings {
             _ => MissingLogsPolicy::Refuse,
         },
         is_takeover: false,
+        has_peers: settings.quorum.as_ref().is_some_and(|quorum| {
+            quorum.voters.iter().any(|voter| voter.id != settings.node_id)
+                || quorum.bootstrap.len() > usize::from(quorum.votes())
+        }),
+        forms_cluster: false,
     }
 }
 
@@ -150,7 +155,12 @@ fn open_blocking(
     clock: &Clock,
     Discovered { scan, cluster, takeover }: Discovered,
 ) -> Result<Opened, StartError> {
-    let asked = StartupSettings { is_takeover: takeover.is_some(), ..startup_settings(settings) };
+    let is_formed = cluster.as_ref().is_some_and(|it| it.is_formed);
+    let asked = StartupSettings {
+        is_takeover: takeover.is_some(),
+        forms_cluster: scan.is_none() && !is_formed,
+        ..startup_settings(settings)
+    };
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     if takeover.is_none() {
         takeover::check_without_znodes(settings, &scan)?;
@@ -163,7 +173,6 @@ fn open_blocking(
     let provisional = settings.quorum.as_ref().and_then(ProvisionalIds::of);
     let may_change = |ids: &ProvisionalIds| known.as_ref().is_none_or(|id| ids.has(id));
     let is_open = provisional.as_ref().is_some_and(may_change) && is_unused_node(&scan);
-    let is_formed = cluster.as_ref().is_some_and(|it| it.is_formed);
     let wanted = settings.ottla_cluster_id.clone().or(cluster.map(|it| it.id));
     if is_open && wanted.is_some() && wanted != known {
         // The node has no data yet and switches to another cluster id. Remove the old id from all

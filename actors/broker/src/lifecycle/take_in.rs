@@ -26,13 +26,13 @@ pub(super) fn knows_directories(node: &Node) -> bool {
 }
 
 /// Imports `found`, unless the metadata `has_survived` on other nodes, and quarantines the logs
-/// that still have no topic.
+/// that are still no replicas of this broker.
 pub(super) async fn take_in(
     node: &Arc<Node>,
     mut found: MetadataImport,
     has_survived: bool,
 ) -> Result<(), ControllerError> {
-    let mut ids: BTreeSet<TopicId> = found.topics.iter().filter_map(|topic| topic.id).collect();
+    let ids: BTreeSet<TopicId> = found.topics.iter().filter_map(|topic| topic.id).collect();
     let own = Arc::clone(node);
     let deleted = blocking(move || deleted_topics(&*own.disk, &own.metadata_dir)).await;
     // A deletion of one of these topics also shows that the metadata is newer than the logs.
@@ -43,7 +43,6 @@ pub(super) async fn take_in(
         node.controller.take_in(found).await?;
         await_merges(node).await;
     }
-    ids.retain(|id| node.image.load().topic_by_id(*id).is_none());
     for dir in node.storage.dirs().iter().filter(|dir| dir.is_online() && !ids.is_empty()) {
         let (node, dir, ids) = (Arc::clone(node), Arc::clone(dir.log_dir()), ids.clone());
         if let Ok(Err(error)) = blocking(move || quarantine(&node, &dir, &ids)).await {
@@ -56,13 +55,22 @@ pub(super) async fn take_in(
 fn quarantine(node: &Node, dir: &LogDir, topics: &BTreeSet<TopicId>) -> Result<(), StorageError> {
     let mut renamed = CappedList::default();
     for log in unused_logs(dir, |partition| node.partitions.spec(partition).is_some())? {
-        if log.topic_id.is_some_and(|id| topics.contains(&id)) {
+        let Some(id) = log.topic_id.filter(|id| topics.contains(id)) else { continue };
+        let image = node.image.load();
+        let state = image.partition(&log.partition.topic, log.partition.partition);
+        let is_replica = image.topic_by_id(id).is_some()
+            && state.is_some_and(|it| it.replicas.contains(&node.broker_id));
+        if !is_replica {
             dir.mark_stray(&log.partition, new_id())?;
             renamed.add(|| log.partition.to_string());
         }
     }
     if let Some(partitions) = renamed.text() {
-        tracing::warn!(partitions, "logs of deleted or replaced topics were renamed to -stray");
+        tracing::warn!(
+            partitions,
+            "logs of deleted or replaced topics, or of partitions that other brokers lead, were \
+             renamed to -stray; they may have records that no replica has"
+        );
     }
     Ok(())
 }

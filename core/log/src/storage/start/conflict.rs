@@ -118,6 +118,13 @@ pub enum StartupConflict {
         /// The reason and its remedy.
         reason: String,
     },
+    /// Kafka's metadata log assigns partitions to other brokers, which an import cannot preserve.
+    KafkaCluster {
+        /// Those partitions.
+        partitions: Vec<TopicPartition>,
+    },
+    /// Logs were to be imported into a new cluster, whose other nodes may have more of them.
+    ImportWithPeers,
 }
 
 /// The expected location of missing partitions.
@@ -235,6 +242,19 @@ impl fmt::Display for StartupConflict {
             }
             Self::Missing { partitions, place: location } => missing(f, partitions, location),
             Self::Takeover { reason } => write!(f, "cannot take over from Kafka: {reason}"),
+            Self::KafkaCluster { partitions } => write!(
+                f,
+                "cannot import a node of a Kafka cluster: other brokers have replicas of {}, \
+                 whose records would be lost. Start Kafka again, and mirror its topics, or \
+                 reassign all partitions to one broker and import that one",
+                summarize_partitions(partitions.iter())
+            ),
+            Self::ImportWithPeers => f.write_str(
+                "cannot import logs into a new cluster of several nodes: the records on the other \
+                 nodes would be lost. Start the nodes that still have the metadata first; if none \
+                 has it, import each node's logs as a single broker, without controller.quorum \
+                 settings",
+            ),
         }
     }
 }
@@ -307,8 +327,8 @@ fn unknown(
     }?;
     f.write_str(
         ": add the directory with their __cluster_metadata-0 to log.dirs, or start once with \
-         --override ottla.unknown.logs=import to import them as topics, or =quarantine to \
-         rename them and start without them",
+         --override ottla.unknown.logs=import to import them as topics of this broker alone, or \
+         =quarantine to rename them and start without them",
     )
 }
 

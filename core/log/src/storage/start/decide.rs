@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use ottla_wire::base::{BrokerId, TopicPartition};
+
 use super::duplicates::{check_duplicates, is_replaced, is_superseded};
 use super::{
     DirInventory, FoundLog, Inventory, Plan, StartupConflict, StartupSettings, UnknownLogsPolicy,
     lost,
 };
-use crate::storage::{DirOrigin, MetadataScan};
+use crate::storage::{DirOrigin, MetadataFault, MetadataScan};
 
 /// Chooses the directory for the metadata log: the configured one, else the one that has it, else
 /// the first. `has_metadata` inspects a directory that is not in `log.dirs`.
@@ -60,6 +62,9 @@ pub fn decide(settings: &StartupSettings, seen: &Inventory) -> Result<Plan, Star
     check_locations(&seen.dirs)?;
     let metadata = seen.metadata.as_ref();
     let fault = metadata.and_then(|metadata| metadata.fault.as_ref());
+    if let (Some(kafka), Some(MetadataFault::Foreign { .. })) = (metadata, fault) {
+        check_kafka_import(settings, kafka)?;
+    }
     if let Some(fault) = fault.filter(|_| settings.unknown == UnknownLogsPolicy::Refuse) {
         return Err(StartupConflict::Metadata(fault.clone()));
     }
@@ -90,6 +95,26 @@ pub fn decide(settings: &StartupSettings, seen: &Inventory) -> Result<Plan, Star
         plan.renew_metadata |= metadata.is_empty;
     }
     Ok(plan)
+}
+
+/// An import makes this broker the only replica of every partition. So it must have all committed
+/// records, and no other node may join with logs that would then count as reassigned.
+fn check_kafka_import(
+    settings: &StartupSettings,
+    kafka: &MetadataScan,
+) -> Result<(), StartupConflict> {
+    let own = BrokerId(settings.node_id);
+    let mut partitions = Vec::new();
+    for topic in kafka.image.topics() {
+        for (state, index) in topic.partitions.iter().zip(0..) {
+            let is_complete = state.isr.contains(&own) || state.elr.contains(&own);
+            if state.replicas != [own] && (settings.has_peers || !is_complete) {
+                partitions.push(TopicPartition::new(topic.name.clone(), index));
+            }
+        }
+    }
+    partitions.sort_unstable();
+    if partitions.is_empty() { Ok(()) } else { Err(StartupConflict::KafkaCluster { partitions }) }
 }
 
 /// Checks for misplaced, unmounted and duplicated directories.
@@ -181,6 +206,9 @@ fn sort_logs(
             plan.deleted_logs.extend(unknown.into_iter().filter(|log| is_superseded(seen, log)));
         }
         UnknownLogsPolicy::TakeIn => {
+            if settings.has_peers && settings.forms_cluster && !unknown.is_empty() {
+                return Err(StartupConflict::ImportWithPeers);
+            }
             if let Some(logs) = name_conflicts(seen.metadata.as_ref(), &unknown) {
                 return Err(StartupConflict::Namesakes { logs });
             }

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::storage::MetadataScan;
 
-/// Finds the missing partitions. They are recreated if their disk was replaced by an empty one, or
-/// if they never had a directory on this node; any other loss prevents the start.
+/// Finds the missing partitions. They are recreated if their disk was replaced by an empty one, if
+/// they never had a directory on this node, or if their disk is present and another replica is
+/// complete. Any other loss prevents the start.
 ///
 /// # Errors
 /// Fails if logs are missing and nothing indicates that this is intended.
@@ -29,9 +30,11 @@ pub(super) fn find(
             // recreated; they stay assigned to it until it is usable again.
             Some(dir) if dir.unusable.is_some() => continue,
             Some(dir) => {
-                let is_removed = |it| was_removed(settings, seen, metadata, dir, it);
-                let has_removed = partitions.iter().any(is_removed);
-                has_removed.then(|| ExpectedLocation::Inside(dir.path.clone()))
+                let is_lost = |it| {
+                    !has_complete_copy(settings, metadata, it)
+                        && was_removed(settings, seen, metadata, dir, it)
+                };
+                partitions.iter().any(is_lost).then(|| ExpectedLocation::Inside(dir.path.clone()))
             }
             None if seen.dirs.iter().any(|dir| dir.unusable.is_some() && dir.meta.is_none()) => {
                 continue;
@@ -107,11 +110,9 @@ fn was_removed(
     let recovery_point = dir.checkpointed.get(partition);
     if dir.was_closed {
         // A clean shutdown checkpoints every log. But the checkpoint may have been removed too, or
-        // restored without the metadata, which matters if no other replica has the records.
+        // restored without the metadata.
         let is_current = dir.path == seen.metadata_dir && !dir.checkpointed.is_empty();
-        let state = metadata.image.partition(&partition.topic, partition.partition);
-        let has_copy = state.is_some_and(|it| it.isr.iter().any(|id| id.0 != settings.node_id));
-        return recovery_point.is_some() || !is_current && !has_copy;
+        return recovery_point.is_some() || !is_current;
     }
     let home = seen.dirs.iter().find(|dir| dir.path == seen.metadata_dir);
     recovery_point.is_some_and(|at| *at > Offset::ZERO)
@@ -133,6 +134,16 @@ fn is_on_another_node(
     !notes.is_empty()
         && broker.log_dirs.contains(&assigned)
         && !own.any(|id| broker.log_dirs.contains(&id))
+}
+
+/// Whether another broker had all committed records of the partition when this one stopped.
+fn has_complete_copy(
+    settings: &StartupSettings,
+    metadata: &MetadataScan,
+    partition: &TopicPartition,
+) -> bool {
+    let state = metadata.image.partition(&partition.topic, partition.partition);
+    state.is_some_and(|it| it.isr.iter().chain(&it.elr).any(|id| id.0 != settings.node_id))
 }
 
 fn is_replicated(metadata: &MetadataScan, partition: &TopicPartition) -> bool {

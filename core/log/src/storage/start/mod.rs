@@ -82,6 +82,10 @@ pub struct StartupSettings {
     pub missing: MissingLogsPolicy,
     /// Whether the logs are Kafka's, and were checked against its topics in ZooKeeper.
     pub is_takeover: bool,
+    /// Whether the settings name other nodes.
+    pub has_peers: bool,
+    /// Whether the node has no metadata, and has found no running cluster to get it from.
+    pub forms_cluster: bool,
 }
 
 /// The state in which an entry of `log.dirs` was found.

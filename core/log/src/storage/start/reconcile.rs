@@ -56,6 +56,11 @@ impl Reconciler<'_> {
         let known = self.image.partition(&partition.topic, partition.partition);
         match known.filter(|_| is_same_topic) {
             Some(known) if known.replicas.contains(&self.broker) => Disposition::Keep,
+            // The other replica may be an empty one from another node's import. This node's own
+            // import quarantines the log.
+            Some(_) if topic_id.is_some() && self.unknown == UnknownLogsPolicy::TakeIn => {
+                Disposition::Keep
+            }
             // A log that is newer than the metadata shows that the metadata has been rolled back.
             Some(known)
                 if topic_id.is_some() && known.has_leader() && last_epoch <= known.leader_epoch =>

@@ -267,6 +267,8 @@ fn an_unused_log_is_deleted_only_on_proof() {
         assert_eq!(judge(&image, broker, name, id, epoch, refuse), expected, "{case}");
     }
     assert_eq!(judge(&image, 1, 2, Some(2), 0, UnknownLogsPolicy::TakeIn), Keep);
+    let imported_elsewhere = judge(&image, 2, 0, Some(0), 0, UnknownLogsPolicy::TakeIn);
+    assert_eq!(imported_elsewhere, Keep);
 }
 
 #[test]
@@ -333,7 +335,7 @@ fn a_partition_that_was_assigned_during_a_clean_shutdown_is_created() {
     for (dirs, known) in [(beside_metadata(&[0]), sole()), (apart(&[0]), shared())] {
         assert_eq!(start(&asked(), dirs, known).unwrap().recreate, [partition(0, 1)]);
     }
-    for (dirs, known) in [(beside_metadata(&[0, 1]), shared()), (apart(&[0]), sole())] {
+    for (dirs, known) in [(beside_metadata(&[0, 1]), sole()), (apart(&[0]), sole())] {
         let text = start(&asked(), dirs, known).unwrap_err().to_string();
         assert!(text.starts_with("/a is missing 1 partition (t0-1)"), "{text}");
     }
@@ -419,6 +421,79 @@ fn corrupt_metadata_is_rebuilt_only_on_request() {
     let take_in = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, ..asked() };
     let plan = start(&take_in, dirs(), damaged).unwrap();
     assert!(plan.renew_metadata && plan.import.len() == 1);
+}
+
+#[test]
+fn a_removed_log_is_recreated_only_if_another_replica_is_complete() {
+    for was_closed in [false, true] {
+        let checkpointed = BTreeMap::from([(partition(0, 0), Offset(3))]);
+        let dirs = vec![DirInventory { was_closed, checkpointed, ..home_of(dir("/a", A, &[])) }];
+        let plan = start(&asked(), dirs.clone(), with_isr(&[&[A]], 3, 2)).unwrap();
+        assert_eq!(plan.recreate, [partition(0, 0)]);
+        let refusal = start(&asked(), dirs, with_isr(&[&[A]], 3, 1)).unwrap_err();
+        assert!(matches!(refusal, StartupConflict::Missing { .. }), "{refusal}");
+    }
+}
+
+#[test]
+fn a_node_of_a_kafka_cluster_is_imported_only_if_no_other_broker_is_needed() {
+    use UnknownLogsPolicy::{Refuse, SetAside, TakeIn};
+    let cases = [
+        ("all partitions were reassigned to it", 1, 1, true, true),
+        ("it is in sync and starts alone", 1, 2, false, true),
+        ("the other replica would join", 1, 2, true, false),
+        ("it is out of sync", 2, 2, false, false),
+        ("it has no replica", 3, 2, false, false),
+    ];
+    for (case, node_id, replicas, has_peers, is_safe) in cases {
+        for unknown in [Refuse, TakeIn, SetAside] {
+            let fault = Some(MetadataFault::Foreign { path: "/a/x.log".into() });
+            let kafka = MetadataScan { fault, ..replicated(&[&[A]], replicas) };
+            let home = DirInventory { meta: None, ..home_of(dir("/a", A, &[(0, 0)])) };
+            let settings = StartupSettings { node_id, has_peers, unknown, ..asked() };
+            match start(&settings, vec![home], kafka) {
+                Ok(plan) => assert!(is_safe && plan.renew_metadata, "{case}"),
+                Err(refusal) => {
+                    assert!(!is_safe || unknown == Refuse, "{case}: {refusal}");
+                    assert_eq!(refusal.to_string().contains("=import"), is_safe, "{case}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn logs_are_not_imported_into_a_new_cluster_of_several_nodes() {
+    let import = |has_peers, forms_cluster| {
+        let unknown = UnknownLogsPolicy::TakeIn;
+        let settings = StartupSettings { unknown, has_peers, forms_cluster, ..asked() };
+        let plan = start(&settings, vec![dir("/a", A, &[(0, 1)])], MetadataScan::default());
+        plan.map(|plan| plan.import.len())
+    };
+    assert_eq!(import(true, true), Err(StartupConflict::ImportWithPeers));
+    assert_eq!(import(true, false), Ok(1), "the other nodes were started first");
+    assert_eq!(import(false, true), Ok(1), "the node starts alone");
+}
+
+#[test]
+fn mounting_or_repairing_a_volume_as_advised_lets_the_broker_start() {
+    let home = || home_of(dir("/a", A, &[(0, 0)]));
+    let other = || dir("/b", B, &[(0, 1)]);
+    let mounted_at = |path: &str| DirInventory { mounted_at: Some(path.into()), ..fresh("/b") };
+    let awaited = DirInventory { awaits_mount: Some("/b".into()), ..fresh("/b") };
+    let failed = DirInventory { unusable: Some("I/O error".into()), ..fresh("/a") };
+    let cases = [
+        (vec![home(), mounted_at("/")], "mount it"),
+        (vec![home(), mounted_at("/b/new")], "unmount that"),
+        (vec![home(), awaited], "/etc/fstab lists: mount it"),
+        (vec![failed, other()], "fix that"),
+    ];
+    for (dirs, advice) in cases {
+        let text = start(&asked(), dirs, metadata(&[&[A, B]])).unwrap_err().to_string();
+        assert!(text.contains(advice), "{text}");
+    }
+    let plan = start(&asked(), vec![home(), other()], metadata(&[&[A, B]])).unwrap();
+    assert!(plan.recreate.is_empty() && plan.quarantined().next().is_none());
 }
 
 /// Generates directories with distinct ids, and partitions spread over them.
