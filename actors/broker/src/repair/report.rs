@@ -36,10 +36,18 @@ impl RepairStatus {
         let logs = damaged.list();
         let listed = logs.iter().filter(|(name, _)| wanted(name)).filter_map(|(name, log)| {
             let first = log.damage.first()?;
+            // Adjacent segments count as one range, so that the advice covers them all.
+            let alike = log
+                .damage
+                .iter()
+                .filter(|it| it.cause == first.cause && it.awaits_repair == first.awaits_repair);
+            let end = alike.fold(first.offsets.end, |end, it| {
+                if it.offsets.start == end { it.offsets.end } else { end }
+            });
             Some(ReportedDamage {
                 partition: name.to_string(),
                 from: first.offsets.start.0,
-                next: first.offsets.end.0,
+                next: end.0,
                 cause: first.cause.to_string(),
                 awaits_repair: first.awaits_repair,
             })

@@ -59,7 +59,7 @@ impl StorageActor {
     fn read(&mut self, msg: ReadLog, range: Option<&ColdRange>) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         // The damage may have hidden a marker, so that aborted records would pass as committed.
-        if slot.awaits_repair && msg.plan.lists_aborted && slot.log.has_transactions() {
+        if slot.awaits_repair && msg.plan.lists_aborted && slot.log.may_hide_abort(msg.start) {
             return msg.reply.send(Err(PartitionError::StorageError));
         }
         let risk = ReadRisk {
@@ -249,6 +249,7 @@ impl StorageActor {
             Ok(start) => {
                 slot.partition.notify(LogStartMoved(start));
                 self.dir.log_dir().update_log_checkpoints(slot.log.log());
+                self.publish_damage(msg.log);
                 msg.reply.send(Ok(start));
             }
             Err(error) => {

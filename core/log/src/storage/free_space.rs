@@ -21,6 +21,8 @@ pub(super) const RESERVE: &str = "ottla.reserve";
 /// The minimum free space and the size of the reserve file are each capped at the disk size divided
 /// by this, so that a small disk stays usable.
 const DISK_SHARE_DIVISOR: u64 = 16;
+/// Ample free space is this many times the minimum, but at most a quarter of the disk.
+const AMPLE_FACTOR: u64 = 16;
 /// The number of steps in which the reserve file is shrunk to zero on a full disk.
 const RESERVE_CHUNKS: u64 = 16;
 /// The minimum number of bytes by which the reserve file is shrunk in one step.
@@ -196,6 +198,12 @@ impl SpaceGuard {
     /// Whether the free space stays above the configured minimum after writing `bytes`.
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
         self.space().is_none_or(|space| space.free > bytes.saturating_add(self.rules.min_free))
+    }
+
+    /// Whether clients can go on writing for a while after `bytes` have been written.
+    pub(super) fn has_ample_room_for(&self, bytes: u64) -> bool {
+        let ample = self.rules.min_free.saturating_mul(AMPLE_FACTOR);
+        self.space().is_none_or(|it| it.free > bytes.saturating_add(ample.min(it.total / 4)))
     }
 
     /// Grows the reserve file to its configured size if there is enough space, or shrinks it if it

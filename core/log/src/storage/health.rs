@@ -177,6 +177,11 @@ impl DirHealth {
         self.space_guard.get().is_none_or(|guard| guard.has_room_for(bytes))
     }
 
+    /// Whether `bytes` can be written without coming close to that limit.
+    pub(crate) fn has_ample_room_for(&self, bytes: u64) -> bool {
+        self.space_guard.get().is_none_or(|guard| guard.has_ample_room_for(bytes))
+    }
+
     /// Records that a write failed with a transient error.
     fn on_write_rejected(&self, class: ErrorClass, error: &StorageError) {
         if class == ErrorClass::Full {

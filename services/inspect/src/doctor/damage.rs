@@ -1,6 +1,7 @@
 //! Checks a running broker for damaged logs.
 
 use ottla_client::{Admin, Route};
+use ottla_log::storage::Problem;
 use ottla_log::storage::check::Severity;
 use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_wire::base::BrokerId;
@@ -13,7 +14,7 @@ pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section:
     let Some(report) = response.ok().as_ref().and_then(DamageReport::of_response) else { return };
     for ReportedDamage { partition, from, next, cause, awaits_repair } in &report.damage {
         let what = format!("offsets {from} to {} are damaged: {cause}", next - 1);
-        let advice = match awaits_repair {
+        let mut advice = match awaits_repair {
             true => "the broker fetches them from another replica; if this stays, start the \
                      brokers of the other replicas, and see `ottla logs`"
                 .to_owned(),
@@ -22,6 +23,14 @@ pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section:
                  consumers to offset {next}"
             ),
         };
+        if *cause == Problem::Missing.to_string()
+            && let Some((topic, index)) = partition.rsplit_once('-')
+        {
+            advice = format!(
+                "{advice}. If you removed the oldest segments on purpose, delete all records up \
+                 to there with `ottla trim {topic} --partition {index} --offset {next}`"
+            );
+        }
         section.add(Severity::Error, format!("{place} {partition}"), what, advice);
     }
     if let unlisted @ 1.. = report.damaged_logs.saturating_sub(report.damage.len() as u64) {
@@ -33,7 +42,8 @@ pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section:
             "has repaired damage from other replicas since it started (repairs: {}, bytes: {})",
             report.repairs, report.fetched_bytes
         );
-        let advice = "its disk may be failing: check the kernel log, and run `ottla scrub`";
+        let advice = "if you removed segments to free space, use `ottla trim` instead; otherwise \
+                      its disk may be failing: check the kernel log, and run `ottla scrub`";
         section.add(Severity::Warning, place, what, advice);
     }
 }

@@ -1,5 +1,8 @@
 //! The repair of one log from another, with and without compaction.
 
+#[path = "readable.rs"]
+mod readable;
+
 use std::io::IoSlice;
 use std::path::Path;
 
@@ -183,7 +186,7 @@ fn what_no_replica_has_stays_corrupt_and_the_rest_is_repaired() {
 }
 
 #[test]
-fn a_missing_segment_gets_what_follows_the_damage_of_its_source() {
+fn a_missing_segment_is_restored_except_for_the_batch_that_is_corrupt_in_its_source() {
     let (mut it, mut source) = (replica(), replica());
     it.disk.remove_file(&Fixture::path(2, names::LOG)).unwrap();
     flip(&source, 2, 65, 1);
@@ -352,6 +355,18 @@ fn only_an_unclean_copy_goes_on_without_a_tombstone_that_no_disk_has() {
     let plan = it.log.plan_repair(it.now).unwrap().unwrap();
     it.log.install_repair(None, it.now, run(plan.copy(true), &mut source).unwrap()).unwrap();
     assert_eq!(table(&mut it)[..2], ["a=1", "b=1"]);
+}
+
+#[test]
+fn a_repair_without_a_fitting_source_succeeds_once_an_intact_replica_runs() {
+    let mut it = compacted(false);
+    let mut damaged = compacted(true);
+    damage_batch(&mut it, 3);
+    damage_batch(&mut damaged, 0);
+    assert!(rewrite(&mut it, &mut damaged).is_none());
+    let mut intact = compacted(true);
+    repair(&mut it, &mut intact);
+    assert_eq!(table(&mut it), table(&mut intact));
 }
 
 #[test]

@@ -194,10 +194,17 @@ impl Log {
         let (partition, path) = (&self.partition, self.segment_path(segment.base_offset()));
         let (file, end) = (path.display(), self.end_of(at));
         for damage in segment.corruptions().iter().take(MAX_LOGGED_RANGES) {
+            let effect = match damage.problem {
+                Problem::Missing => {
+                    "records are missing, and are copied back if another replica has them; to \
+                     free space, use `ottla trim` instead of removing files"
+                }
+                _ => "corrupt records cannot be read; later records are still served",
+            };
             tracing::warn!(
                 %partition, %file, position = damage.position, problem = %damage.problem,
                 from_offset = %damage.from, next_offset = %damage.next.unwrap_or(end),
-                "corrupt records cannot be read; later records are still served: see ottla doctor"
+                "{effect}: see ottla doctor"
             );
         }
         let places = segment.corruptions().len();

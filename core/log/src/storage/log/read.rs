@@ -225,20 +225,24 @@ fn read_segment(
     range: &Range,
 ) -> Result<Option<LogSlice>, StorageError> {
     // The read may have started in a gap at the end of an earlier segment.
-    if let Some(damage) = segment.corruption_at(range.start.max(segment.base_offset())) {
+    let start = match segment.corruption_at(range.start.max(segment.base_offset())) {
+        None => range.start,
         // Whether a reader may skip missing batches is for `Log::check_withheld` to say.
-        if damage.problem == Problem::Missing {
-            return Ok(None);
+        Some(damage) if damage.problem == Problem::Missing => match damage.next {
+            Some(next) => next,
+            None => return Ok(None),
+        },
+        Some(damage) => {
+            return Err(StorageError::Damaged {
+                path: location.path(segment.base_offset(), names::LOG),
+                position: damage.position.into(),
+                problem: damage.problem,
+                from: damage.from.min(range.start),
+                next: damage.next.unwrap_or(range.next_base),
+            });
         }
-        return Err(StorageError::Damaged {
-            path: location.path(segment.base_offset(), names::LOG),
-            position: damage.position.into(),
-            problem: damage.problem,
-            from: damage.from.min(range.start),
-            next: damage.next.unwrap_or(range.next_base),
-        });
-    }
-    let Some(first) = segment.find_for_read(location, range.start)? else { return Ok(None) };
+    };
+    let Some(first) = segment.find_for_read(location, start)? else { return Ok(None) };
     if first.base_offset >= range.next_base {
         // The batch's base offset lies beyond this segment, so that field is corrupt. The checksum
         // does not cover it.

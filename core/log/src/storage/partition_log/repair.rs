@@ -33,9 +33,15 @@ impl PartitionLog {
         self.log.check_withheld(start, slice)
     }
 
-    /// Whether the log is known to have transactions.
+    /// Whether damage that awaits a repair may hide the abort of a record from `start` on. A marker
+    /// follows the records that it decides, so damage below `start` cannot.
     #[must_use]
-    pub fn has_transactions(&self) -> bool {
+    pub fn may_hide_abort(&self, start: Offset) -> bool {
+        self.has_transactions() && self.log.awaits_repair_from(start)
+    }
+
+    /// Whether the log is known to have transactions.
+    fn has_transactions(&self) -> bool {
         self.last_abort.is_some()
             || self.producers.first_open_offset().is_some()
             || self.producers.has_markers()
@@ -115,8 +121,11 @@ impl PartitionLog {
         if self.epochs.fill_from(&epochs) {
             self.write_epochs()?;
         }
+        let offsets = |log: &Log| log.first_base_offset()..log.log_end_offset();
+        let before = offsets(&self.log);
         let done = self.begin_replace(replacement)?.run(dir);
         self.complete_replace(now, done)?;
+        assert_eq!(offsets(&self.log), before, "a repair has moved an end of the log");
         self.log.forget_suspicions(&range);
         let scanned = corrupt.into_iter().try_for_each(|base| self.log.rescan(base));
         // With half of its state derived again, the log could serve aborted records.
@@ -169,16 +178,17 @@ impl PartitionLog {
             // stored snapshot would agree.
             replay.now.wall_ms = 0;
             self.log.visit_until(replay.next, end, &mut replay)?;
-            if self.log.is_corrupt_at(base) {
-                // The repair of this segment continues from here.
-                continue;
-            }
             self.changed = true;
             let mut aborted = std::mem::take(&mut replay.aborted);
             aborted.retain(|txn| txn.last_offset >= base);
+            self.last_abort = self.last_abort.max(aborted.last().map(|txn| txn.last_offset));
+            if self.log.is_corrupt_at(base) {
+                // The repaired part is served already. The next repair continues from here.
+                self.log.complete_txn_index(base, aborted)?;
+                continue;
+            }
             if replay.producers.has_markers() || self.log.load_txn_index(base)?.exists {
                 self.log.rewrite_txn_index(base, &aborted)?;
-                self.last_abort = self.last_abort.max(aborted.last().map(|txn| txn.last_offset));
             }
             let inside = self.snapshots.iter().copied().filter(|it| base < *it && *it < end);
             for offset in inside.collect::<Vec<_>>() {

@@ -29,7 +29,7 @@ use ottla_wire::base::Offset;
 pub use recover::BatchVisitor;
 pub(crate) use recover::{KeepRest, Scan, read_marker};
 pub(crate) use rescan::ScanState;
-pub(crate) use scanner::{Corruption, Part, ScanStart, SegmentScanner};
+pub(crate) use scanner::{Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner};
 pub(crate) use truncate::unused_quarantine_path;
 pub(crate) use walk::{Step, Walk};
 

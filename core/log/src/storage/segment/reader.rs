@@ -70,6 +70,15 @@ impl Reader {
         Ok(BatchHeader::parse_any(self.front()?).ok())
     }
 
+    /// Whether the range holds only copies of `pattern`, which is shorter than a batch header.
+    pub(super) fn repeats(&mut self, bytes: Range<u64>, pattern: &[u8]) -> io::Result<bool> {
+        self.seek(bytes.start);
+        while self.position < bytes.end && self.front()?.starts_with(pattern) {
+            self.position += pattern.len() as u64;
+        }
+        Ok(self.position == bytes.end)
+    }
+
     /// The bytes at the position: at least a whole header, unless the segment ends sooner.
     fn front(&mut self) -> io::Result<&[u8]> {
         let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);

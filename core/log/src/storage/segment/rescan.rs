@@ -89,7 +89,7 @@ impl Segment {
     pub(crate) fn adopt(&mut self, found: Self) {
         self.size = found.size;
         // No scan sees the batches that are missing after the end of the file.
-        let missing = self.corruptions.pop_if(|it| it.problem == Problem::Missing);
+        let missing = self.corruptions.pop_if(|it| it.position == it.end);
         self.corruptions = found.corruptions;
         if self.corruptions.last().is_none_or(|it| it.next.is_some()) {
             self.corruptions.extend(missing);

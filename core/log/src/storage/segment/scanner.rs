@@ -15,6 +15,10 @@ use super::reader::{Checked, PEEK, Reader};
 use crate::storage::DiskFile;
 use crate::storage::error::Problem;
 
+/// What a repair writes for batches that have left no bytes, so that their range stays
+/// [missing](Problem::Missing) and is not taken for a gap.
+pub(crate) const PLACEHOLDER: &[u8] = b"missing\n";
+
 /// A corrupt byte range of a segment, and the offsets that it makes unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Corruption {
@@ -175,6 +179,8 @@ impl SegmentScanner {
     fn skip_corruption(&mut self, at: u64, problem: Problem) -> io::Result<Corruption> {
         let next = self.find_next(at)?;
         let end = next.as_ref().map_or(self.reader.end(), |(at, _)| *at);
+        let is_placeholder = self.reader.repeats(at..end, PLACEHOLDER)?;
+        let problem = if is_placeholder { Problem::Missing } else { problem };
         self.reader.seek(end);
         Ok(Corruption {
             position: position(at),

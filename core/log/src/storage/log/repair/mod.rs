@@ -30,6 +30,7 @@ pub use scrub::{ScrubFinding, ScrubJob, ScrubStep};
 pub use wanted::{Supply, Wanted};
 
 use super::{Log, leftovers};
+use crate::partition::AbortedTxn;
 use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::{DirEntry, OpenMode, Problem, StorageError, names};
@@ -107,6 +108,35 @@ impl Log {
         let mut all: Vec<Damage> = within.take(MAX_LISTED).collect();
         all.sort_by_key(|it| it.offsets.start);
         all
+    }
+
+    /// Whether any offset from `start` on may await a repair.
+    pub(crate) fn awaits_repair_from(&self, start: Offset) -> bool {
+        let damage = self.damage();
+        damage.len() == MAX_LISTED
+            || damage.iter().any(|it| it.awaits_repair && start < it.offsets.end)
+    }
+
+    /// Adds those of `aborted` that the transaction index of the damaged segment at `base` lacks.
+    /// Its other entries stay, because their markers may be unreadable. Blocks.
+    pub(crate) fn complete_txn_index(
+        &mut self,
+        base: Offset,
+        mut aborted: Vec<AbortedTxn>,
+    ) -> Result<(), StorageError> {
+        let path = self.location().path(base, names::TXN_INDEX);
+        let index = self.env.disk.read_small(&path, MAX_TXN_INDEX);
+        let index = index.map_err(|error| StorageError::io("read", &path, error))?;
+        let entries = index.iter().flat_map(|index| index.chunks_exact(AbortedTxn::SIZE));
+        let known: Vec<_> = entries.filter_map(AbortedTxn::decode).collect();
+        let marker = |txn: &AbortedTxn| txn.last_offset;
+        aborted.retain(|txn| known.binary_search_by_key(&txn.last_offset, marker).is_err());
+        if aborted.is_empty() {
+            return Ok(());
+        }
+        aborted.extend(known);
+        aborted.sort_unstable_by_key(marker);
+        self.rewrite_txn_index(base, &aborted)
     }
 
     /// Records that no other replica has the damaged range, so that readers stop waiting for it.

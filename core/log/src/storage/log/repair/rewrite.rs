@@ -1,7 +1,8 @@
 //! Writes the segments that replace damaged ones. All of it blocks.
 //!
 //! A segment is rewritten from its own valid batches and those that other replicas supply for the
-//! rest. Corrupt bytes that no replica can replace are carried over.
+//! rest. Corrupt bytes that no replica can replace are carried over, and missing batches stay
+//! missing. So every reader gets at least as far as before.
 //!
 //! Replicas are compacted independently, so a range from one does not always fit into another: it
 //! may lack the tombstone of a value that is still here, or have a value whose tombstone is gone
@@ -24,7 +25,9 @@ use super::splice::Splice;
 use super::verify::has_wrong_epoch;
 use super::{Damage, DamageCause, Log, MAX_TXN_INDEX, Supply, Wanted};
 use crate::partition::LeaderEpochCache;
-use crate::storage::segment::{BatchMeta, Corruption, Part, ScanStart, SegmentScanner};
+use crate::storage::segment::{
+    BatchMeta, Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner,
+};
 use crate::storage::{
     CleanedSegment, DiskFile, Expired, Problem, Replacement, SegmentInfo, SegmentSnapshot,
     SegmentWriter, StorageError, names,
@@ -32,8 +35,9 @@ use crate::storage::{
 
 /// The local bytes that one step copies.
 const STEP_BYTES: u32 = 1 << 20;
-/// Stands for batches that have left no bytes, so that their range is not taken for a gap.
-const PLACEHOLDER: &[u8] = b"missing\n";
+
+const NO_ROOM_TO_RESTORE: &str = "the missing records would leave too little space for new ones: \
+    free some, or delete the oldest records on all replicas with `ottla trim`";
 
 /// The damage of a log at one moment, with all that is needed to repair it.
 #[derive(Clone, Debug)]
@@ -227,6 +231,11 @@ impl Rewrite {
         if segment.next < end {
             self.current = Some(segment);
         } else {
+            assert!(
+                segment.uncopied_batches == 0 || segment.replaces_valid_batches,
+                "the repair of {} would drop intact batches below offset {end}",
+                self.plan.snapshot.partition()
+            );
             self.output.segments.push(segment.writer.finish()?);
         }
         Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch))
@@ -297,6 +306,10 @@ struct SegmentRewrite {
     local_batches: u64,
     /// How often in a row a copy has found no source; each time it takes twice as many.
     misses: u32,
+    /// The valid local batches above the log start offset that have been read but not copied.
+    uncopied_batches: u64,
+    /// Whether a source has supplied a range that is not corrupt here.
+    replaces_valid_batches: bool,
 }
 
 impl SegmentRewrite {
@@ -339,6 +352,8 @@ impl SegmentRewrite {
             deleted_bytes: 0,
             local_batches: if is_copy { 0 } else { u64::MAX },
             misses: 0,
+            uncopied_batches: 0,
+            replaces_valid_batches: false,
         })
     }
 
@@ -382,8 +397,13 @@ impl SegmentRewrite {
             (None, _) => {}
             (Some(asked), Some(supply)) => {
                 let Supply { bytes, headers, next, expired, follows_loss, source, .. } = supply;
-                if let (Asked::Corrupt(it), true) = (asked, follows_loss) {
-                    self.keep_corrupt(it, output)?;
+                if let Asked::Corrupt(it) = asked {
+                    self.check_room(it, bytes.len())?;
+                    if follows_loss {
+                        self.keep_corrupt(it, output)?;
+                    }
+                } else {
+                    self.replaces_valid_batches = true;
                 }
                 let records: i64 = headers.iter().map(|it| i64::from(it.records_count)).sum();
                 let anything = Expired::unknown(Offset(i64::MAX), source.0.unsigned_abs().into());
@@ -408,6 +428,17 @@ impl SegmentRewrite {
             }
         }
         Ok(())
+    }
+
+    /// Restoring missing batches takes space for good, and an operator may have removed them
+    /// because the disk was full.
+    fn check_room(&self, range: Corruption, bytes: usize) -> Result<(), StorageError> {
+        let health = &self.snapshot.0.env.health;
+        if range.problem != Problem::Missing || health.has_ample_room_for(bytes as u64) {
+            return Ok(());
+        }
+        let full = io::Error::new(ErrorKind::StorageFull, NO_ROOM_TO_RESTORE);
+        Err(StorageError::io("restore", &self.snapshot.path(&self.info), full))
     }
 
     /// Carries over a corrupt range, of which no replica has the part from `next` on.
@@ -480,6 +511,7 @@ impl SegmentRewrite {
                         records += i64::from(it.header.records_count);
                         self.next = it.header.next_offset();
                         self.local_batches -= 1;
+                        self.uncopied_batches -= 1;
                     }
                 }
             }
@@ -500,6 +532,11 @@ impl SegmentRewrite {
         loop {
             if let (None, Some((_, scanner))) = (&self.part, &mut self.local) {
                 self.part = scanner.next()?;
+                if let Some(Part::Batch(it)) = &self.part
+                    && it.header.next_offset() > self.snapshot.log_start_offset()
+                {
+                    self.uncopied_batches += 1;
+                }
             }
             let (end, size) = match &self.part {
                 Some(Part::Batch(it)) => {
