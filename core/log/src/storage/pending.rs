@@ -5,7 +5,7 @@
 //! into its log. Otherwise they are fetched from the leader again, and the files are deleted. If
 //! the leader lacks some, the files become ordinary `.log.aside` files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,6 +59,32 @@ impl PendingBatches {
 
     pub(super) fn files(&self) -> &[(Offset, Arc<Path>)] {
         &self.files
+    }
+
+    /// The size of all batches.
+    pub(super) fn bytes(&self) -> u64 {
+        self.runs.iter().map(|run| u64::from(run.bytes)).sum()
+    }
+
+    /// An index of each file that has no offset from `end` on.
+    pub(super) fn files_below(&self, end: Offset) -> Vec<Self> {
+        let later = self.runs.iter().filter(|run| run.range.end > end);
+        let later: BTreeSet<_> = later.map(|run| &run.path).collect();
+        let index = |(base, path): &(Offset, Arc<Path>)| Self {
+            files: vec![(*base, Arc::clone(path))],
+            runs: self.runs.iter().filter(|run| run.path == *path).cloned().collect(),
+        };
+        self.files.iter().filter(|(_, path)| !later.contains(path)).map(index).collect()
+    }
+
+    /// Deletes the files of `part`.
+    pub(super) fn delete(&mut self, disk: &dyn Disk, part: &Self) -> Result<(), StorageError> {
+        for (_, path) in &part.files {
+            disk.remove_file(path).map_err(|error| StorageError::io("delete", path, error))?;
+            self.files.retain(|(_, other)| other != path);
+            self.runs.retain(|run| run.path != *path);
+        }
+        Ok(())
     }
 
     /// Whether an abort marker may be lost with the offsets before some of the batches.

@@ -19,8 +19,8 @@ const RUN_BYTES: u32 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) path: Arc<Path>,
-    position: u32,
-    bytes: u32,
+    pub(super) position: u32,
+    pub(super) bytes: u32,
     pub(super) range: EpochRange,
 }
 
@@ -64,9 +64,18 @@ pub fn intact_batches(
 }
 
 pub(super) fn runs_of(disk: &dyn Disk, path: &Arc<Path>, base: Offset) -> io::Result<Vec<Run>> {
+    runs_from(disk, path, ScanStart::of_segment(base))
+}
+
+/// The runs of a file from the batch at `first` on.
+pub(super) fn runs_from(
+    disk: &dyn Disk,
+    path: &Arc<Path>,
+    first: ScanStart,
+) -> io::Result<Vec<Run>> {
     let file = disk.open(path, OpenMode::Read)?;
     let size = file.len()?.min(MAX_SIZE.into()) as u32;
-    let mut scanner = SegmentScanner::new(file, base, ScanStart::of_segment(base), size, None);
+    let mut scanner = SegmentScanner::new(file, first.offset, first, size, None);
     let mut runs: Vec<Run> = Vec::new();
     while let Some(part) = scanner.next()? {
         let Part::Batch(batch) = part else { continue };

@@ -15,11 +15,12 @@ use ottla_wire::base::Offset;
 use super::{Log, LogState};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{Segment, unused_quarantine_path};
+use crate::storage::runs::runs_from;
+use crate::storage::segment::{ScanStart, Segment, unused_quarantine_path};
 use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError, saved_aborts};
 
-/// The buffer size for copying.
-const COPY_CHUNK: u64 = 1 << 20;
+/// The buffer size for copying. Only writes this small get space from the reserve file.
+const COPY_CHUNK: u64 = 64 << 10;
 
 /// The records that a truncation removes from the log but saves in `.log.aside` files.
 #[derive(Debug, Default)]
@@ -84,6 +85,7 @@ impl Log {
             let file = file.map_err(|error| StorageError::io("open", &path, error))?;
             let source = Source { file: &*file, path: &path, bytes: 0..entry.len };
             let target = LogLocation { disk: &*future.env.disk, dir: &future.dir };
+            check_room(&future.env, &source)?;
             write_quarantined(&future.env, target, first_offset, &source, ending)?;
         }
         Ok(())
@@ -190,8 +192,45 @@ pub(super) fn copy_range(
     let Some(file) = open_if_present(location, base)? else { return Ok(None) };
     let bytes = u64::from(bytes.start)..u64::from(bytes.end);
     let source = Source { file: &*file, path: &location.path(base, names::LOG), bytes };
+    check_room(env, &source)?;
     let path = write_quarantined(env, location, first_offset, &source, ending)?;
     Ok(Some(KeptFile { first_offset, path }))
+}
+
+/// Without this check, every retry of a copy that cannot fit would fill the disk and fail the other
+/// logs' writes.
+fn check_room(env: &LogEnv, source: &Source<'_>) -> Result<(), StorageError> {
+    let bytes = source.bytes.end.saturating_sub(source.bytes.start);
+    if env.health.has_room_for(bytes) {
+        return Ok(());
+    }
+    let why = format!(
+        "the disk has no room for a copy of {bytes} bytes whose records may exist nowhere else. \
+         This log stays as it is until you delete other data or grow the disk"
+    );
+    let full = io::Error::new(io::ErrorKind::StorageFull, why);
+    Err(StorageError::io("keep the tail of", source.path, full))
+}
+
+/// Moves the batches of a file, from `first` on, to one pending file per run. The file shrinks from
+/// its end as they become durable, so this needs space for one run, and so does their merge.
+pub(super) fn move_to_pending(
+    env: &LogEnv,
+    location: LogLocation<'_>,
+    path: &Path,
+    first: ScanStart,
+) -> Result<(), StorageError> {
+    let failed = |action, error| StorageError::io(action, path, error);
+    let runs = runs_from(location.disk, &path.into(), first).map_err(|it| failed("read", it))?;
+    let file = location.disk.open(path, OpenMode::Write).map_err(|it| failed("open", it))?;
+    for run in runs.iter().rev() {
+        let bytes = run.position.into()..u64::from(run.position + run.bytes);
+        let source = Source { file: &*file, path, bytes };
+        write_quarantined(env, location, run.range.start, &source, names::PENDING)?;
+        file.set_len(run.position.into()).map_err(|it| failed("truncate", it))?;
+        file.sync_data().map_err(|it| env.health.fail(failed("sync", it)))?;
+    }
+    Ok(())
 }
 
 /// Durably writes a new quarantined file. It gets its name only when it is complete.
@@ -202,17 +241,6 @@ pub(super) fn write_quarantined(
     source: &Source<'_>,
     ending: &str,
 ) -> Result<PathBuf, StorageError> {
-    let bytes = source.bytes.end.saturating_sub(source.bytes.start);
-    // Check for space first. Otherwise every retry of a copy that cannot fit would fill the disk
-    // and fail the other logs' writes.
-    if !env.health.has_room_for(bytes) {
-        let why = format!(
-            "the disk has no room for a copy of {bytes} bytes whose records may exist nowhere \
-             else. The log stays as it is until space is freed"
-        );
-        let full = io::Error::new(io::ErrorKind::StorageFull, why);
-        return Err(StorageError::io("keep the tail of", source.path, full));
-    }
     // Write the copy under a `.deleted` name until it is complete. Opening a log removes such
     // files, so a crash leaves no partial copy behind.
     let suffix = [names::LOG, names::ASIDE, names::DELETED].concat();

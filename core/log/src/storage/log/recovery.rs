@@ -15,12 +15,14 @@ use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, Marker};
 
 use super::progress::RecoveryProgress;
-use super::quarantine::{KeptFile, copy_range, ending_behind_hole};
+use super::quarantine::{KeptFile, copy_range, ending_behind_hole, move_to_pending};
 use super::truncation::{Truncated, TruncationReason};
 use super::{Log, LogEnv, LogState, leftovers, manifest, roll};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{BatchVisitor, Corruption, KeepRest, MAX_SIZE, Scan, Segment};
+use crate::storage::segment::{
+    BatchVisitor, Corruption, KeepRest, MAX_SIZE, Scan, ScanStart, Segment,
+};
 use crate::storage::{DirEntry, LogConfig, StorageError};
 
 /// Statistics on opening a log.
@@ -362,6 +364,11 @@ impl<'a> Opening<'a> {
                 TruncationReason::RecordsLost => ending_behind_hole(self.open.state),
                 _ => names::ASIDE,
             };
+            if moves_in_pieces(self.open, ending, segment.size()) {
+                let path = location.path(first_offset, names::LOG);
+                let first = ScanStart::of_segment(first_offset);
+                move_to_pending(&self.open.env, location, &path, first)?;
+            }
             kept.push(KeptFile { first_offset, path: segment.quarantine(location, ending)? });
         }
         if let Some(old_end) = old_end {
@@ -466,6 +473,12 @@ impl Opening<'_> {
     }
 }
 
+/// Whether `bytes` of pending batches do not fit on the disk twice. Without an abort journal they
+/// have to, because an interrupted merge needs all their files to find the lost markers again.
+fn moves_in_pieces(open: &OpenLog<'_>, ending: &str, bytes: u32) -> bool {
+    ending == names::PENDING && !open.env.health.has_room_for(bytes.into())
+}
+
 /// Quarantines the batches that follow `hole` in the segment of `size` bytes at `base`.
 fn keep_after(
     open: &OpenLog<'_>,
@@ -476,10 +489,17 @@ fn keep_after(
     let Some(next) = hole.next else { return Ok(()) };
     let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
     let ending = ending_behind_hole(open.state);
-    if let Some(kept) = copy_range(&open.env, location, base, hole.end..size, next, ending)? {
+    let kept = if moves_in_pieces(open, ending, size - hole.end) {
+        let first = ScanStart { position: hole.end, offset: next };
+        move_to_pending(&open.env, location, &location.path(base, names::LOG), first)?;
+        Some(open.dir.join(format!("*{ending}")))
+    } else {
+        copy_range(&open.env, location, base, hole.end..size, next, ending)?.map(|kept| kept.path)
+    };
+    if let Some(kept) = kept {
         tracing::warn!(
             partition = %open.partition,
-            file = %kept.path.display(),
+            file = %kept.display(),
             "this replica lost the unsynced offsets {} to {} with the power, so its log ends there \
              for now; the later records were kept in a file",
             hole.from, next.plus(-1)

@@ -80,20 +80,42 @@ impl PartitionLog {
     /// # Errors
     /// Fails on a log directory error.
     pub fn settle_pending(&mut self, has_caught_up: bool) -> Result<(), StorageError> {
-        let Some(pending) = self.pending.clone() else { return Ok(()) };
+        if self.pending.is_none() {
+            return Ok(());
+        }
         self.log.sync_records()?;
         if has_caught_up || self.extent(Offset::ZERO).pending.is_empty() {
-            self.retire_pending(&pending)?;
+            self.retire_pending()?;
+        }
+        self.make_room_for_pending()
+    }
+
+    /// If the pending batches do not fit on the disk twice, deletes the files whose batches are in
+    /// the log already. Blocks on fsync.
+    fn make_room_for_pending(&mut self) -> Result<(), StorageError> {
+        let Some(pending) = &self.pending else { return Ok(()) };
+        if pending.may_lack_aborts() || self.log.health().has_room_for(pending.bytes()) {
+            return Ok(());
+        }
+        let disk = Arc::clone(self.log.disk());
+        for file in pending.files_below(self.log.log_end_offset()) {
+            if file.all(&*disk, |records| self.has_batches(records).is_some())
+                && let Some(pending) = &mut self.pending
+            {
+                self.log.sync_records()?;
+                Arc::make_mut(pending).delete(&*disk, &file)?;
+            }
         }
         Ok(())
     }
 
     /// Deletes the pending files if the durable log has all their batches, and otherwise keeps them
     /// as `.log.aside` files.
-    fn retire_pending(&mut self, pending: &PendingBatches) -> Result<(), StorageError> {
+    fn retire_pending(&mut self) -> Result<(), StorageError> {
+        let Some(pending) = self.pending.clone() else { return Ok(()) };
         let disk = Arc::clone(self.log.disk());
         let is_redundant = pending.all(&*disk, |records| self.has_batches(records).is_some());
-        self.log.retire_pending(pending, !is_redundant)?;
+        self.log.retire_pending(&pending, !is_redundant)?;
         self.pending = None;
         Ok(())
     }
@@ -186,8 +208,10 @@ impl PartitionLog {
         }
         self.advance_log_start(start.min(self.log.log_end_offset()))?;
         self.log.sync_records()?;
-        self.retire_pending(&reader.pending)?;
         let restored = self.log.log_end_offset().0 - from.0 - lost;
+        assert!(restored >= 0, "a merge has shortened the log");
+        assert!(self.log.lost_tail_start().is_none(), "a merged log ends in a gap");
+        self.retire_pending()?;
         log_merge(self.log.partition(), restored, lost, &markers);
         Ok(())
     }
@@ -218,6 +242,9 @@ impl PartitionLog {
     ) -> Result<i64, StorageError> {
         let mut lost = 0;
         while let Some((first, mut records)) = reader.read(dir)? {
+            if !reader.may_lack_aborts {
+                self.make_room_for_pending()?;
+            }
             if let Some(base) = self.begins_inside(&records) {
                 let cause = TruncationReason::StartsInsideBatch;
                 self.truncate_fully_and_start_at(dir, now, base, cause)?;
@@ -227,9 +254,8 @@ impl PartitionLog {
             lost += self.skip_to(now, first.base_offset, epoch, markers)?;
             let mut batches = BatchIter::new(&records).map_while(Result::ok);
             let replaced = batches.find(|it| markers.contains_key(&it.header.base_offset));
-            if let Some((position, next)) =
-                replaced.map(|it| (it.position, it.header.next_offset()))
-            {
+            let replaced = replaced.map(|it| (it.position, it.header.next_offset()));
+            if let Some((position, next)) = replaced {
                 records.truncate(position);
                 reader.next = next;
             }
@@ -240,6 +266,10 @@ impl PartitionLog {
                 let error = io::Error::new(io::ErrorKind::InvalidData, damage);
                 return Err(StorageError::io("merge a pending file in", dir.path(), error));
             }
+            assert!(
+                replaced.is_some() || self.log.log_end_offset() >= reader.next,
+                "a merge would skip offsets whose batches it has"
+            );
             self.skip_to(now, reader.next, epoch, markers)?;
         }
         Ok(lost)

@@ -2,6 +2,8 @@
 
 #[path = "in_doubt_tests.rs"]
 mod in_doubt;
+#[path = "merge_space_tests.rs"]
+mod space;
 
 use std::io::IoSlice;
 use std::path::Path;
