@@ -124,7 +124,7 @@ fn data_of_a_former_cluster_is_rejected() {
 }
 
 #[test]
-fn partitions_whose_only_replica_is_gone_are_named() {
+fn partitions_whose_only_replica_is_gone_are_named_and_return_with_their_directory() {
     let options = OttlaOptions::default().set("offsets.topic.replication.factor", 1);
     let mut cluster = OttlaCluster::start_single(&options);
     let bootstrap = cluster.node(1).bootstrap();
@@ -138,11 +138,19 @@ fn partitions_whose_only_replica_is_gone_are_named() {
     command_output("groups g --reset-offsets --topic only --to-latest --execute", &bootstrap);
 
     cluster.node(2).stop();
-    std::fs::remove_dir_all(cluster.node(2).data_dir()).expect("its data");
+    let data = cluster.node(2).data_dir();
+    let original = data.with_extension("original");
+    std::fs::rename(&data, &original).expect("its data");
     cluster.node(2).start_again();
     wait_for_line("correct log.dirs partitions=\"only-0\"", || cluster.node(2).log());
     let ahead = format!("has committed offset {LINES} of only-0, beyond the log end offset 0");
     wait_for_line(&ahead, || command_output("doctor", &bootstrap));
+
+    cluster.node(2).stop();
+    std::fs::remove_dir_all(&data).expect("removed");
+    std::fs::rename(&original, &data).expect("its data");
+    cluster.node(2).start_again();
+    assert_has(&cluster, "only", 0..LINES);
 }
 
 #[test]

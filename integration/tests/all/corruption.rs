@@ -11,6 +11,8 @@ use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::tools::{self, or_skip};
 use ottla_wire::record::BatchHeader;
 
+use crate::cluster_faults::command_output;
+
 const RECORDS: usize = 4_000;
 
 fn kcat(broker: &OttlaProcess, args: &[&str]) -> Command {
@@ -101,7 +103,12 @@ fn corruption_loses_only_the_affected_records() {
     let data = broker.data_dir();
     let report = doctor.args(["doctor", "--log-dirs"]).arg(&data).output().expect("it runs");
     let report = String::from_utf8_lossy(&report.stdout).into_owned();
-    assert!(report.contains(&format!("--to-offset {next} ")), "{report}");
+    let reset = format!("--topic t:0 --reset-offsets --to-offset {next} --execute");
+    assert!(report.contains(&reset), "{report}");
+    command_output(&format!("consumer-groups --group g {reset}"), &broker.bootstrap());
+    let resume = ["-C", "-q", "-c", "1", "-o", "stored", "-X", "group.id=g", "-f", "%o", "-e"];
+    let resumed = kcat(&broker, &resume).output().expect("kcat runs");
+    assert_eq!(String::from_utf8_lossy(&resumed.stdout), next.to_string());
     let log = broker.log();
     assert_eq!(log.matches("corrupt records cannot be read").count(), 1, "{log}");
 
@@ -116,5 +123,13 @@ fn corruption_loses_only_the_affected_records() {
     );
     produce(&broker, RECORDS..RECORDS + 1);
     assert_eq!(read(&broker, RECORDS).0, [RECORDS]);
+
+    // Trimming past the corrupt batch leaves the missing segment, for which `doctor` names a trim.
+    let run = |words: &str| command_output(words, &broker.bootstrap());
+    run(&format!("trim t --offset {next} --yes"));
+    let trim = format!("trim t --partition 0 --offset {}", bases[3]);
+    assert!(run("doctor --output json").contains(&trim));
+    run(&format!("{trim} --yes"));
+    assert!(!run("doctor --output json").contains("are damaged"));
     broker.stop();
 }

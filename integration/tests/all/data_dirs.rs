@@ -1,6 +1,8 @@
 //! Startup when the log directories and the metadata disagree: the broker either refuses to start,
 //! with one error line and no changes on disk, or starts with all its data.
 
+mod remedies;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -216,6 +216,26 @@ fn an_unclean_election_merges_the_running_replicas_and_the_third_follows_them() 
 }
 
 #[test]
+fn the_advised_unclean_election_ends_a_merge_whose_source_cannot_read_its_files() {
+    const WARNING: &str = "cannot merge a replica's log";
+    let mut cluster = cluster_with_lost_pages();
+    restart_without_3(&mut cluster);
+    let files = std::fs::read_dir(cluster.node(1).data_dir().join(format!("{TOPIC}-0")));
+    let mut paths = files.expect("a log").map(|file| file.expect("a file").path());
+    let pending = paths.find(|path| path.extension().is_some_and(|it| it == "pending"));
+    std::fs::remove_file(pending.expect("a pending file")).expect("removed");
+    cluster.node(3).set("replica.lag.time.max.ms", 2_000);
+    cluster.start_again(&[3]);
+    wait_for_line(WARNING, || cluster.node(3).log());
+    let log = cluster.node(3).log();
+    let advice = log.split(WARNING).nth(1).and_then(|rest| rest.split('`').nth(1));
+    let words = advice.and_then(|it| it.strip_prefix("ottla ")).expect("a command");
+    command_output(words, &cluster.bootstrap());
+    wait_for_line("merged the replicas' logs", || ALL.map(|id| cluster.node(id).log()).concat());
+    assert_eq!(read_offsets(&cluster.bootstrap()).last(), Some(&(4 * i64::from(LINES) - 1)));
+}
+
+#[test]
 fn a_merge_survives_a_paused_source_and_a_restart_of_the_elected_replica() {
     let mut cluster = cluster_with_lost_pages();
     restart_without_3(&mut cluster);

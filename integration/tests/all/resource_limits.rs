@@ -4,15 +4,18 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ottla_integration::records::{create_topic, delete_topic, produce, read_all};
 use ottla_integration::tools::{Missing, or_skip};
-use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, wait_for};
+use ottla_integration::{BareClient, OttlaCluster, OttlaOptions, OttlaProcess, wait_for};
 use rustix::process::getuid;
 use tempfile::TempDir;
+
+use crate::cluster_faults::{command_output, wait_for_line};
 
 const LIMIT: Duration = Duration::from_secs(30);
 /// Kafka's retriable error code for a log that cannot be written or read.
@@ -238,6 +241,8 @@ fn a_first_start_on_a_full_disk_says_how_large_it_is() {
     let mut broker = disk.broker().spawn(beside.path());
     assert!(!broker.wait_for_exit(LIMIT).success());
     assert!(broker.output().contains("disk full, 0 bytes of "), "{}", broker.output());
+    fs::remove_file(disk.path("ballast")).expect("removed");
+    disk.broker().start().stop();
 }
 
 #[test]
@@ -272,6 +277,65 @@ fn a_broker_starts_on_a_full_disk_and_frees_space_by_deleting() {
     assert_eq!(values(&mut client, "kept").len(), 2);
     assert_eq!(count(&broker.log(), "ERROR"), 0, "{}", broker.log());
     broker.stop();
+}
+
+#[test]
+fn the_remedies_for_a_full_disk_also_work_after_a_lost_page() {
+    for remedy in
+        ["trim t --before 0s --yes", "configs --alter --topic t --add-config retention.ms=1"]
+    {
+        let Some(disk) = SmallDisk::mount() else { return };
+        let mut broker = disk.broker().start();
+        let mut client = connect(&broker);
+        create_topic(&mut client, "t", 1);
+        let large = vec![1; 500_000];
+        let is_taken =
+            |_: &u8| produce(&mut client, "t", 0, -1, &large).expect("an answer").is_ok();
+        let written = (0..40).take_while(is_taken).count();
+        wait_for_line("rejecting records until space is freed", || broker.log());
+        broker.kill();
+        fs::write(disk.path(".boot"), "earlier").expect("written");
+        let segment = File::options().write(true).open(disk.path("t-0/00000000000000000000.log"));
+        segment.and_then(|it| it.write_all_at(&[0; 4096], 700_000)).expect("written");
+        broker.start_again();
+        wait_for_line(&format!("restored={} lost=1", written - 2), || broker.log());
+
+        disk.fill();
+        wait_for("the remedy to free space", LIMIT, || {
+            command_output(remedy, &broker.bootstrap());
+            (free_space(&disk) > 8 << 20).then_some(())
+        });
+        append(&mut connect(&broker), "t", &large);
+    }
+}
+
+#[test]
+fn removed_segments_are_not_copied_back_to_a_full_disk_and_the_advised_trim_ends_the_repair() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
+    cluster.join(&disk.broker(), false);
+    let bootstrap = cluster.node(1).bootstrap();
+    let create = "topics create t --replica-assignment 1:2 --config segment.bytes=1048576";
+    command_output(create, &bootstrap);
+    let mut client = connect(cluster.node(1));
+    let large = vec![1; 500_000];
+    (0..26).for_each(|_| append(&mut client, "t", &large));
+    let segment = |base: u32| disk.path(&format!("t-0/{base:020}.log"));
+    wait_for("the last segment", LIMIT, || segment(24).exists().then_some(()));
+    cluster.node(2).stop();
+    (0..8).step_by(2).for_each(|base| fs::remove_file(segment(base)).expect("removed"));
+    cluster.node(2).start_again();
+    wait_for_line("too little space for new ones", || cluster.node(2).log());
+    assert!(free_space(&disk) > 3 << 20, "{}", free_space(&disk));
+
+    let trim = "trim t --partition 0 --offset 8";
+    let doctor = || command_output("doctor --output json", &bootstrap);
+    wait_for_line(&format!("`ottla {trim}`"), doctor);
+    cluster.wait_for_isr("t", 2);
+    command_output(&format!("{trim} --yes"), &bootstrap);
+    wait_for("the end of the report", 2 * LIMIT, || {
+        (!doctor().contains("are damaged")).then_some(())
+    });
 }
 
 /// The free space of a disk, in bytes.

@@ -1,0 +1,154 @@
+//! Follows the advice of each refused start and of `doctor`, in the state that prints it.
+
+use super::*;
+
+const METADATA: &str = "a/__cluster_metadata-0";
+const QUARANTINE: [(&str, &str); 1] = [("ottla.unknown.logs", "quarantine")];
+
+impl Data {
+    fn doctor(&self, names: &str, more: &str) -> String {
+        let listeners = "--override listeners=PLAINTEXT://127.0.0.1:0";
+        let words = format!("doctor {listeners} --override log.dirs={}{more}", self.dirs(names));
+        tool(&words, "").1.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// `doctor` prints the same error as a refused start.
+    #[track_caller]
+    fn assert_advises(&self, names: &str, more: &str, advice: &str) {
+        let report = self.doctor(names, more);
+        assert!(report.contains(advice), "no {advice:?} in {report}");
+    }
+
+    #[track_caller]
+    fn assert_intact(&self) {
+        assert_eq!(self.counts("a,b", &[]), INTACT);
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        fs::rename(self.path(from), self.path(to)).expect("renamed");
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        copy(&self.path(from), &self.path(to));
+    }
+}
+
+#[test]
+fn correcting_the_settings_as_advised_serves_all_records() {
+    let data = Data::new();
+    data.copy("b", "copy");
+    data.start("foreign", &[]).stop();
+    std::os::unix::fs::symlink(data.path("a"), data.path("link")).expect("a link");
+    let mistakes = [
+        ("a", "", ": add it"),
+        ("b", "", "add the directory with their __cluster_metadata-0"),
+        ("a/t-0,b", "", "in log.dirs, or use a new directory"),
+        ("a,b,link", "", ": remove one"),
+        ("a,b,copy", "", "remove it from log.dirs"),
+        ("a,b,foreign", "", "remove one from log.dirs"),
+        ("a,b", " --override node.id=7", "start with --override node.id=1"),
+    ];
+    for (names, more, advice) in mistakes {
+        data.assert_advises(names, more, advice);
+    }
+    data.assert_intact();
+
+    data.copy(METADATA, "b");
+    data.assert_advises("a,b", "", "set metadata.log.dir to the one to use");
+    assert_eq!(data.counts("a,b", &[("metadata.log.dir", &data.dirs("a"))]), INTACT);
+}
+
+#[test]
+fn moving_files_as_advised_serves_all_records() {
+    let data = Data::new();
+    for (name, advice) in [("b/t-1", "restore their directories"), ("b", "restore it")] {
+        data.rename(name, "away");
+        data.assert_advises("a,b", "", advice);
+        data.rename("away", name);
+    }
+    data.copy("a/t-0", "b");
+    data.assert_advises("a,b", "", "move the other one out of log.dirs");
+    data.rename("b/t-0", "away");
+
+    data.copy(METADATA, "backup");
+    fs::write(data.path(METADATA).join("00000000000000000000.log"), [7; 99]).expect("written");
+    data.assert_advises("a,b", "", "restore __cluster_metadata-0 from a backup");
+    data.rename(METADATA, "corrupt");
+    data.rename("backup", METADATA);
+    data.assert_intact();
+
+    let apart = data.dirs("apart");
+    let setting = format!(" --override metadata.log.dir={apart}");
+    data.assert_advises("a,b", &setting, "move __cluster_metadata-0 from there");
+    fs::create_dir(&apart).expect("a directory");
+    data.rename(METADATA, "apart/__cluster_metadata-0");
+    assert_eq!(data.counts("a,b", &[("metadata.log.dir", &apart)]), INTACT);
+}
+
+#[test]
+fn an_advised_override_is_needed_for_one_start_only() {
+    let data = Data::new();
+    data.copy("a/t-0", "a/t-9");
+    let other_topic = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAABw";
+    fs::write(data.path("a/t-9/partition.metadata"), other_topic).expect("written");
+    for more in ["", " --override ottla.unknown.logs=import"] {
+        data.assert_advises("a,b", more, "=quarantine to rename them");
+    }
+    assert_eq!(data.counts("a,b", &QUARANTINE), INTACT);
+
+    data.assert_advises("a,b", "", "delete it when you are sure");
+    let mut paths = entries(&data.path("a")).into_iter().map(|(path, ..)| path);
+    let stray = paths.find(|path| path.to_string_lossy().ends_with("-stray"));
+    fs::remove_dir_all(stray.expect("a quarantined log")).expect("removed");
+
+    data.rename("b/t-1", "away");
+    data.assert_advises("a,b", "", "ottla.missing.logs=recreate");
+    let recreated = ["t:0:2", "t:1:0", "t:2:2", "t:3:2"];
+    assert_eq!(data.counts("a,b", &[("ottla.missing.logs", "recreate")]), recreated);
+    assert_eq!(data.counts("a,b", &[]), recreated);
+}
+
+#[test]
+fn a_file_that_doctor_advises_to_remove_is_not_needed() {
+    let data = Data::new();
+    let segment = fs::read(data.path("a/t-0/00000000000000000000.log")).expect("a segment");
+    let files: [(&str, &[u8], &str); 8] = [
+        ("a/t-0/00000000000000000000.index", &[0, 0, 0, 1, 0, 0, 0, 9], "delete the index"),
+        ("a/t-0/00000000000000000002.snapshot", b"invalid", "delete the file"),
+        ("a/t-0/00000000000000000001.log", &segment, "move the other away"),
+        ("a/t-0/00000000000000000000.log.aside", &segment, "then delete the file"),
+        ("a/t-0/leader-epoch-checkpoint", b"0\n1\n0 9\n", "delete the file"),
+        ("a/replication-offset-checkpoint", b"0\n1\nt 0 9\n", "move the checkpoint file away"),
+        ("a/recovery-point-offset-checkpoint", b"invalid\n", "or move it away"),
+        ("b/meta.properties", b"version=7\n", "or move it away"),
+    ];
+    for (name, content, advice) in files {
+        fs::write(data.path(name), content).expect("written");
+        data.assert_advises("a,b", "", advice);
+        data.rename(name, "away");
+    }
+    data.assert_advises("a,b", "", "start the broker with the node.id of these logs");
+    data.assert_intact();
+    let report = data.doctor("a,b", "");
+    assert!(files.iter().all(|(name, ..)| !report.contains(name)), "{report}");
+}
+
+#[test]
+fn a_file_that_doctor_advises_to_restore_is_served_again() {
+    let data = Data::new();
+    let files = [
+        ("a/t-0/00000000000000000000.log", "invalid", "restore the segment from a backup"),
+        ("a/t-0/leader-epoch-checkpoint", "0\n2\n1 0\n0 1\n", "restore the file from a replica"),
+    ];
+    for (name, content, advice) in files {
+        data.rename(name, "backup");
+        fs::write(data.path(name), content).expect("written");
+        data.assert_advises("a,b", "", advice);
+        // The broker has usually run on the damage before anybody notices it.
+        data.start("a,b", &[]).stop();
+        data.rename("backup", name);
+    }
+    let broker = data.start("a,b", &[]);
+    let read = tool(&format!("cat -b {} -C -t t -p 0 -e -q", broker.bootstrap()), "");
+    assert_eq!(read, (true, "one\ntwo\n".to_owned()));
+}
