@@ -107,7 +107,8 @@ fn check_kafka_import(
     let mut partitions = Vec::new();
     for topic in kafka.image.topics() {
         for (state, index) in topic.partitions.iter().zip(0..) {
-            let is_complete = state.isr.contains(&own) || state.elr.contains(&own);
+            let is_complete =
+                state.isr.contains(&own) || kafka.image.elr(topic.id, index).contains(&own);
             if state.replicas != [own] && (settings.has_peers || !is_complete) {
                 partitions.push(TopicPartition::new(topic.name.clone(), index));
             }

@@ -143,7 +143,9 @@ fn has_complete_copy(
     partition: &TopicPartition,
 ) -> bool {
     let state = metadata.image.partition(&partition.topic, partition.partition);
-    state.is_some_and(|it| it.isr.iter().chain(&it.elr).any(|id| id.0 != settings.node_id))
+    let topic = metadata.image.topic(&partition.topic);
+    let elr = topic.map_or(&[][..], |it| metadata.image.elr(it.id, partition.partition));
+    state.is_some_and(|it| it.isr.iter().chain(elr).any(|id| id.0 != settings.node_id))
 }
 
 fn is_replicated(metadata: &MetadataScan, partition: &TopicPartition) -> bool {
