@@ -3,9 +3,10 @@
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ottla_integration::raw::{self, RawClient};
-use ottla_integration::{OttlaCluster, OttlaOptions, tools};
+use ottla_integration::{OttlaCluster, OttlaOptions, tools, wait_for};
 use ottla_wire::record::BatchIter;
 use rustix::process::Signal;
 
@@ -20,6 +21,7 @@ fn options() -> OttlaOptions {
         .set("replica.high.watermark.checkpoint.interval.ms", 600_000)
 }
 
+const LIMIT: Duration = Duration::from_secs(60);
 const ALL: [u64; 3] = [1, 2, 3];
 
 fn kill(cluster: &mut OttlaCluster, ids: &[u64]) {
@@ -214,6 +216,26 @@ fn an_unclean_election_merges_the_running_replicas_and_the_third_follows_them() 
 }
 
 #[test]
+fn the_advised_unclean_election_ends_a_merge_whose_source_cannot_read_its_files() {
+    const WARNING: &str = "cannot merge a replica's log";
+    let mut cluster = cluster_with_lost_pages();
+    restart_without_3(&mut cluster);
+    let files = std::fs::read_dir(cluster.node(1).data_dir().join(format!("{TOPIC}-0")));
+    let mut paths = files.expect("a log").map(|file| file.expect("a file").path());
+    let pending = paths.find(|path| path.extension().is_some_and(|it| it == "pending"));
+    std::fs::remove_file(pending.expect("a pending file")).expect("removed");
+    cluster.node(3).set("replica.lag.time.max.ms", 2_000);
+    cluster.start_again(&[3]);
+    wait_for_line(WARNING, || cluster.node(3).log());
+    let log = cluster.node(3).log();
+    let advice = log.split(WARNING).nth(1).and_then(|rest| rest.split('`').nth(1));
+    let words = advice.and_then(|it| it.strip_prefix("ottla ")).expect("a command");
+    command_output(words, &cluster.bootstrap());
+    wait_for_line("merged the replicas' logs", || ALL.map(|id| cluster.node(id).log()).concat());
+    assert_eq!(read_offsets(&cluster.bootstrap()).last(), Some(&(4 * i64::from(LINES) - 1)));
+}
+
+#[test]
 fn a_merge_survives_a_paused_source_and_a_restart_of_the_elected_replica() {
     let mut cluster = cluster_with_lost_pages();
     restart_without_3(&mut cluster);
@@ -236,6 +258,18 @@ fn a_recreated_partition_directory_does_not_lead() {
     cluster.start_again(&[2]);
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn a_removed_replica_is_copied_again_without_an_override() {
+    let mut cluster = cluster_with_records(&options());
+    cluster.node(3).stop();
+    let segment = segment(&cluster.node(3).data_dir(), TOPIC);
+    let records = std::fs::read(&segment).expect("readable");
+    std::fs::remove_dir_all(segment.parent().expect("a directory")).expect("removed");
+    cluster.start_again(&[3]);
+    wait_for("the copy", LIMIT, || (std::fs::read(&segment).ok()? == records).then_some(()));
+    cluster.wait_for_isr(TOPIC, 3);
 }
 
 #[test]
