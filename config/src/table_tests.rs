@@ -17,8 +17,7 @@ fn scope(word: &str) -> Scope {
 }
 
 /// Keys whose default differs from Kafka's, because Ottla needs no value or has a better one.
-const OWN_DEFAULTS: [&str; 6] = [
-    "broker.session.timeout.ms",
+const OWN_DEFAULTS: [&str; 5] = [
     "controller.listener.names",
     "group.share.max.record.lock.duration.ms",
     "log.dir",

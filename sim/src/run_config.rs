@@ -158,6 +158,8 @@ impl RunConfig {
                 ("default.replication.factor", machines.min(3).to_string()),
                 ("offsets.topic.replication.factor", machines.min(3).to_string()),
                 ("min.insync.replicas", MIN_ISR.to_string()),
+                // Pauses and network partitions last a few seconds, and must outlast a session.
+                ("broker.session.timeout.ms", "2000".to_owned()),
                 ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
         }

@@ -84,9 +84,10 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "broker.session.timeout.ms",
             Kind::Int,
             "How long a broker may miss heartbeats before it is fenced and others take over its \
-             partitions. Values below 2000 are raised to 2000.",
+             partitions, and how long it serves without a controller. A killed broker is fenced at \
+             once. Values below 2000 are raised to 2000.",
         )
-        .default("2000"),
+        .default("9000"),
         key(
             "controlled.shutdown.enable",
             Kind::Boolean,

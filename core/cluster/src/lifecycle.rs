@@ -16,11 +16,11 @@ use ottla_metadata::{BrokerImage, MetadataImage};
 use ottla_wire::base::{BrokerId, Bug};
 use uuid::Uuid;
 
-use crate::timing::LEASE_MS;
+use crate::timing::MIN_SESSION_MS;
 
 /// How long the active controller must keep rejecting this process before the other one counts as
-/// running. It exceeds [`LEASE_MS`], for which a predecessor that lost power keeps its session.
-const DUPLICATE_AFTER_MS: u64 = LEASE_MS + 1_000;
+/// running. It exceeds [`MIN_SESSION_MS`], for which a silent predecessor keeps the node id.
+const DUPLICATE_AFTER_MS: u64 = MIN_SESSION_MS + 1_000;
 
 /// The state of a broker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,8 +90,9 @@ pub struct Lifecycle {
     duplicate: Option<String>,
     /// The current series of rejections by the active controller.
     rejections: Option<Rejections>,
-    /// When the local metadata was last known to be current.
+    /// When the local metadata was last known to be current; 0 if never.
     confirmed_ms: u64,
+    lease_ms: u64,
     /// What the last outputs said.
     announced_lease: bool,
     announced_quorum: bool,
@@ -119,6 +120,7 @@ impl Lifecycle {
             duplicate: None,
             rejections: None,
             confirmed_ms: 0,
+            lease_ms: MIN_SESSION_MS,
             announced_lease: true,
             announced_quorum: true,
         }
@@ -157,7 +159,13 @@ impl Lifecycle {
     /// Until when a majority of the voters counts as reachable.
     #[must_use]
     pub fn quorum_deadline_ms(&self) -> u64 {
-        self.confirmed_ms.saturating_add(LEASE_MS)
+        if self.confirmed_ms == 0 { 0 } else { self.confirmed_ms.saturating_add(self.lease_ms) }
+    }
+
+    /// How long the metadata lease lasts after each renewal.
+    #[must_use]
+    pub fn lease_ms(&self) -> u64 {
+        self.lease_ms
     }
 
     /// Until when the metadata lease is valid.
@@ -190,8 +198,9 @@ impl Lifecycle {
         self.first_epoch = Some(self.own(image).map_or(-1, |own| own.epoch));
     }
 
-    /// The local metadata was current at `at_ms`.
-    pub fn on_confirmed(&mut self, at_ms: u64) {
+    /// The local metadata was current at `at_ms`, and allows for a lease of `lease_ms`.
+    pub fn on_confirmed(&mut self, at_ms: u64, lease_ms: u64) {
+        self.lease_ms = lease_ms;
         self.confirmed_ms = self.confirmed_ms.max(at_ms);
     }
 
@@ -225,7 +234,7 @@ impl Lifecycle {
             return;
         }
         if duplicate == Duplicate::HoldsSession {
-            let series = self.rejections.filter(|it| now_ms < it.last_ms + LEASE_MS);
+            let series = self.rejections.filter(|it| now_ms < it.last_ms + MIN_SESSION_MS);
             let first_ms = series.map_or(now_ms, |it| it.first_ms);
             self.rejections = Some(Rejections { first_ms, last_ms: now_ms });
             if now_ms < first_ms + DUPLICATE_AFTER_MS {

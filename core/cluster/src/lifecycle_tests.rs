@@ -4,12 +4,15 @@ use super::*;
 use crate::testing::{FIRST, SECOND, fence, register, three_brokers};
 
 const NOW: u64 = 10_000;
+const LEASE_MS: u64 = 60_000;
 
 fn active(image: &MetadataImage) -> Lifecycle {
     let mut machine = Lifecycle::new(BrokerId(1), FIRST);
     assert_eq!((machine.state(), machine.registration(image)), (State::Starting, None));
+    machine.on_confirmed(0, LEASE_MS);
+    assert_eq!(machine.lease_deadline_ms(), 0, "nothing is confirmed yet");
     machine.on_registered(image);
-    machine.on_confirmed(NOW);
+    machine.on_confirmed(NOW, LEASE_MS);
     assert_eq!(tick(&mut machine, NOW, image), []);
     assert_eq!(machine.state(), State::Active);
     machine
@@ -31,7 +34,7 @@ fn the_lease_expires_without_a_quorum_and_is_announced_again_after_a_restart() {
     let mut again = Vec::new();
     machine.on_restart(&mut again);
     assert_eq!(again, [Output::LeaseExpired]);
-    machine.on_confirmed(NOW + LEASE_MS);
+    machine.on_confirmed(NOW + LEASE_MS, LEASE_MS);
     let restored = tick(&mut machine, NOW + LEASE_MS, &image);
     assert_eq!(restored, [Output::QuorumRestored, Output::LeaseRenewed]);
 }
@@ -90,10 +93,10 @@ fn only_lasting_rejections_prove_a_duplicate() {
         machine.state()
     };
     // The session of a dead predecessor, at two controllers in turn, and once more after success.
-    assert_eq!(reject(&mut machine, 0, LEASE_MS), State::Starting);
-    assert_eq!(reject(&mut machine, 2 * LEASE_MS, LEASE_MS), State::Starting);
+    assert_eq!(reject(&mut machine, 0, MIN_SESSION_MS), State::Starting);
+    assert_eq!(reject(&mut machine, 2 * MIN_SESSION_MS, MIN_SESSION_MS), State::Starting);
     machine.on_accepted();
-    assert_eq!(reject(&mut machine, 3 * LEASE_MS, LEASE_MS), State::Starting);
-    assert_eq!(reject(&mut machine, 4 * LEASE_MS, LEASE_MS), State::Replaced);
+    assert_eq!(reject(&mut machine, 3 * MIN_SESSION_MS, MIN_SESSION_MS), State::Starting);
+    assert_eq!(reject(&mut machine, 4 * MIN_SESSION_MS, MIN_SESSION_MS), State::Replaced);
     assert!(machine.duplicate().unwrap().contains("is running in this cluster"));
 }

@@ -9,7 +9,7 @@ use ottla_metadata::MetadataImage;
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
 
-use crate::timing::{LEASE_MS, transfer_ms};
+use crate::timing::{MIN_SESSION_MS, registered_session_ms, transfer_ms};
 
 /// A longer gap between ticks means that this node was paused and could not have heard anybody.
 const PAUSE_MS: u64 = 500;
@@ -37,6 +37,8 @@ pub struct Fence {
 pub struct Liveness {
     node: BrokerId,
     session_ms: u64,
+    /// Until when a broker may rely on a longer session timeout that this node had before.
+    earlier_leases_end_ms: u64,
     contacts: BTreeMap<BrokerId, Contact>,
     /// The term in which this node is the active controller.
     term: Option<Term>,
@@ -84,9 +86,9 @@ impl Contact {
 
     /// Gives the session to `incarnation`, unless another live one has it.
     fn claim(&mut self, now_ms: u64, incarnation: Uuid) -> bool {
-        let is_taken = self
-            .holder
-            .is_some_and(|it| it.incarnation != incarnation && now_ms < it.heard_ms + LEASE_MS);
+        let is_taken = self.holder.is_some_and(|it| {
+            it.incarnation != incarnation && now_ms < it.heard_ms + MIN_SESSION_MS
+        });
         if !is_taken {
             self.holder = Some(Holder { incarnation, heard_ms: now_ms });
         }
@@ -95,14 +97,14 @@ impl Contact {
 }
 
 impl Liveness {
-    /// The machine of `node`. The session timeout is raised to the length of the lease, whatever
-    /// each node's settings say.
+    /// The machine of `node`. The session timeout is raised to [`MIN_SESSION_MS`].
     #[must_use]
     pub fn new(node: BrokerId, session_timeout_ms: u64) -> Self {
-        let session_ms = session_timeout_ms.max(LEASE_MS);
+        let session_ms = session_timeout_ms.max(MIN_SESSION_MS);
         Self {
             node,
             session_ms,
+            earlier_leases_end_ms: 0,
             contacts: BTreeMap::new(),
             term: None,
             ticked_ms: 0,
@@ -114,6 +116,13 @@ impl Liveness {
     #[must_use]
     pub fn session_ms(&self) -> u64 {
         self.session_ms
+    }
+
+    fn note_earlier_leases(&mut self, now_ms: u64, image: &MetadataImage) {
+        let registered_ms = registered_session_ms(image, self.node);
+        if registered_ms > self.session_ms {
+            self.earlier_leases_end_ms = now_ms.saturating_add(registered_ms);
+        }
     }
 
     fn contact(&mut self, node: BrokerId) -> &mut Contact {
@@ -164,6 +173,7 @@ impl Liveness {
 
     /// The metadata has changed. Fencing or registering a broker completes its failover.
     pub fn on_image(&mut self, now_ms: u64, before: &MetadataImage, after: &MetadataImage) {
+        self.note_earlier_leases(now_ms, before);
         let since_ms = self.recovering_since_ms.unwrap_or(now_ms);
         self.recovering_since_ms = after.has_recovery().then_some(since_ms);
         for broker in after.brokers() {
@@ -183,6 +193,7 @@ impl Liveness {
         image: &MetadataImage,
         out: &mut Vec<Fence>,
     ) {
+        self.note_earlier_leases(now_ms, image);
         let was_paused = now_ms > std::mem::replace(&mut self.ticked_ms, now_ms) + PAUSE_MS;
         let continued = self.term.filter(|term| Some(term.epoch) == epoch && !was_paused);
         self.term = continued.or(epoch.map(|epoch| Term { epoch, since_ms: now_ms }));
@@ -193,18 +204,19 @@ impl Liveness {
             let last_ms = contact.heard_ms.max(term.since_ms);
             if contact.refused_ms > last_ms {
                 out.push(Fence { broker, reason: "connection refused" });
-            } else if now_ms >= last_ms + self.session_ms + contact.allowance_ms {
-                assert!(now_ms - last_ms >= LEASE_MS, "a lease expires before its session");
+            } else if now_ms >= last_ms + self.session_ms + contact.allowance_ms
+                && now_ms >= self.earlier_leases_end_ms
+            {
                 out.push(Fence { broker, reason: "session timed out" });
             }
         }
     }
 
-    /// Whether `node` was heard within a lease, not counting transfers.
+    /// Whether `node` was heard within [`MIN_SESSION_MS`], not counting transfers.
     #[must_use]
     pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
         let contact = self.contacts.get(&node).filter(|it| it.heard_ms > it.refused_ms);
-        contact.is_some_and(|it| now_ms < it.heard_ms + LEASE_MS + it.allowance_ms)
+        contact.is_some_and(|it| now_ms < it.heard_ms + MIN_SESSION_MS + it.allowance_ms)
     }
 
     /// Whether `broker` was fenced so recently that clients may still take it for a leader.

@@ -1,7 +1,7 @@
 //! Tests of broker liveness. Node 1 is the active controller, and node 2 is the one that fails.
 
 use super::*;
-use crate::testing::{FIRST, SECOND, fence, three_brokers, with_recovery};
+use crate::testing::{FIRST, SECOND, fence, three_brokers, with_recovery, with_session};
 
 const START: u64 = 10_000;
 const FAILING: BrokerId = BrokerId(2);
@@ -30,7 +30,7 @@ fn machine() -> Liveness {
 
 #[test]
 fn silence_fences_after_the_session_and_a_refusal_at_once() {
-    assert_eq!(run(&mut machine(), START, |_, _| {}), Some((LEASE_MS, "session timed out")));
+    assert_eq!(run(&mut machine(), START, |_, _| {}), Some((MIN_SESSION_MS, "session timed out")));
     let mut patient = Liveness::new(BrokerId(1), 9_000);
     assert_eq!(run(&mut patient, START, |_, _| {}), Some((9_000, "session timed out")));
     let refuse = |machine: &mut Liveness, now_ms| machine.on_refused(now_ms, FAILING);
@@ -44,30 +44,38 @@ fn silence_counts_neither_before_an_election_nor_during_a_pause() {
         for now_ms in (0..=ticked_ms).step_by(100) {
             machine.on_tick(now_ms, epoch, &three_brokers(), &mut Vec::new());
         }
-        assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, LEASE_MS);
+        assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
     }
+}
+
+#[test]
+fn a_lowered_session_timeout_applies_once_the_earlier_leases_have_expired() {
+    let mut machine = machine();
+    machine.on_image(START, &with_session(&three_brokers(), 1, 9_000), &three_brokers());
+    assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, 9_000);
+    assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
 #[test]
 fn a_transfer_extends_the_session_once() {
     let retry = |machine: &mut Liveness, now_ms| machine.on_send(now_ms, FAILING, 1_000_000);
     let mut machine = machine();
-    assert_eq!(run(&mut machine, START, retry).unwrap().0, LEASE_MS + 2_000);
+    assert_eq!(run(&mut machine, START, retry).unwrap().0, MIN_SESSION_MS + 2_000);
     machine.on_response(3 * START, FAILING, None);
-    assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, LEASE_MS);
+    assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
 #[test]
 fn one_live_process_holds_a_session() {
     let mut machine = machine();
     machine.on_response(START, FAILING, Some(FIRST));
-    assert!(!machine.on_poll(START + LEASE_MS - 1, FAILING, SECOND));
-    assert!(machine.on_poll(START + LEASE_MS, FAILING, SECOND));
-    machine.on_response(START + LEASE_MS, FAILING, Some(FIRST));
+    assert!(!machine.on_poll(START + MIN_SESSION_MS - 1, FAILING, SECOND));
+    assert!(machine.on_poll(START + MIN_SESSION_MS, FAILING, SECOND));
+    machine.on_response(START + MIN_SESSION_MS, FAILING, Some(FIRST));
     machine.on_session_closed(FAILING, FIRST);
-    assert!(!machine.on_poll(START + LEASE_MS, FAILING, FIRST));
+    assert!(!machine.on_poll(START + MIN_SESSION_MS, FAILING, FIRST));
     machine.on_session_closed(FAILING, SECOND);
-    assert!(machine.on_poll(START + LEASE_MS, FAILING, FIRST));
+    assert!(machine.on_poll(START + MIN_SESSION_MS, FAILING, FIRST));
 }
 
 #[test]

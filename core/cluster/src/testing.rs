@@ -23,6 +23,13 @@ pub(crate) fn register(image: &MetadataImage, id: i32, incarnation_id: Uuid) -> 
     image.apply(&[MetadataRecord::RegisterBroker(record)]).unwrap().0
 }
 
+/// `image` after a broker has registered a session timeout.
+pub(crate) fn with_session(image: &MetadataImage, id: i32, session_ms: u64) -> MetadataImage {
+    let mut record = image.broker(BrokerId(id)).unwrap().registration();
+    record.features = vec![crate::timing::session_feature(session_ms)];
+    image.apply(&[MetadataRecord::RegisterBroker(record)]).unwrap().0
+}
+
 /// `image` after a broker was fenced.
 pub(crate) fn fence(image: &MetadataImage, id: i32) -> MetadataImage {
     image.apply(&fence_brokers(image, &[BrokerId(id)])).unwrap().0

@@ -81,6 +81,12 @@ pub(crate) fn stall_tolerant(options: OttlaOptions) -> OttlaOptions {
     options.set("broker.session.timeout.ms", 20_000)
 }
 
+/// Sets the lowest session timeout, for tests that wait until a silent node is fenced or a quorum
+/// is lost.
+pub(crate) fn short_sessions(options: OttlaOptions) -> OttlaOptions {
+    options.set("broker.session.timeout.ms", 2_000)
+}
+
 #[test]
 fn a_client_survives_broker_restarts() {
     let options = OttlaOptions::default()

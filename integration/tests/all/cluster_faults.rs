@@ -14,7 +14,7 @@ use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools, wait_for};
 use rustix::process::Signal;
 
-use crate::cluster::{LINES, assert_has, ottla, replicated, send};
+use crate::cluster::{LINES, assert_has, ottla, replicated, send, short_sessions, stall_tolerant};
 use crate::operations::wait_until_fenced;
 
 pub(crate) const TOPIC: &str = "kept";
@@ -327,7 +327,7 @@ fn pause_leader(cluster: &mut OttlaCluster) -> u64 {
 
 #[test]
 fn a_paused_leader_that_wakes_acknowledges_nothing() {
-    let mut cluster = cluster_with_records(&replicated());
+    let mut cluster = cluster_with_records(&short_sessions(replicated()));
     let paused = pause_leader(&mut cluster);
     let mut client = RawClient::connect(cluster.node(paused).port()).expect("the kernel listens");
     client.send_batch(TOPIC, 0, -1, batch(None, &[Bytes::from("late")])).expect("sent");
@@ -347,11 +347,63 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
     assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
 }
 
+#[test]
+fn a_paused_controller_stops_no_write_within_the_session_timeout() {
+    let mut cluster = OttlaCluster::start_single(&stall_tolerant(OttlaOptions::default()));
+    // The controller's timeout counts, not that of the brokers.
+    (0..2).for_each(|_| cluster.join(&short_sessions(OttlaOptions::default()), false));
+    let create = format!("topics --create --topic {TOPIC} --replica-assignment 2:3");
+    command_output(&create, &cluster.bootstrap());
+    send(&mut cluster, TOPIC, 0, |_| {});
+    cluster.wait_for_isr(TOPIC, 2);
+    let mut client = RawClient::connect(cluster.node(2).port()).expect("connected");
+    cluster.node(1).signal(Signal::STOP);
+    let failure = poll_until(Duration::from_secs(3), || {
+        client.send_batch(TOPIC, 0, -1, batch(None, &[Bytes::from("value")])).expect("sent");
+        Some(client.produced().expect("a response").error).filter(|code| *code != 0)
+    });
+    cluster.node(1).signal(Signal::CONT);
+    assert_eq!(failure, None);
+}
+
+#[test]
+fn a_broker_that_was_killed_with_its_controller_is_fenced_before_its_session_ends() {
+    let options = OttlaOptions::default().set("broker.session.timeout.ms", 600_000);
+    let mut cluster = OttlaCluster::start_single(&options);
+    cluster.join(&options, false);
+    (1..=2).for_each(|id| cluster.node(id).kill());
+    cluster.node(1).start_again();
+    wait_for_line("unresponsive broker fenced", || cluster.node(1).log());
+}
+
+#[test]
+fn a_voter_that_was_copied_while_another_is_dead_serves_after_the_advised_deletion() {
+    let mut cluster = cluster_with_records(&replicated());
+    cluster.node(3).kill();
+    cluster.node(2).stop();
+    let data = cluster.node(2).data_dir();
+    let original = data.with_extension("original");
+    std::fs::rename(&data, &original).expect("renamed");
+    assert!(Command::new("cp").arg("-a").args([&original, &data]).status().unwrap().success());
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = cluster.node(2).options().clone().set("log.dirs", data.display());
+    let waiting = options.spawn(dir.path());
+    let advised = wait_for("the advice", LIMIT, || {
+        let log = waiting.output();
+        Some(log.split_once("stop this node, delete ")?.1.split_once(" and start")?.0.to_owned())
+    });
+    drop(waiting);
+    std::fs::remove_file(advised).expect("the file exists");
+    cluster.node(2).start_again();
+    assert_still_serves(&mut cluster);
+}
+
 /// The node that survives is the metadata quorum's leader, and has not learned that it lost that
 /// role when the other two die.
 #[test]
 fn commands_name_dead_brokers_and_a_lost_quorum() {
-    let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
+    let mut cluster = cluster_with_records(&short_sessions(replicated()).set("num.partitions", 3));
     let status = "metadata-quorum describe --status";
     let leader: u64 = wait_for("a leader", LIMIT, || {
         let table = command_output(status, &cluster.bootstrap());

@@ -36,6 +36,7 @@ async fn join(id: i32, dir: &Path, disk: Arc<dyn Disk>, first: Option<&Broker>) 
         ("controller.quorum.bootstrap.servers", &format!("127.0.0.1:{port}")),
         ("log.dirs", &dir.join(id.to_string()).display().to_string()),
         ("min.insync.replicas", "2"),
+        ("broker.session.timeout.ms", "2000"),
         ("ottla.cores", "2"),
     ];
     Broker::start(Arc::new(Settings::with(pairs).unwrap()), disk).await.unwrap()

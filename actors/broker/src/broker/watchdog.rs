@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
-use ottla_cluster::lifecycle::Fault;
-use ottla_cluster::timing::LEASE_MS;
+use ottla_cluster::lifecycle::{Fault, Lifecycle};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Cores, FatalError, SideThread, start_here};
 use ottla_wire::base::BrokerId;
@@ -25,11 +24,9 @@ const PROBE_INTERVAL_MS: u64 = 250;
 /// The same during a stall, and so the longest that a new connection waits for its rejection.
 const STALLED_INTERVAL_MS: u64 = 25;
 
-/// How long a core may ignore a probe before the broker fences itself.
-const FENCE_AFTER_MS: u64 = 1_500;
-
-/// The same for closing connections. After a shorter stall, the broker keeps its partitions.
-const DISCONNECT_AFTER_MS: u64 = LEASE_MS;
+/// A stall as long as the lease closes the client connections. The broker fences itself this much
+/// earlier, because a stall begins before the probe that finds it.
+const FENCE_EARLY_MS: u64 = 2 * PROBE_INTERVAL_MS;
 
 /// How much longer writes may take on worker threads, to which they move because the disk is slow.
 const SLOW_DISK_GRACE_MS: u64 = 3_000;
@@ -113,11 +110,12 @@ impl Watchdog {
 
     fn check(&mut self, passed_ms: u64, ctx: &mut Context<Self>) {
         let waited_ms = self.probe_cores(passed_ms).max(self.probe_disks(passed_ms));
-        let is_stalled = waited_ms >= FENCE_AFTER_MS;
+        let lease_ms = self.handles.status.read(Lifecycle::lease_ms);
+        let is_stalled = waited_ms + FENCE_EARLY_MS >= lease_ms;
         let is_change =
             self.handles.status.update(|it| it.on_fault(Fault::StalledCore, is_stalled));
         if let Some(server) = &self.handles.server {
-            server.set_rejecting(waited_ms >= DISCONNECT_AFTER_MS && self.has_other_brokers());
+            server.set_rejecting(waited_ms >= lease_ms && self.has_other_brokers());
         }
         match (is_change, is_stalled) {
             (false, _) => {}

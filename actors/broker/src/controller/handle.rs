@@ -174,7 +174,7 @@ impl ControllerHandle {
             let mut request = std::pin::pin!(self.request(BrokerRequest::ControlledShutdown));
             loop {
                 match timeout(QUORUM_CHECK_INTERVAL, &mut request).await {
-                    None if cluster.has_quorum() => {}
+                    None if cluster.leader().is_some() => {}
                     done => return done == Some(true),
                 }
             }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_cluster::timing::session_feature;
 use ottla_config::SecurityProtocol;
 use ottla_metadata::{BrokerEndpoint, LossReport, RegisterBrokerRecord};
 use ottla_runtime::{blocking, timeout};
@@ -98,7 +99,9 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         .chain(in_process)
         .collect();
     let mut features = RegisterBrokerRecord::features_of_this_build();
-    features.extend(node.controller.cluster().map(|cluster| cluster.token.feature()));
+    if let Some(cluster) = node.controller.cluster() {
+        features.extend([cluster.token.feature(), session_feature(cluster.session_ms())]);
+    }
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,

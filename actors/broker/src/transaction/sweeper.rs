@@ -29,12 +29,11 @@ use crate::controller::CONTROL_CORE;
 use crate::partition::messages::{DescribeProducers, EpochEnd};
 
 /// The shortest pause between two sweeps. Only transactions that were open during all of it are
-/// checked: it is longer than the lease of a replaced coordinator, which knows nothing of newer
-/// transactions.
+/// checked.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many extra sweeps a single broker makes in its first interval. It has no lease to wait for,
-/// and its transactions hang right after a start or not at all.
+/// How many extra sweeps a single broker makes in its first interval. Its transactions hang right
+/// after a start or not at all.
 const EARLY_SWEEPS: u32 = 20;
 
 /// Why a hanging transaction is in doubt.
@@ -127,6 +126,11 @@ async fn check(
     for (partition, below) in stalled {
         let open = open_transactions(&transactions.0.host, &partition).await;
         suspects.extend(open.into_iter().filter(|it| it.first_offset < below));
+    }
+    // An outdated image may name a replaced coordinator that still has its lease, but knows nothing
+    // of newer transactions.
+    if suspects.is_empty() || !transactions.0.host.controller.catch_up().await {
+        return;
     }
     for suspects in suspects.chunks(PRODUCERS_PER_LOOKUP) {
         let producer_ids: BTreeSet<_> = suspects.iter().map(|it| it.producer.id).collect();

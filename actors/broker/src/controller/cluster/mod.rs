@@ -47,7 +47,7 @@ use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_client::{Connection, Transport};
 use ottla_cluster::bootstrap::waiting_for;
 use ottla_cluster::lifecycle::Duplicate;
-use ottla_cluster::timing::LEASE_MS;
+use ottla_cluster::timing::{MIN_SESSION_MS, lease_ms};
 use ottla_config::{QuorumSettings, Voter};
 use ottla_metadata::{BrokerImage, MetadataImage};
 use ottla_quorum::{
@@ -100,7 +100,7 @@ impl fmt::Debug for Cluster {
 
 /// Whether a node that has been silent for so long counts as running; negative means never heard.
 pub(crate) fn is_responsive(silent_ms: i64) -> bool {
-    u64::try_from(silent_ms).is_ok_and(|ms| ms < LEASE_MS)
+    u64::try_from(silent_ms).is_ok_and(|ms| ms < MIN_SESSION_MS)
 }
 
 /// The inputs of [`Cluster::start`].
@@ -238,7 +238,7 @@ impl Cluster {
             .map_or(Ok(()), Err)
     }
 
-    /// The checks to run for observers whose connection has closed: one whose client listener
+    /// The checks to run for observers without a connection: one whose client listener
     /// refuses connections has died.
     pub(super) fn observer_probes(
         &self,
@@ -254,7 +254,10 @@ impl Cluster {
                 }
             }) as LocalBoxFuture<'static, ()>)
         };
-        self.inbound.sessions.due_for_probe().into_iter().filter_map(check).collect()
+        let voters = self.voters();
+        let brokers = image.brokers().map(|broker| broker.id);
+        let observers = brokers.filter(|id| image.is_alive(*id) && !voters.contains(id));
+        self.inbound.sessions.due_for_probe(observers).into_iter().filter_map(check).collect()
     }
 
     /// Why this node does not serve yet; `None` while the bootstrap reports that itself.
@@ -325,9 +328,10 @@ impl Cluster {
 
     /// Extends the lease to what the quorum has confirmed.
     pub(crate) fn renew_lease(&self) {
-        if let Some(confirmed_ms) = self.voter.load().as_ref().map(|voter| voter.lease_renewed_ms())
-        {
-            self.status.update(|lifecycle| lifecycle.on_confirmed(confirmed_ms));
+        if let Some(voter) = &*self.voter.load() {
+            let confirmed_ms = voter.lease_renewed_ms();
+            let lease_ms = lease_ms(&voter.newest(), &voter.members().voters());
+            self.status.update(|lifecycle| lifecycle.on_confirmed(confirmed_ms, lease_ms));
         }
     }
 
@@ -338,7 +342,7 @@ impl Cluster {
     }
 
     /// Whether a majority of the voters has recently confirmed the local metadata.
-    pub(crate) fn has_quorum(&self) -> bool {
+    fn has_quorum(&self) -> bool {
         self.status.has_quorum()
     }
 

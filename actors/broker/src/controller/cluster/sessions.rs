@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_cluster::timing::MIN_SESSION_MS;
 use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
@@ -51,6 +52,12 @@ struct Session {
 }
 
 impl Session {
+    fn new(incarnation_id: Uuid) -> Self {
+        let (sender, messages) = mpsc::channel(MAX_IN_FLIGHT);
+        let queue = Arc::new(Queue { messages: messages.into(), delivered: Mutex::default() });
+        Self { incarnation_id, connection: Weak::new(), polled_ms: 0, probed_ms: 0, sender, queue }
+    }
+
     fn is_connected(&self) -> bool {
         self.connection.strong_count() > 0
     }
@@ -120,12 +127,7 @@ impl ObserverSessions {
         if sessions.get(&node_id).is_some_and(|it| it.incarnation_id != incarnation_id) {
             sessions.remove(&node_id);
         }
-        let session = sessions.entry(node_id).or_insert_with(|| {
-            let (sender, messages) = mpsc::channel(MAX_IN_FLIGHT);
-            let queue = Arc::new(Queue { messages: messages.into(), delivered: Mutex::default() });
-            let connection = Weak::new();
-            Session { incarnation_id, connection, polled_ms: 0, probed_ms: 0, sender, queue }
-        });
+        let session = sessions.entry(node_id).or_insert_with(|| Session::new(incarnation_id));
         (session.connection, session.polled_ms) = (Arc::downgrade(connection), monotonic_ms());
         let delivered = session.queue.delivered.lock().take();
         if let Some((delivered, response)) = delivered.zip(response)
@@ -142,10 +144,18 @@ impl ObserverSessions {
         self.sessions.lock().remove(&node);
     }
 
-    /// The observers whose connection has closed and that have not reconnected.
-    pub(super) fn due_for_probe(&self) -> Vec<BrokerId> {
+    /// The observers whose connection has closed and that have not reconnected, and the
+    /// `expected` ones that have never polled, as when they died with the previous leader.
+    pub(super) fn due_for_probe(&self, expected: impl Iterator<Item = BrokerId>) -> Vec<BrokerId> {
         let (now_ms, mut sessions) = (monotonic_ms(), self.sessions.lock());
         sessions.retain(|_, session| now_ms < session.polled_ms + FORGET_MS);
+        for id in expected {
+            // A running observer needs time to find a new leader.
+            let polled_ms = now_ms + MIN_SESSION_MS;
+            sessions
+                .entry(id)
+                .or_insert_with(|| Session { polled_ms, ..Session::new(Uuid::nil()) });
+        }
         let mut due = Vec::new();
         for (id, session) in sessions.iter_mut().filter(|(_, session)| !session.is_connected()) {
             // No response to a delivered message can arrive any more.

@@ -101,7 +101,7 @@ mod tests {
         };
         let fatal_error = FatalError::default();
         let status = NodeStatus::new(&identity, fatal_error.clone());
-        status.update(|machine| machine.on_confirmed(u64::MAX));
+        status.update(|machine| machine.on_confirmed(u64::MAX, 0));
         assert!(status.has_lease());
         fatal_error.report("the metadata disk has failed");
         assert!(!status.has_lease());
