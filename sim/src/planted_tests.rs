@@ -134,6 +134,8 @@ fn assert_found(is_selected: fn(&Options) -> bool) {
     let only = std::env::var("OTTLA_SIM_BUG").ok();
     let is_named = |bug: &Bug| only.as_ref().is_none_or(|name| *name == format!("{bug:?}"));
     let bugs = Bug::ALL.into_iter().filter(is_named).filter(|bug| is_selected(&options(*bug)));
+    // `check/admin.rs` finds this one with a plan of its own.
+    let bugs = bugs.filter(|bug| *bug != Bug::UnansweredProposalRepeated);
     let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {

@@ -12,8 +12,9 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use ottla_metadata::{ApplyError, MetadataImage, SnapshotContent, decode_snapshot};
 use ottla_runtime::{blocking, now};
+use ottla_wire::base::Offset;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::retry::{Retrier, Shutdown, flatten};
 use super::snapshots::{SnapshotId, Snapshots, Stored};
@@ -34,6 +35,14 @@ struct State {
     is_publishing: bool,
     /// The last entry of `snapshot`. The log must not be purged beyond it.
     snapshot_end: watch::Sender<Option<LogId>>,
+    successors: Vec<SuccessorWatch>,
+}
+
+/// Waits for the first entry that changes the metadata after `base`.
+#[derive(Debug)]
+struct SuccessorWatch {
+    base: Offset,
+    reply: oneshot::Sender<Entry>,
 }
 
 impl State {
@@ -76,6 +85,19 @@ pub(super) struct LatestImage(Arc<Mutex<State>>);
 impl LatestImage {
     pub(super) fn get(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.0.lock().image)
+    }
+
+    /// Resolves to the first entry that changes the metadata after `base`, or fails if a snapshot
+    /// hides that entry. Returns `None` if it has been applied already.
+    pub(super) fn successor_of(&self, base: Offset) -> Option<oneshot::Receiver<Entry>> {
+        let mut state = self.0.lock();
+        if state.image.offset() > base {
+            return None;
+        }
+        let (reply, successor) = oneshot::channel();
+        state.successors.retain(|watch| !watch.reply.is_closed());
+        state.successors.push(SuccessorWatch { base, reply });
+        Some(successor)
     }
 
     /// Returns the current image, and publishes every later one.
@@ -140,6 +162,10 @@ impl StateMachine {
             EntryPayload::Normal(Proposal(records)) => match state.image.apply(records) {
                 Ok((image, delta)) => {
                     state.image = Arc::new(image.at(offset_of(&id), epoch_of(&id)));
+                    for watch in state.successors.extract_if(.., |it| it.base < offset_of(&id)) {
+                        // The proposer may have had its response.
+                        drop(watch.reply.send(entry.clone()));
+                    }
                     let image = Arc::clone(&state.image);
                     state.is_publishing.then_some(Committed { image, delta: Some(delta) })
                 }
@@ -223,6 +249,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let is_publishing = {
             let mut state = self.state.lock();
             state.image = Arc::clone(&image);
+            state.successors.retain(|watch| watch.base >= image.offset());
             state.applied = Some(last);
             state.membership = meta.last_membership.clone();
             state.offer_snapshot(snapshot);
@@ -286,7 +313,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
 #[cfg(test)]
 mod tests {
-    use ottla_wire::base::{LeaderEpoch, Offset};
+    use ottla_wire::base::LeaderEpoch;
 
     use super::*;
     use crate::types::log_id;

@@ -4,23 +4,30 @@
 //! if the metadata has not changed since; otherwise the proposer decides again on the newer image.
 //! A proposal that is delayed or delivered twice therefore has no effect. The leader serves
 //! proposers in turn (`turns.rs`).
+//!
+//! So only the successor of its base, the next entry with records, can be a given proposal. A
+//! proposer that gets no response reads the outcome from that entry, and needs no help from the
+//! leader. It must not decide again before that, because it might find its own change.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::EntryPayload;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::ClientWriteResponse;
-use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, MetadataRecord};
+use ottla_metadata::{
+    LogEntry, METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, MetadataRecord, encode_entry,
+};
 use ottla_runtime::monotonic_ms;
-use ottla_wire::base::{BrokerId, Offset};
+use ottla_wire::base::{BrokerId, Bug, Offset};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::state_machine::LatestImage;
 use super::turns::Turns;
-use super::types::{Proposal, Raft, epoch_of, offset_of};
+use super::types::{Entry, Proposal, Raft, epoch_of, offset_of};
 use super::view::{Metrics, View, transfer_ms};
 use super::wire::{Request, Write};
 use super::{ConsensusError, Proposed};
@@ -30,6 +37,9 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before the next proposal while there is no leader.
 const NO_LEADER_BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long a proposer tries to learn the outcome of a proposal that got no response.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a proposal waits for its turn. It must leave time for the commit within the transport's
 /// request timeout; the proposer then sends it again and keeps its place.
@@ -50,11 +60,13 @@ const GRACE_ROUND_TRIPS: u64 = 3;
 const MAX_ROUND_TRIP_MS: u64 = 500;
 const DEFAULT_ROUND_TRIP_MS: u64 = 30;
 
-/// Why a proposal was not written.
+/// Why a proposal is not known to be committed.
 #[derive(Debug)]
 pub enum ProposeError {
     /// Its base is outdated, or there is no leader: decide again on the latest image.
     Stale,
+    /// It got no response, and may have been committed or may still be.
+    OutcomeUnknown,
     /// A retry will not help.
     Failed(ConsensusError),
 }
@@ -63,6 +75,7 @@ impl fmt::Display for ProposeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stale => f.write_str("the metadata changed concurrently"),
+            Self::OutcomeUnknown => f.write_str("the quorum leader did not respond"),
             Self::Failed(error) => error.fmt(f),
         }
     }
@@ -76,7 +89,8 @@ pub(super) enum Outcome {
     Committed(Proposed),
     /// Not appended; the leader's image is at this offset.
     Stale(Offset),
-    /// The node does not lead, or has not applied all earlier entries yet.
+    /// The node does not lead, or has not applied all earlier entries yet. It may have appended the
+    /// proposal before it lost its leadership.
     NotLeader,
     /// The records conflict with the metadata.
     Rejected,
@@ -137,6 +151,18 @@ fn registers_outdated_node(image: &MetadataImage, records: &[MetadataRecord]) ->
         }
         supported < level
     })
+}
+
+/// The outcome of a proposal of `records`, given the `successor` of its base. If another node has
+/// made the same decision on the same base, the entry serves both.
+fn outcome_in(successor: Entry, records: Vec<MetadataRecord>) -> Result<Proposed, ProposeError> {
+    let at = Proposed { offset: offset_of(&successor.log_id), epoch: epoch_of(&successor.log_id) };
+    // Records that have been through the log are equal only in what it stores of them.
+    let encode = |records| encode_entry(&LogEntry::Records(records), at.offset, at.epoch, 0);
+    let EntryPayload::Normal(Proposal(committed)) = successor.payload else {
+        return Err(ProposeError::Stale);
+    };
+    if encode(committed) == encode(records) { Ok(at) } else { Err(ProposeError::Stale) }
 }
 
 impl Writer {
@@ -234,24 +260,57 @@ impl Writer {
         base: Offset,
         records: Vec<MetadataRecord>,
     ) -> Result<Proposed, ProposeError> {
-        let write = Write { proposer: self.view.me, base, records };
-        let outcome = match self.view.leader() {
-            Some(leader) if leader.id == self.view.me => self.write_as_leader(write, 0).await,
-            Some(leader) => self.forward(leader.id, write).await,
-            None => Outcome::NotLeader,
-        };
-        match outcome {
-            Outcome::Committed(proposed) => Ok(proposed),
-            Outcome::Rejected => Err(ProposeError::Failed(ConsensusError::Rejected)),
-            Outcome::Stale(_) => Err(ProposeError::Stale),
-            Outcome::NotLeader if self.view.metrics(|it| it.running_state.is_err()) => {
-                Err(ProposeError::Failed(ConsensusError::Stopped))
+        let successor = if records.is_empty() { None } else { self.latest.successor_of(base) };
+        match (self.attempt(base, records.clone()).await, successor) {
+            (Some(Outcome::Committed(proposed)), _) => Ok(proposed),
+            (Some(Outcome::Rejected), _) => Err(ProposeError::Failed(ConsensusError::Rejected)),
+            (Some(Outcome::Stale(_)), _) => Err(ProposeError::Stale),
+            _ if self.has_stopped() => Err(ProposeError::Failed(ConsensusError::Stopped)),
+            (Some(Outcome::NotLeader), Some(successor))
+                if !Bug::UnansweredProposalRepeated.is_planted() =>
+            {
+                outcome_in(self.settle(base, successor).await?, records)
             }
-            Outcome::NotLeader => {
+            (Some(Outcome::NotLeader) | None, _) => {
                 sleep(NO_LEADER_BACKOFF).await;
                 Err(ProposeError::Stale)
             }
         }
+    }
+
+    /// Hands `records` to the leader once; `None` if there is no leader.
+    async fn attempt(&self, base: Offset, records: Vec<MetadataRecord>) -> Option<Outcome> {
+        let leader = self.view.leader()?.id;
+        let write = Write { proposer: self.view.me, base, records };
+        Some(match leader == self.view.me {
+            true => self.write_as_leader(write, 0).await,
+            false => self.forward(leader, write).await,
+        })
+    }
+
+    /// Waits for the `successor` of `base`, and proposes a no-op so that there will be one. The
+    /// proposal itself is not repeated: a deposed leader's decision to fence a broker is void.
+    async fn settle(
+        &self,
+        base: Offset,
+        successor: oneshot::Receiver<Entry>,
+    ) -> Result<Entry, ProposeError> {
+        let propose_no_ops = async {
+            while !self.has_stopped() {
+                self.attempt(base, vec![MetadataRecord::NoOp]).await;
+                sleep(NO_LEADER_BACKOFF).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            entry = successor => entry.map_err(|_| ProposeError::OutcomeUnknown),
+            () = propose_no_ops => Err(ProposeError::Failed(ConsensusError::Stopped)),
+            () = sleep(SETTLE_TIMEOUT) => Err(ProposeError::OutcomeUnknown),
+        }
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.view.metrics(|it| it.running_state.is_err())
     }
 
     /// Sends a proposal to another node. If it is stale, waits for the entries that it missed.
@@ -280,7 +339,6 @@ impl Writer {
     }
 
     async fn send(&self, leader: BrokerId, request: &Request) -> Outcome {
-        // Without a response it may have been written, and then the retry is stale.
         let outcome = self.view.call(leader, request).await.unwrap_or(Outcome::NotLeader);
         if let Outcome::Stale(offset) = outcome {
             let (wait, index) = (self.raft.wait(Some(APPLY_TIMEOUT)), u64::try_from(offset.0).ok());

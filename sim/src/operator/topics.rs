@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
+use crate::check::admin::false_answer;
 use crate::check::observer::TopicState;
 use crate::cluster::Held;
 use crate::names::address;
@@ -166,6 +167,9 @@ impl Operator<'_> {
                     response.responses.first().map(|topic| topic.error_code)
                 }
             };
+            if let Some(violation) = code.and_then(|code| false_answer(name, code)) {
+                self.env.add_violation(violation);
+            }
             ClientError::check(code.unwrap_or(-1))
         };
         timeout(limit, call).await.unwrap_or(Err(ClientError::TimedOut))?;

@@ -50,7 +50,7 @@ fn single_attempt(reply: Reply<()>) -> Waiter {
         _ = reply.send(match outcome {
             Outcome::Done => Ok(()),
             Outcome::Failed(error) => Err(error),
-            Outcome::Stale => Err(ControllerError::Lost),
+            Outcome::Stale => Err(ControllerError::Unavailable),
         });
         None
     })

@@ -52,14 +52,17 @@ pub enum ControllerError {
     Lost,
     /// The metadata log has failed: there is no controller until the broker is started again.
     StorageFailed,
+    /// The active controller did not respond, so the change may or may not take effect.
+    TimedOut,
 }
 
 impl ControllerError {
-    /// The code a client sees; all but the last are retriable.
+    /// The code a client sees; all but that of a failed log are retriable.
     #[must_use]
     pub fn code(self) -> ResponseError {
         match self {
             Self::Unavailable | Self::Lost => ResponseError::NotController,
+            Self::TimedOut => ResponseError::RequestTimedOut,
             Self::Busy => ResponseError::ThrottlingQuotaExceeded,
             Self::StorageFailed => ResponseError::UnknownServerError,
         }
@@ -70,6 +73,7 @@ impl fmt::Display for ControllerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unavailable => "the controller is not available",
+            Self::TimedOut => "the controller did not respond; the change may still take effect",
             Self::Busy => "the controller is overloaded",
             Self::Lost => "the controller stopped before the change was committed",
             Self::StorageFailed => {
@@ -214,7 +218,7 @@ impl ControllerHandle {
         })
     }
 
-    /// Repeats a command while it fails with a retriable error, for at most `limit`.
+    /// Repeats a command while it is certain to have had no effect, for at most `limit`.
     async fn ask_within<T>(
         &self,
         limit: Duration,
@@ -224,10 +228,10 @@ impl ControllerHandle {
             loop {
                 match self.ask(&command).await {
                     Ok(response) => return Ok(response),
-                    Err(error @ ControllerError::StorageFailed) => {
-                        return Err(ApiError::new(error.code(), error.to_string()));
+                    Err(ControllerError::Unavailable | ControllerError::Busy) => {
+                        sleep(RETRY_BACKOFF).await;
                     }
-                    Err(_) => sleep(RETRY_BACKOFF).await,
+                    Err(error) => return Err(ApiError::new(error.code(), error.to_string())),
                 }
             }
         };

@@ -108,7 +108,16 @@ impl ControllerActor {
                 self.stale_since_ms = None;
                 self.pipeline.committed(proposed.offset, &mut out);
             }
-            Err(ProposeError::Stale) => return self.decide_again(ctx),
+            Err(ProposeError::Stale) => {
+                let now_ms = monotonic_ms();
+                let stale_ms = now_ms - *self.stale_since_ms.get_or_insert(now_ms);
+                let refusal =
+                    (stale_ms >= CLIENT_TIMEOUT_MS).then_some(ControllerError::Unavailable);
+                return self.decide_again(refusal, ctx);
+            }
+            Err(ProposeError::OutcomeUnknown) => {
+                return self.decide_again(Some(ControllerError::TimedOut), ctx);
+            }
             Err(ProposeError::Failed(ConsensusError::Stopped)) => {
                 return self.on_quorum_stopped(ctx);
             }
@@ -120,21 +129,18 @@ impl ControllerActor {
         self.run(out, ctx);
     }
 
-    /// Another node's entry came first, or there is no leader: repeats all uncommitted decisions on
-    /// the latest image. The broker's own commands have no timeout.
-    fn decide_again(&mut self, ctx: &mut Context<Self>) {
-        let now_ms = monotonic_ms();
-        let has_timed_out =
-            now_ms - *self.stale_since_ms.get_or_insert(now_ms) >= CLIENT_TIMEOUT_MS;
+    /// Repeats all uncommitted decisions on the latest image. With a `refusal`, clients get that
+    /// instead; the broker's own commands are always safe to repeat.
+    fn decide_again(&mut self, refusal: Option<ControllerError>, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
         for output in out {
             let PipelineOutput::Fail(waiter) = output else { continue };
             match waiter.stale() {
-                Some(Retry::Command(command)) if has_timed_out && command.is_from_client() => {
-                    refuse(command, ControllerError::Unavailable);
-                }
-                Some(Retry::Command(command)) => self.decide(command, ctx),
+                Some(Retry::Command(command)) => match refusal {
+                    Some(error) if command.is_from_client() => refuse(command, error),
+                    _ => self.decide(command, ctx),
+                },
                 Some(Retry::Directories(carried)) => self.record_directories(carried, ctx),
                 None => {}
             }

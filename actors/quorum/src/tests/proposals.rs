@@ -16,7 +16,7 @@ async fn take_blocks(wires: Arc<Wires>, id: BrokerId) -> Vec<i64> {
         let (first, record) = allocate_producer_ids(&image, id);
         match node.propose(image.offset(), vec![record]).await {
             Ok(_) => taken.push(first),
-            Err(ProposeError::Stale) => {}
+            Err(ProposeError::Stale | ProposeError::OutcomeUnknown) => {}
             // The node was killed.
             Err(ProposeError::Failed(_)) => return taken,
         }
@@ -50,6 +50,52 @@ fn concurrent_proposals_see_earlier_writes() {
             assert_eq!(all.len(), count, "seed {seed}: a block was allocated twice");
         });
     }
+}
+
+#[test]
+fn a_proposer_learns_the_outcome_whenever_it_or_the_leader_is_cut_off() {
+    let mut outcomes = BTreeSet::new();
+    for (proposer, cut) in [(0, 0), (1, 0), (1, 1)] {
+        for cut_ms in (5..50).step_by(10) {
+            simulate(1, async || {
+                let links = Links { delay: Duration::from_millis(10), ..Links::default() };
+                let cluster = Cluster::start_on(links, 1_000).await;
+                cluster.commit("a").await;
+                cluster.same_image().await;
+                let roles = cluster.roles();
+                let node = cluster.running(roles[proposer]);
+                let outage = async {
+                    sleep(Duration::from_millis(cut_ms)).await;
+                    *cluster.wires.cut_off.lock() = Some(roles[cut]);
+                    sleep(Duration::from_secs(3)).await;
+                    *cluster.wires.cut_off.lock() = None;
+                };
+                let topic = TopicRecord { name: "b".into(), topic_id: new_id() };
+                let records = vec![MetadataRecord::Topic(topic)];
+                let (result, ()) =
+                    tokio::join!(node.propose(node.newest().offset(), records), outage);
+                assert!(matches!(result, Ok(_) | Err(ProposeError::Stale)), "{result:?}");
+                cluster.commit("c").await;
+                let exists = cluster.same_image().await.topic("b").is_some();
+                assert_eq!(result.is_ok(), exists, "{proposer} {cut} {cut_ms}");
+                outcomes.insert(exists);
+            });
+        }
+    }
+    assert_eq!(outcomes.len(), 2, "some proposals are committed, and some are lost");
+}
+
+#[test]
+fn a_proposer_that_stays_cut_off_reports_that_the_outcome_is_unknown() {
+    simulate(1, async || {
+        let cluster = Cluster::start(1_000).await;
+        cluster.commit("a").await;
+        let base = cluster.same_image().await.offset();
+        let follower = cluster.roles()[1];
+        *cluster.wires.cut_off.lock() = Some(follower);
+        let result = cluster.running(follower).propose(base, vec![setting(1)]).await;
+        assert!(matches!(result, Err(ProposeError::OutcomeUnknown)), "{result:?}");
+    });
 }
 
 #[test]

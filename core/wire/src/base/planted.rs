@@ -43,6 +43,8 @@ pub enum Bug {
     StaleLatestOffset,
     /// A fenced coordinator keeps serving requests.
     ZombieCoordinator,
+    /// A proposal without a response counts as not committed, and is decided again.
+    UnansweredProposalRepeated,
     /// A follower truncates its log to its own high watermark.
     TruncateToHighWatermark,
     /// A follower keeps records from a former leader that the new leader does not have.
@@ -95,7 +97,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -114,6 +116,7 @@ impl Bug {
         Self::PowerLossIgnored,
         Self::StaleLatestOffset,
         Self::ZombieCoordinator,
+        Self::UnansweredProposalRepeated,
         Self::TruncateToHighWatermark,
         Self::KeepsDivergentRecords,
         Self::EmptyDiskLeader,

@@ -1,0 +1,49 @@
+//! Checks the responses to the operator's requests. A fault may make a request fail with a
+//! retriable error, but never with one that says something untrue about the metadata.
+
+use kafka_protocol::error::ResponseError;
+
+/// Returns the violation if `code` is a false answer about `topic`. The operator sends each request
+/// once, creates only topics that do not exist, and deletes only those that do.
+pub(crate) fn false_answer(topic: &str, code: i16) -> Option<String> {
+    let error = ResponseError::try_from_code(code)?;
+    matches!(error, ResponseError::TopicAlreadyExists | ResponseError::UnknownTopicOrPartition)
+        .then(|| format!("false answer: the only request to change {topic} got {error:?}"))
+}
+
+// Only builds with debug assertions can plant bugs.
+#[cfg(all(test, debug_assertions))]
+mod tests {
+    use std::time::Duration;
+
+    use ottla_wire::base::{Bug, plant};
+
+    use crate::plan::ALL_MACHINES;
+    use crate::{Event, Fault, Options, Workload, run_plan};
+
+    /// The violations of a run in which one node's connections are reset again and again, while
+    /// all nodes create topics.
+    fn violations(bug: Option<Bug>, seed: u64) -> Vec<String> {
+        let event = |ms, fault, machine| Event { at: Duration::from_millis(ms), fault, machine };
+        let mut plan = vec![event(2_000, Fault::CreateTopics, ALL_MACHINES)];
+        plan.extend((2_010..2_200).step_by(15).map(|ms| event(ms, Fault::Reset, 1)));
+        let options = Options {
+            length: Duration::from_secs(4),
+            faults: vec![Fault::CreateTopics, Fault::Reset],
+            machines: 3,
+            workloads: vec![Workload::Records],
+            zookeeper: false,
+        };
+        run_plan(move || plant(bug), seed, &options, plan).violations
+    }
+
+    #[test]
+    fn a_request_whose_proposal_gets_no_response_is_not_answered_falsely() {
+        let shows_bug = |seed: &u64| {
+            let found = violations(Some(Bug::UnansweredProposalRepeated), *seed);
+            found.iter().any(|violation| violation.contains("false answer"))
+        };
+        let seed = (0..30).find(shows_bug).expect("the planted bug is found");
+        assert_eq!(violations(None, seed), Vec::<String>::new(), "seed {seed}");
+    }
+}
