@@ -151,7 +151,7 @@ pub(crate) fn without_bom(text: &str) -> &str {
 }
 
 pub(crate) fn parse_json(text: &str) -> Result<Value, SchemaError> {
-    serde_json::from_str(without_bom(text)).or_else(|error| fail(format!("invalid JSON: {error}")))
+    crate::parse_value(without_bom(text).as_bytes())
 }
 
 /// Removes the white space of valid JSON, and keeps its key order and its numbers as written.

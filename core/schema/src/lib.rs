@@ -9,6 +9,7 @@ mod definition;
 mod error;
 mod framing;
 mod json;
+mod memory;
 mod protobuf;
 mod schema;
 #[cfg(test)]
@@ -17,6 +18,7 @@ mod tests;
 pub use definition::{Definition, Format, Import, JsonStyle, Reference};
 pub use error::SchemaError;
 pub use framing::{Framed, Part, SchemaId};
+pub use memory::{MAX_PARSED_BYTES, check_memory, json_memory, parse_value};
 pub use schema::{Schema, fingerprint};
 
 /// How deeply the types of a schema may nest.

@@ -11,6 +11,7 @@ use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
+use crate::memory::{check_memory, json_memory, parse_value};
 use crate::protobuf::{Longs, Protobuf};
 use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
 
@@ -48,6 +49,10 @@ impl Schema {
     #[doc(hidden)]
     pub fn parse(mut definition: Definition, imports: &[Import]) -> Result<Self> {
         let text = &definition.text;
+        if definition.format != Format::Protobuf {
+            let texts = imports.iter().map(|import| &import.text).chain([text]);
+            check_memory(texts.map(|text| json_memory(text.as_bytes())).sum())?;
+        }
         let parsed = match definition.format {
             Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),
             Format::Protobuf => Parsed::Protobuf(Protobuf::parse(text, imports)?),
@@ -144,7 +149,7 @@ impl Schema {
         match &self.parsed {
             Parsed::Avro(avro) => avro.validate(framed.body),
             Parsed::Protobuf(protobuf) => protobuf.validate(framed),
-            Parsed::Json(json) => json.validate(&json::from_slice(framed.body)?),
+            Parsed::Json(json) => json.validate(&parse_value(framed.body)?),
         }
     }
 

@@ -307,3 +307,44 @@ fn small_inputs_cannot_multiply_the_work() {
     let long_names = parse(Avro, json!({"type": "array", "items": item}));
     assert!(long_names.decode(&in_header(&[100, 0]), JsonStyle::Plain).is_err());
 }
+
+#[track_caller]
+fn assert_too_many_elements<T>(result: Result<T, impl ToString>) {
+    let error = result.err().expect("it is refused").to_string();
+    assert!(error.contains("too many elements"), "{error}");
+}
+
+#[test]
+fn json_is_limited_by_its_memory_and_not_by_its_size() {
+    let objects = |count| format!("[{}1]", r#"{"a":1},"#.repeat(count));
+    let schema = parse(Json, "{}");
+    schema.validate(&in_header(objects(20_000).as_bytes())).unwrap();
+    assert_too_many_elements(schema.validate(&in_header(objects(200_000).as_bytes())));
+    let quoted = json!(objects(200_000)).to_string();
+    schema.validate(&in_header(quoted.as_bytes())).unwrap();
+
+    let import = format!(r#"{{"examples":{}}}"#, objects(100_000));
+    assert_too_many_elements(parse_with(Json, "{}", &[("a", &import), ("b", &import)]));
+}
+
+#[test]
+fn protobuf_is_limited_by_its_memory_and_not_by_its_size() {
+    let schema = proto(
+        "import \"google/protobuf/any.proto\";
+         message M { repeated M m = 1; bytes b = 2; repeated int32 n = 3;
+                     google.protobuf.Any a = 4; }",
+    );
+    let field = |number, bytes: &[u8]| {
+        let mut encoded = Vec::new();
+        prost::encoding::bytes::encode(number, &bytes.to_vec(), &mut encoded);
+        encoded
+    };
+    let messages = field(1, &[]).repeat(200_000);
+    let any = [field(2, &messages), field(1, b"type.googleapis.com/M")].concat();
+    let numbers = vec![1; 3 << 20];
+    schema.validate(&in_header(&field(1, &field(2, &numbers)))).unwrap();
+    for payload in [messages, field(3, &numbers), field(4, &any)] {
+        assert_too_many_elements(schema.validate(&in_header(&payload)));
+        assert_too_many_elements(schema.decode(&in_header(&payload), JsonStyle::Plain));
+    }
+}

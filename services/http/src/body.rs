@@ -1,4 +1,6 @@
 //! Reads request bodies within limits on their size, their time and the memory of all of them.
+//!
+//! A body may be large only after its sender has been authorized.
 
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
+use ottla_schema::{check_memory, json_memory};
 use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -16,8 +19,9 @@ use crate::error::{ApiError, ApiResult};
 use crate::origin::header;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The largest body of a public route. It is outside the budget, which strangers must not use up.
-const MAX_PUBLIC_BYTES: usize = 16 << 10;
+/// The largest body that is read before any right is checked. It is outside the budgets, which
+/// users without rights must not use up.
+const MAX_UNAUTHORIZED_BYTES: usize = 16 << 10;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A JSON body of any media type. An empty body counts as `{}`.
@@ -30,16 +34,29 @@ impl<T: DeserializeOwned + 'static> FromRequest for Body<T> {
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let bytes = RawBody::from_request(request, payload);
+        let request = request.clone();
         Box::pin(async move {
-            let RawBody(bytes) = bytes.await?;
-            let parsed = serde_json::from_slice(if bytes.is_empty() { b"{}" } else { &bytes });
-            parsed.map(Self).map_err(|error| ApiError::bad_request(error).at("invalid JSON body"))
+            let body = bytes.await?;
+            if let Some(Allowance { caller, permits }) = request.extensions_mut().get_mut() {
+                let memory = json_memory(&body.0);
+                check_memory(memory).map_err(|error| ApiError::new(413, error))?;
+                permits.push(caller.state.parsed_bytes.take(memory)?);
+            }
+            body.parse().map(Self)
         })
     }
 }
 
 /// A whole body, without a byte order mark.
 pub(crate) struct RawBody(pub(crate) Bytes);
+
+impl RawBody {
+    /// Parses JSON into a `T`, whose memory the caller must bound.
+    pub(crate) fn parse<T: DeserializeOwned>(&self) -> ApiResult<T> {
+        let parsed = serde_json::from_slice(if self.0.is_empty() { b"{}" } else { &self.0 });
+        parsed.map_err(|error| ApiError::bad_request(error).at("invalid JSON body"))
+    }
+}
 
 impl FromRequest for RawBody {
     type Error = ApiError;
@@ -53,8 +70,16 @@ impl FromRequest for RawBody {
     }
 }
 
-/// A body's share of the budget, which lasts as long as its request.
-struct Reserved(#[expect(dead_code, reason = "held until dropped")] OwnedSemaphorePermit);
+/// An authorized request's share of the budgets, which lasts as long as the request.
+struct Allowance {
+    caller: Caller,
+    permits: Vec<OwnedSemaphorePermit>,
+}
+
+/// Lets `request` have a body of the configured size, because `caller` has the route's right.
+pub(crate) fn allow_large_body(request: &HttpRequest, caller: &Caller) {
+    request.extensions_mut().insert(Allowance { caller: caller.clone(), permits: Vec::new() });
+}
 
 pub(crate) fn check_size(size: usize, limit: usize) -> ApiResult<()> {
     if size <= limit {
@@ -64,10 +89,17 @@ pub(crate) fn check_size(size: usize, limit: usize) -> ApiResult<()> {
 }
 
 async fn read(request: HttpRequest, mut payload: Payload) -> ApiResult<RawBody> {
-    let caller = request.extensions().get::<Caller>().cloned();
-    let limit = caller.as_ref().map_or(MAX_PUBLIC_BYTES, |it| it.options().max_body_bytes);
+    let caller = request.extensions().get::<Allowance>().map(|it| it.caller.clone());
+    let check = |size| match &caller {
+        Some(caller) => check_size(size, caller.options().max_body_bytes),
+        None if size <= MAX_UNAUTHORIZED_BYTES => Ok(()),
+        None => Err(ApiError::new(
+            413,
+            format!("this route takes {MAX_UNAUTHORIZED_BYTES} bytes at most"),
+        )),
+    };
     let announced = header(&request, CONTENT_LENGTH).and_then(|it| it.parse().ok());
-    check_size(announced.unwrap_or(0), limit)?;
+    check(announced.unwrap_or(0))?;
     if header(&request, CONTENT_ENCODING).is_some_and(|it| it != "identity") {
         return Err(ApiError::new(415, "send the body without Content-Encoding"));
     }
@@ -75,13 +107,15 @@ async fn read(request: HttpRequest, mut payload: Payload) -> ApiResult<RawBody> 
     let (mut bytes, mut permit) = (BytesMut::new(), budget.map(|it| it.take(0)).transpose()?);
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(ApiError::bad_request)?;
-        check_size(bytes.len() + chunk.len(), limit)?;
+        check(bytes.len() + chunk.len())?;
         if let Some((budget, permit)) = budget.zip(permit.as_mut()) {
             permit.merge(budget.take(chunk.len())?);
         }
         bytes.extend_from_slice(&chunk);
     }
-    request.extensions_mut().insert(permit.map(Reserved));
+    if let Some(allowance) = request.extensions_mut().get_mut::<Allowance>() {
+        allowance.permits.extend(permit);
+    }
     if bytes.starts_with(BYTE_ORDER_MARK) {
         bytes.advance(BYTE_ORDER_MARK.len());
     }

@@ -11,6 +11,7 @@ use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, ResponseError};
 use percent_encoding::percent_decode_str;
 
+use crate::body::allow_large_body;
 use crate::origin::{check_host, check_origin};
 use crate::route::Rules;
 use crate::state::State;
@@ -69,6 +70,9 @@ async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiRe
         Access::Topic(operation) => caller.require(operation, Resource::topic(&named("topic")?))?,
         Access::Group(operation) => caller.require(operation, Resource::group(&named("group")?))?,
         Access::Public | Access::Checked(_) | Access::Filtered(_) => {}
+    }
+    if matches!(rules.access, Access::Cluster(_) | Access::Topic(_) | Access::Group(_)) {
+        allow_large_body(request, &caller);
     }
     request.extensions_mut().insert(caller);
     rules.parameters.as_ref().map_or(Ok(()), |known| check_query(request, known))

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix_web::http::header::ContentType;
-use actix_web::web::Query;
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::web::{Payload, Query};
+use actix_web::{FromRequest, HttpRequest, HttpResponse};
 use ottla_registry::api::{Arguments, Call, ENDPOINTS, Endpoint, Kind, Need};
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+use crate::body::allow_large_body;
 use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -20,9 +21,9 @@ pub(crate) fn routes() -> Vec<Route> {
 
 fn route(endpoint: &'static Endpoint) -> Route {
     let (&Endpoint { method, path, summary, .. }, access) = (endpoint, access(endpoint.need));
-    let plain = move |caller, request, query| serve(endpoint, caller, request, query, Value::Null);
-    let with_body = move |caller, request, query, Body(body): Body<Value>| {
-        serve(endpoint, caller, request, query, body)
+    let plain = move |caller, request, query| serve(endpoint, caller, request, query, None);
+    let with_body = move |caller, request, query, payload| {
+        serve(endpoint, caller, request, query, Some(payload))
     };
     let route = match method {
         "GET" => Route::get(path, access, summary, plain),
@@ -59,12 +60,18 @@ async fn serve(
     caller: Caller,
     request: HttpRequest,
     Query(mut parameters): Query<BTreeMap<String, String>>,
-    body: Value,
+    payload: Option<Payload>,
 ) -> ApiResult<HttpResponse> {
     for (name, value) in request.match_info().iter() {
         parameters.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into());
     }
-    let call = Call { endpoint, arguments: Arguments { parameters, body } };
+    let mut call = Call { endpoint, arguments: Arguments { parameters, body: Value::Null } };
+    if let Some(payload) = payload {
+        call.authorize(Some(&caller))?;
+        allow_large_body(&request, &caller);
+        let Body(body) = Body::from_request(&request, &mut payload.into_inner()).await?;
+        call = call.body(body);
+    }
     Ok(match caller.registry()?.call(call).await? {
         Value::String(schema) => HttpResponse::Ok().content_type(ContentType::json()).body(schema),
         json => HttpResponse::Ok().json(json),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{Client, ClientConfig};
+use ottla_schema::MAX_PARSED_BYTES;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -71,6 +72,8 @@ pub(crate) struct State {
     pub(crate) parts: Vec<Box<dyn Any + Send + Sync>>,
     pub(crate) logins: Logins,
     pub(crate) body_bytes: Limit,
+    /// The estimated memory of what bodies have been parsed into.
+    pub(crate) parsed_bytes: Limit,
     pub(crate) unsent: Unsent,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
@@ -96,6 +99,7 @@ impl State {
             parts,
             logins,
             body_bytes,
+            parsed_bytes: Limit::new(MAX_PARSED_BYTES, "bytes in parsed request bodies"),
             unsent,
             searches,
             tails,

@@ -3,6 +3,7 @@
 mod builtin;
 mod compatibility;
 mod compile;
+mod memory;
 mod print;
 
 use std::io;
@@ -16,7 +17,7 @@ use serde_json::ser::Formatter;
 use crate::definition::without_bom;
 use crate::error::{Result, fail};
 use crate::framing::{put_long, take_long};
-use crate::{Framed, Import, SchemaError};
+use crate::{Framed, Import, MAX_PARSED_BYTES, SchemaError};
 
 /// Protobuf's usual limit on nested messages.
 const MAX_MESSAGE_DEPTH: usize = 100;
@@ -73,6 +74,7 @@ impl Protobuf {
 
     pub(crate) fn decode(&self, framed: &Framed<'_>, longs: Longs) -> Result<String> {
         let (kind, payload) = self.split(framed)?;
+        memory::check(&kind, payload)?;
         to_json(kind, payload, longs)
     }
 
@@ -84,6 +86,7 @@ impl Protobuf {
 
     pub(crate) fn validate(&self, framed: &Framed<'_>) -> Result<()> {
         let (kind, payload) = self.split(framed)?;
+        memory::check(&kind, payload)?;
         check_fields(&DynamicMessage::decode(kind, payload).or_else(fail)?)
     }
 
@@ -155,9 +158,25 @@ fn to_json(kind: MessageDescriptor, payload: &[u8], longs: Longs) -> Result<Stri
         .use_proto_field_name(true)
         .skip_default_fields(false)
         .stringify_64_bit_integers(longs == Longs::Strings);
-    let mut json = serde_json::Serializer::with_formatter(Vec::new(), DepthLimit(0));
+    let mut json = serde_json::Serializer::with_formatter(SizeLimit(Vec::new()), DepthLimit(0));
     message.serialize_with_options(&mut json, &options).or_else(fail)?;
-    String::from_utf8(json.into_inner()).or_else(fail)
+    String::from_utf8(json.into_inner().0).or_else(fail)
+}
+
+/// Limits the size of the output, in which an empty message has the names of all its fields.
+struct SizeLimit(Vec<u8>);
+
+impl io::Write for SizeLimit {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > MAX_PARSED_BYTES {
+            return Err(io::Error::other("the value expands too much"));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Limits the nesting of the output. The decoder's own limit starts again inside each `Any`.

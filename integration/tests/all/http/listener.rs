@@ -43,6 +43,22 @@ fn the_switches_and_the_checks_for_browsers_apply() {
     assert_eq!(search(&http, "t", "").len(), 1);
 }
 
+#[test]
+fn a_body_of_many_small_objects_is_refused_where_it_would_be_parsed() {
+    let broker = options().set("message.max.bytes", 4 << 20).start();
+    let http = broker.http();
+    let objects = format!("[{}1]", r#"{"a":1},"#.repeat(200_000));
+    for path in ["/subjects/t-value/versions", "/consumers/g", "/api/acls"] {
+        assert_refused(http.send("POST", path, objects.as_bytes()), 413, "too many elements");
+    }
+    assert_refused(http.send("POST", "/api/topics", &[b' '; 16_385]), 413, "16384 bytes");
+    write(&http, "t", json!([{"value": {"format": "json", "text": objects}}]));
+
+    let records = format!(r#"{{"value_schema":"{{}}","records":[{{"value":{objects}}}]}}"#);
+    let http = http.header("Content-Type", "application/vnd.kafka.jsonschema.v2+json");
+    assert_refused(http.send("POST", "/topics/t", records.as_bytes()), 422, "too many elements");
+}
+
 #[actix::test]
 async fn a_host_application_mounts_the_api_and_vouches_for_its_users() {
     let engine = ottla::Engine::ephemeral()
@@ -57,6 +73,13 @@ async fn a_host_application_mounts_the_api_and_vouches_for_its_users() {
         if let Some(user) = user {
             request.extensions_mut().insert(ottla::http::User::new(user));
         }
+        assert_eq!(call_service(&app, request).await.status(), status);
+    }
+    // Only the body of an authorized user is parsed.
+    for (user, status) in [("alice", 403), ("admin", 400)] {
+        let request = TestRequest::post().uri("/ops/kafka/subjects/t-value/versions");
+        let request = request.set_payload("not JSON").to_request();
+        request.extensions_mut().insert(ottla::http::User::new(user));
         assert_eq!(call_service(&app, request).await.status(), status);
     }
     let bare = call_service(&app, TestRequest::with_uri("/ops/kafka").to_request()).await;

@@ -7,17 +7,19 @@ use actix_web::{HttpRequest, web};
 use bytes::Bytes;
 use ottla_client::{Error, Header, NewRecord};
 use ottla_registry::{Definition, JsonStyle, Part, Schema};
+use ottla_schema::parse_value;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::format::Embedded;
+use crate::body::RawBody;
 use crate::origin::header;
 use crate::records::decode::DataFormat;
 use crate::records::encode::{
     Encoder, HeaderInput, Json, SchemaChoice, bounded, encode_plain, invalid, parse,
 };
-use crate::records::write::{Outcome, encode_each, send};
-use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Route};
+use crate::records::write::{Outcome, encode_each, reserve, send};
+use crate::{Access, ApiError, ApiResult, Caller, Operation, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     let route = |path| {
@@ -94,13 +96,16 @@ async fn produce(
     caller: Caller,
     target: web::Path<Target>,
     request: HttpRequest,
-    Body(body): Body<ProxyProduce>,
+    body: RawBody,
 ) -> ApiResult<web::Json<ProxyProduced>> {
-    let format = Embedded::in_header(header(&request, CONTENT_TYPE)).next();
+    let format =
+        Embedded::in_header(header(&request, CONTENT_TYPE)).next().unwrap_or(Embedded::Binary);
     let (mut encoder, partition) = (Encoder::new(&caller, &target.topic)?, target.partition);
-    let encode = move || body.encode(format.unwrap_or(Embedded::Binary), partition, &mut encoder);
+    let encode = move || body.parse::<ProxyProduce>()?.encode(format, partition, &mut encoder);
     let (records, [key_schema_id, value_schema_id]) = caller.compute(encode).await??;
+    let reserved = reserve(&caller, &records)?;
     auto_create(&caller, &target.topic).await?;
+    drop(reserved);
     let outcomes = send(&caller, records).await?;
     // Log shippers look only at the status, and would drop what they could send again.
     if let Some(Err(error)) = outcomes.first().filter(|_| outcomes.iter().all(Result::is_err)) {
@@ -165,7 +170,7 @@ impl Codec {
         let (Some(json), part) = (json, self.part) else { return Ok(None) };
         let encoded = match (&self.schema, self.format) {
             (Some((id, schema)), _) => {
-                let value = parse(json.get())?;
+                let value = parse_value(json.get().as_bytes()).map_err(invalid)?;
                 encoder.within_limit(|| schema.encode(*id, &value, JsonStyle::Avro, None))
             }
             (None, Embedded::Json) => Ok(compact(json.get()).into()),

@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::{Header, NewRecord};
 use ottla_registry::{Definition, JsonStyle, Part, Registry, Schema, SchemaError};
+use ottla_schema::parse_value;
 use ottla_wire::base::HashMap;
 use serde::de::{self, IgnoredAny};
 use serde::{Deserialize, Deserializer};
@@ -155,7 +156,7 @@ impl Encoder {
         let subject = data.subject.unwrap_or_else(|| part.subject(&self.topic));
         let choice = data.schema_id.map_or(SchemaChoice::Version(subject, None), SchemaChoice::Id);
         let ((id, schema), message) = (self.schema(choice)?, data.message.as_deref());
-        let value = parse(&data.text)?;
+        let value = parse_value(data.text.as_bytes()).map_err(invalid)?;
         self.within_limit(|| schema.encode(id, &value, JsonStyle::Plain, message))
     }
 

@@ -10,8 +10,10 @@ use std::sync::{Arc, LazyLock};
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::objects::Map;
 use cel::{Context, Env, IdedExpr, Value};
+use ottla_schema::{check_memory, json_memory, parse_value};
 use regex::{Regex, RegexBuilder};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::{ApiError, ApiResult};
@@ -198,7 +200,7 @@ pub(super) fn from_json(text: &str, fields: &Fields) -> Option<Value> {
     {
         return json.end().ok().map(|()| object);
     }
-    serde_json::from_str(text).ok().map(convert)
+    parse_value(text.as_bytes()).ok().map(convert)
 }
 
 /// Reads these fields of an object, and skips the others.
@@ -213,9 +215,17 @@ impl<'de> Visitor<'de> for Selection<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Value, A::Error> {
         let mut found = Vec::new();
+        let mut memory = 0;
         while let Some(name) = object.next_key::<&str>()? {
             match self.0.contains(name) {
-                true => found.push((name.to_owned(), convert(object.next_value()?))),
+                true => {
+                    let json: &RawValue = object.next_value()?;
+                    memory += json_memory(json.get().as_bytes());
+                    check_memory(memory).map_err(serde::de::Error::custom)?;
+                    let value =
+                        serde_json::from_str(json.get()).map_err(serde::de::Error::custom)?;
+                    found.push((name.to_owned(), convert(value)));
+                }
                 false => _ = object.next_value::<IgnoredAny>()?,
             }
         }

@@ -205,7 +205,7 @@ fn from_cells(text: Option<&str>, format: Option<&str>) -> ApiResult<Option<Json
         (text, Some(format)) => {
             let (format, id) = format.split_once(':').unwrap_or((format, "null"));
             let text = text.map_or("", |it| it.strip_prefix('\'').unwrap_or(it));
-            json!({"format": format, "text": text, "schema_id": parse::<Value>(id)?})
+            json!({"format": format, "text": text, "schema_id": parse::<Option<i32>>(id)?})
         }
     };
     to_raw_value(&data).map(Some).map_err(invalid)

@@ -6,12 +6,19 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
+use ottla_schema::MAX_PARSED_BYTES;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
 use super::encode::{Encoder, RecordInput, bounded, invalid};
 use super::scan::{unknown_partition, unknown_topic};
-use crate::{ApiError, ApiResult, Body, Caller, Operation, Resource};
+use crate::body::RawBody;
+use crate::{ApiError, ApiResult, Caller, Operation, Resource};
+
+/// The memory of a record that is being written, and of each of its headers, without their data.
+const RECORD_BYTES: usize = 300;
+const HEADER_BYTES: usize = 64;
 
 pub(crate) type Outcome = ApiResult<RecordMetadata>;
 
@@ -38,10 +45,11 @@ enum WrittenRecord {
 pub(super) async fn produce(
     caller: Caller,
     topic: web::Path<String>,
-    Body(body): Body<NewRecords>,
+    body: RawBody,
 ) -> ApiResult<HttpResponse> {
     let mut encoder = Encoder::new(&caller, &topic)?;
-    let encode = move || encode_each(body.records, |input| encoder.record(input));
+    let encode =
+        move || encode_each(body.parse::<NewRecords>()?.records, |input| encoder.record(input));
     let outcomes = send(&caller, caller.compute(encode).await??).await?;
     let written = outcomes.iter().flatten().count();
     if let Some(Err(error)) = outcomes.first().filter(|_| written == 0) {
@@ -89,8 +97,15 @@ pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<(
     Ok(())
 }
 
+/// Reserves memory for `records`. The largest request takes the whole budget.
+pub(crate) fn reserve(caller: &Caller, records: &[NewRecord]) -> ApiResult<OwnedSemaphorePermit> {
+    let memory = |it: &NewRecord| RECORD_BYTES + it.topic.len() + it.headers.len() * HEADER_BYTES;
+    caller.state.parsed_bytes.take(records.iter().map(memory).sum::<usize>().min(MAX_PARSED_BYTES))
+}
+
 /// Writes the records in order, with `acks=all`, and returns what became of each.
 pub(crate) async fn send(caller: &Caller, records: Vec<NewRecord>) -> ApiResult<Vec<Outcome>> {
+    let _reserved = reserve(caller, &records)?;
     check(caller, &records).await?;
     let client = caller.client();
     let (producer, mut deliveries) = (client.producer().await?, Vec::new());

@@ -176,6 +176,14 @@ impl Call {
         self
     }
 
+    /// Checks the right that the endpoint needs whatever the body and the state are.
+    ///
+    /// # Errors
+    /// The caller lacks it.
+    pub fn authorize(&self, rights: Option<&dyn Rights>) -> Result<()> {
+        self.context(&State::default(), rights).map(drop)
+    }
+
     pub(crate) fn context<'a>(
         &'a self,
         state: &'a State,

@@ -94,7 +94,7 @@ impl Store {
     pub(crate) async fn call(&self, call: Call, rights: Option<Arc<dyn Rights>>) -> Result<Value> {
         let kind = call.endpoint.kind;
         // A caller without the right does not get to wait, or to start the thread.
-        call.context(&State::default(), rights.as_deref())?;
+        call.authorize(rights.as_deref())?;
         let decide = move |state: &State| call.decide(state, rights.as_deref());
         if kind == Kind::Fixed {
             return Ok(self.find(decide).await?.0);

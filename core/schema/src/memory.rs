@@ -1,0 +1,59 @@
+//! Bounds the memory of a parsed value before it is parsed. A limit on the input's size does not:
+//! a tree of small objects takes a hundred times as much as its text.
+
+use serde_json::Value;
+
+use crate::error::{Result, fail};
+
+/// The most memory that one parsed value may take, in bytes.
+pub const MAX_PARSED_BYTES: usize = 128 << 20;
+
+/// The first node of the B-tree that holds an object's fields.
+pub(crate) const OBJECT_BYTES: usize = 640;
+/// An element or a field name, with the spare capacity of its container.
+pub(crate) const ELEMENT_BYTES: usize = 64;
+/// An input of this size is within the limit whatever it holds, and is not examined.
+pub(crate) const SMALL_INPUT_BYTES: usize = MAX_PARSED_BYTES / 1024;
+
+/// Estimates the bytes that `json` takes as a [`Value`].
+#[must_use]
+pub fn json_memory(json: &[u8]) -> usize {
+    let mut memory = json.len();
+    let mut in_string = false;
+    let mut is_escaped = false;
+    for &byte in json {
+        in_string ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        memory = memory.saturating_add(match byte {
+            _ if in_string => 0,
+            b'{' => OBJECT_BYTES,
+            b'[' => 2 * ELEMENT_BYTES,
+            b',' | b':' => ELEMENT_BYTES,
+            _ => 0,
+        });
+    }
+    memory
+}
+
+/// Checks an estimate, in bytes.
+///
+/// # Errors
+/// It exceeds [`MAX_PARSED_BYTES`].
+pub fn check_memory(memory: usize) -> Result<()> {
+    if memory <= MAX_PARSED_BYTES {
+        return Ok(());
+    }
+    let limit = MAX_PARSED_BYTES >> 20;
+    fail(format!("too many elements: parsing them would take over {limit} MiB of memory"))
+}
+
+/// Parses JSON from an untrusted source.
+///
+/// # Errors
+/// It is invalid, or would take more than [`MAX_PARSED_BYTES`].
+pub fn parse_value(json: &[u8]) -> Result<Value> {
+    if json.len() > SMALL_INPUT_BYTES {
+        check_memory(json_memory(json))?;
+    }
+    serde_json::from_slice(json).or_else(|error| fail(format!("invalid JSON: {error}")))
+}
