@@ -190,7 +190,7 @@ fn a_healthy_cluster_shows_no_problem_and_a_broken_one_does() {
 #[test]
 fn without_a_quorum_nothing_looks_healthy() {
     const ACTIVE: &str = "kafka_controller_kafkacontroller_activecontrollercount";
-    let mut cluster = Observed::start(3);
+    let mut cluster = Observed::start_with(3, &crate::cluster::short_sessions(monitored()));
     cluster.succeed("topics create t --replica-assignment 1:2:3,2:3:1,3:1:2", "");
     let pages = cluster.wait_for_metric(ACTIVE, 1.0);
     let is_active = |id: &u64| sum(&pages[*id as usize - 1], ACTIVE) == Some(1.0);

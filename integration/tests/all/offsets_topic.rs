@@ -65,7 +65,7 @@ fn a_broker_that_is_down_at_creation_is_a_replica() {
 /// librdkafka does not repeat an OffsetFetch after `NOT_COORDINATOR`.
 #[test]
 fn without_a_quorum_each_client_gets_an_offset_fetch_error_that_it_retries() {
-    let mut cluster = OttlaCluster::start(3, &replicated());
+    let mut cluster = OttlaCluster::start(3, &crate::cluster::short_sessions(replicated()));
     (2..=3).for_each(|id| cluster.node(id).kill());
     wait_for_line("controller quorum lost", || cluster.node(1).log());
     let errors = [
