@@ -26,6 +26,11 @@ impl RegisterBrokerRecord {
     pub fn add_legacy_loss(&mut self) {
         self.features.push((LEGACY_LOSS.to_owned(), 1, 1));
     }
+
+    /// Removes that mark.
+    pub fn clear_legacy_loss(&mut self) {
+        self.features.retain(|(name, ..)| name != LEGACY_LOSS);
+    }
 }
 
 impl MetadataImage {

@@ -1,8 +1,11 @@
 //! A log directory that Apache Kafka wrote keeps its committed, aborted and open transactions.
 
-use ottla_integration::tools::{Java, Python, or_skip};
-use ottla_integration::{KafkaProcess, OttlaOptions, OttlaProcess};
+use std::time::Duration;
 
+use ottla_integration::tools::{Java, Python, or_skip};
+use ottla_integration::{KafkaProcess, OttlaCluster, OttlaOptions, OttlaProcess, poll_until};
+
+use crate::cluster::replicated;
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::replica_recovery::lose_pages;
 use crate::transaction_coordinator::cut_last_batch;
@@ -14,6 +17,8 @@ const SETTINGS: [(&str, &str); 4] = [
     ("transaction.state.log.num.partitions", "3"),
     ("transaction.state.log.min.isr", "1"),
 ];
+
+const DOUBT_ENDED: &str = "no transaction of Kafka or version 0.1.0 remains open";
 
 /// The clients keep running, so Ottla takes Kafka's address too.
 fn take_over(kafka: &KafkaProcess) -> OttlaProcess {
@@ -138,4 +143,51 @@ fn a_transaction_in_doubt_waits_for_the_operator() {
     assert!(offline.contains("Topic: t\t"), "{offline}");
     command_output(&advice, &ottla.bootstrap());
     client.assert_reads("read_committed", "t", &["a", "c"]);
+}
+
+#[test]
+fn the_recorded_outcome_ends_the_doubt_after_a_mere_kill_of_kafka() {
+    let Some((java, python)) = or_skip(Java::fetch()).zip(or_skip(Python::fetch())) else { return };
+    let settings = [("transaction.state.log.num.partitions", "1"), SETTINGS[3]];
+    let mut kafka = KafkaProcess::start(java, &settings);
+    let mut client = Client::start(python.program("confluent.py"), &kafka.bootstrap(), &["t"]);
+    client.init("main", "main");
+    client.write("main", &["t"], "a");
+    client.step("main", "commit");
+    client.write("main", &["t"], "open");
+    client.assert_reads("read_uncommitted", "t", &["a", "open"]);
+    kafka.kill();
+    // As after compaction, only the last record of the transactional id is left.
+    lose_pages(&kafka.data_dir(), "__transaction_state", &[0, 1, 2, 3]);
+
+    let mut ottla = take_over(&kafka);
+    ottla.set("ottla.transaction.in.doubt.resolution", "recorded");
+    ottla.restart();
+    client.init("successor", "main");
+    client.write("successor", &["t"], "b");
+    client.step("successor", "commit");
+    client.assert_reads("read_committed", "t", &["a", "b"]);
+    wait_for_line(DOUBT_ENDED, || ottla.log());
+}
+
+#[test]
+fn a_legacy_loss_is_remembered_while_another_broker_has_an_open_transaction() {
+    let Some(python) = or_skip(Python::fetch()) else { return };
+    let options = replicated().set("transaction.state.log.num.partitions", 1);
+    let mut cluster = OttlaCluster::start(3, &options);
+    command_output("topics --create --topic t --replica-assignment 1:2", &cluster.bootstrap());
+    let mut client = Client::start(python.program("confluent.py"), &cluster.bootstrap(), &[]);
+    client.init("main", "main");
+    client.write("main", &["t"], "open");
+    client.assert_reads("read_uncommitted", "t", &["open"]);
+    cluster.node(3).stop();
+    let mark = cluster.node(3).data_dir().join("ottla.legacy-loss");
+    std::fs::write(&mark, "").expect("written");
+    cluster.node(3).start_again();
+    cluster.wait_for_isr("__transaction_state", 3);
+    assert_eq!(poll_until(Duration::from_secs(2), || (!mark.exists()).then_some(())), None);
+
+    client.init("successor", "main");
+    wait_for_line(DOUBT_ENDED, || cluster.node(3).log());
+    assert!(!mark.exists());
 }

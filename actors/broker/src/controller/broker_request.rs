@@ -34,6 +34,11 @@ pub(crate) enum BrokerRequest {
     },
     /// Gives up leadership of a partition whose log is damaged.
     HandOver(Handover),
+    /// Removes the mark of a loss under Kafka or version 0.1.0 from this broker's registration.
+    ClearLegacyLoss {
+        /// The incarnation id of the requesting process.
+        incarnation: Uuid,
+    },
     /// Fences this broker, which is about to stop.
     ControlledShutdown,
     /// Records the log directories of replicas on this broker.
@@ -63,6 +68,12 @@ impl BrokerRequest {
                 records
             }
             Self::HandOver(handover) => hand_over(image, handover).into_iter().collect(),
+            Self::ClearLegacyLoss { incarnation } => {
+                let own = image.broker(broker).filter(|it| it.incarnation_id == *incarnation);
+                let Some(mut record) = own.map(|it| it.registration()) else { return Vec::new() };
+                record.clear_legacy_loss();
+                vec![MetadataRecord::RegisterBroker(record)]
+            }
             Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),
             Self::ElectPreferredLeaders if active_controller != Some(broker) => Vec::new(),

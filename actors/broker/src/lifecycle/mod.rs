@@ -3,6 +3,7 @@
 
 mod actor;
 mod leader;
+mod legacy_loss;
 mod log_dirs;
 mod loss;
 mod registration;

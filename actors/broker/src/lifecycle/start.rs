@@ -14,7 +14,7 @@ use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 use super::actor::{self, LifecycleHandles};
 use super::leader::{self, LeaderHandles};
 use super::log_dirs::{self, LogDirHandles};
-use super::{registration, take_in};
+use super::{legacy_loss, registration, take_in};
 use crate::controller::cluster::{Cluster, ClusterParts, StartupProgress};
 use crate::controller::{
     BrokerRequest, CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
@@ -119,6 +119,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
         take_in::take_in(node, found, has_survived).await?;
     }
     watch_log_dirs(node);
+    legacy_loss::start(node);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
     compare_min_in_sync(node);

@@ -11,7 +11,7 @@ use ottla_coordinator::transaction::{
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{BrokerId, Bug, HashSet, ProducerId, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, HashMap, ProducerId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::service::TransactionService;
@@ -57,8 +57,8 @@ pub(super) struct Shared {
     producer_ids: ProducerIds,
     actors_started: Once,
     has_logged_level: AtomicBool,
-    /// The transactions that wait for the operator.
-    pub(super) doubts: Mutex<HashSet<(Producer, TopicPartition)>>,
+    /// The transactions that wait for the operator, and whether each has since the last sweep.
+    pub(super) doubts: Mutex<HashMap<(Producer, TopicPartition), bool>>,
     /// What the coordinators were last told.
     published: Mutex<ClusterState>,
 }

@@ -30,7 +30,7 @@ impl TransactionsHandle {
         let (choice, mut doubts) = (self.choice(recorded), self.0.doubts.lock());
         if choice.is_some() {
             doubts.remove(&(producer, partition.clone()));
-        } else if doubts.insert((producer, partition.clone())) {
+        } else if doubts.insert((producer, partition.clone()), true).is_none() {
             let hint = recorded.map_or("", |_| "; recorded is right if no machine lost power");
             tracing::warn!(
                 %partition, producer_id = %producer.id,
@@ -42,8 +42,14 @@ impl TransactionsHandle {
         choice
     }
 
+    /// Forgets the doubts that nobody has asked about since the last call: a command has ended
+    /// their transactions, or another broker is in charge of them.
+    pub(super) fn expire_doubts(&self) {
+        self.0.doubts.lock().retain(|_, is_recent| std::mem::take(is_recent));
+    }
+
     /// Whether this broker holds back a marker of `producer` in `partition` for the operator.
     pub(crate) fn is_in_doubt(&self, partition: &TopicPartition, producer: Producer) -> bool {
-        self.0.doubts.lock().contains(&(producer, partition.clone()))
+        self.0.doubts.lock().contains_key(&(producer, partition.clone()))
     }
 }

@@ -4,6 +4,10 @@
 //! Before transaction version 2 nothing but timestamps tells a producer's transactions apart, and
 //! only those of a single broker prove a commit. Where the logs allow both outcomes, the operator
 //! chooses.
+//!
+//! This is the only file that turns such evidence into an outcome. A merge asks `outcomes`, the
+//! marker sender `may_send`, and the sweeper `hanging_outcome`. The doubt ends with the last
+//! inherited transaction (`lifecycle/legacy_loss.rs`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,9 +16,9 @@ use ottla_coordinator::transaction::{
     ANY_TIME, Committed, Decision, FORGOTTEN_ID, ListFilter, Markers, Producer, TransactionalId,
 };
 use ottla_log::storage::TransactionInDoubt;
-use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
+use ottla_metadata::TRANSACTION_STATE;
 use ottla_runtime::sleep;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::TransactionsHandle;
@@ -68,27 +72,46 @@ impl TransactionsHandle {
         Some(outcomes)
     }
 
-    /// Whether `order` is inherited, and its marker could end another transaction of the producer
-    /// in `partition`. That takes logs of which all replicas have lost the end.
-    pub(super) fn is_ambiguous(
+    /// Whether the hanging transaction of `producer` that ends at `last_offset` was committed, given
+    /// what its coordinator has `known`. Returns `None` while it is in doubt.
+    pub(super) async fn hanging_outcome(
         &self,
-        image: &MetadataImage,
-        order: &Order,
         partition: &TopicPartition,
-    ) -> bool {
-        order.markers.legacy_decision_ms.is_some()
-            && (!order.markers.commit || order.markers.producer.id < image.min_producer_id())
-            && image.has_legacy_loss()
-            && !self.has_one_clock(partition)
+        producer: Producer,
+        last_offset: Offset,
+        known: &Committed,
+    ) -> Option<bool> {
+        let mut follows = ANY_TIME;
+        if matches!(known, Committed::Periods(_)) {
+            let open = self.0.host.partitions.in_doubt(partition, None).await.ok()?;
+            follows = open.into_iter().find(|it| it.last_offset == last_offset)?.follows;
+        }
+        match known.decision(&follows) {
+            Decision::Commit => Some(true),
+            Decision::Ambiguous if self.0.host.image.load().has_legacy_loss() => {
+                self.resolution(partition, producer, REASON, Some(false))
+            }
+            // Without a loss, Kafka has left an ambiguous one hanging by a write after its marker.
+            _ => Some(false),
+        }
     }
 
-    /// Whether the marker of an [ambiguous](Self::is_ambiguous) order may be sent. A commit may if
-    /// it would end nothing, or once the operator has chosen its outcome.
+    /// Whether the marker of `order` may be sent to `partition` now. An inherited one could end
+    /// another transaction of its producer, if all replicas have lost the end of their logs.
     pub(super) async fn may_send(&self, order: &Order, partition: &TopicPartition) -> bool {
-        let producer = order.markers.producer;
-        if !order.markers.commit {
+        let Markers { producer, commit, legacy_decision_ms, .. } = order.markers;
+        let Some(decided_ms) = legacy_decision_ms else { return true };
+        if self.has_one_clock(partition) {
+            return self.end_other_transaction(order, partition, decided_ms).await.is_some();
+        }
+        let image = self.0.host.image.load_full();
+        if !image.has_legacy_loss() || commit && producer.id >= image.min_producer_id() {
+            return true;
+        }
+        if !commit {
             return self.protect_earlier_commit(order, partition).await.is_some();
         }
+        // A commit may be sent if it would end nothing, or once the operator has chosen.
         if self.choice(Some(true)).is_none() {
             match self.open_transaction(partition, producer.id).await {
                 Some(Some(_)) => {}
@@ -131,15 +154,15 @@ impl TransactionsHandle {
     }
 
     /// On a single broker, ends the open transaction in `partition` if it has another outcome than
-    /// `next`, the marker for a decision of `id` at `decided_ms`. Returns `None` if that has to be
-    /// tried again.
-    pub(super) async fn end_other_transaction(
+    /// `order`, which was decided at `decided_ms`. Returns `None` if that has to be tried again.
+    async fn end_other_transaction(
         &self,
-        id: &TransactionalId,
+        order: &Order,
         partition: &TopicPartition,
-        next: Marker,
         decided_ms: i64,
     ) -> Option<()> {
+        let id = &order.markers.transactional_id;
+        let next = order.marker();
         let open = self.0.host.partitions.in_doubt(partition, None).await.ok()?;
         let Some(open) = open.iter().find(|it| it.producer_id == next.producer_id) else {
             return Some(());

@@ -180,7 +180,7 @@ struct Delivery {
     backoff_ms: u64,
     /// Since when the partition has been missing from the image.
     missing_since_ms: Option<u64>,
-    /// Whether the marker may be sent even if it is ambiguous.
+    /// Whether the marker is known to end no other transaction than its own.
     is_cleared: bool,
     /// Why the last attempt failed.
     error: Option<ResponseError>,
@@ -243,7 +243,7 @@ impl Handler<SendMarkers> for MarkerSender {
                 since_ms: now,
                 backoff_ms: FIRST_BACKOFF_MS,
                 missing_since_ms: None,
-                is_cleared: false,
+                is_cleared: order.markers.legacy_decision_ms.is_none(),
                 error: None,
             };
             self.route(now, &image, delivery);
@@ -280,12 +280,8 @@ impl MarkerSender {
         if delivery.missing_since_ms.is_some_and(|since| now - since >= DELETED_AFTER_MS) {
             return delivery.order.count_written(delivery.partition, None);
         }
-        if !delivery.is_cleared
-            && self.transactions.is_ambiguous(image, &delivery.order, &delivery.partition)
-        {
-            return self.clear(delivery);
-        }
         match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
+            Some(_) if !delivery.is_cleared => self.clear(delivery),
             Some(leader) if leader == host.broker_id => self.send_local(delivery),
             Some(broker) => {
                 let is_synced = !(delivery.order.bumps_epoch() && delivery.order.marker().commit);
@@ -299,7 +295,7 @@ impl MarkerSender {
         }
     }
 
-    /// Finds out whether an ambiguous marker may be sent, in place of an attempt.
+    /// Finds out whether an inherited marker may be sent, in place of an attempt.
     fn clear(&self, mut delivery: Delivery) {
         let (transactions, addr) = (self.transactions.clone(), Arc::clone(&self.addr));
         actix_rt::spawn(async move {
@@ -310,28 +306,15 @@ impl MarkerSender {
 
     fn send_local(&self, delivery: Delivery) {
         let (addr, partition) = (Arc::clone(&self.addr), delivery.partition.clone());
-        let order = Arc::clone(&delivery.order);
+        let order = &delivery.order;
         let (marker, bumps_epoch) = (order.marker(), order.bumps_epoch());
         let done = move |result| {
             if let Some(failed) = delivery.settle(result) {
                 tell(&addr, MarkersAttempted { lane: None, failed: vec![failed] });
             }
         };
-        let decided_ms = order.markers.legacy_decision_ms;
-        let Some(decided_ms) = decided_ms.filter(|_| self.transactions.has_one_clock(&partition))
-        else {
-            let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
-            return write_local(partitions, groups, &partition, marker, bumps_epoch, done);
-        };
-        let transactions = self.transactions.clone();
-        actix_rt::spawn(async move {
-            let TransactionHost { partitions, groups, .. } = &*transactions.0.host;
-            let id = &order.markers.transactional_id;
-            match transactions.end_other_transaction(id, &partition, marker, decided_ms).await {
-                Some(()) => write_local(partitions, groups, &partition, marker, bumps_epoch, done),
-                None => done(Err(ResponseError::NotLeaderOrFollower)),
-            }
-        });
+        let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
+        write_local(partitions, groups, &partition, marker, bumps_epoch, done);
     }
 
     fn retry_later(&mut self, now: u64, mut delivery: Delivery) {

@@ -8,7 +8,7 @@
 //! | `writes.rs` | Asks a local or remote coordinator whether a producer may write to a partition |
 //! | `verifier.rs` | Lets a partition ask that question before a transactional append |
 //! | `markers.rs` | `MarkerSender`: delivers the markers of decided transactions |
-//! | `legacy.rs` | Keeps a marker from ending another transaction after a power loss under Kafka |
+//! | `legacy.rs` | Infers the outcomes that a power loss under Kafka or 0.1.0 has hidden |
 //! | `backlog.rs` | Tracks the markers of each transaction until all are written |
 //! | `sweeper.rs` | `TransactionSweeper`: ends open transactions that are owed no marker |
 //! | `lookup.rs` | Asks local and remote coordinators about the transactions in a partition |

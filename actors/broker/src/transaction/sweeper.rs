@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{
-    ANY_TIME, Committed, Decision, FORGOTTEN_ID, ListFilter, Producer, TransactionState,
-    TransactionalId,
+    Committed, Decision, FORGOTTEN_ID, ListFilter, Producer, TransactionState, TransactionalId,
 };
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
@@ -98,6 +97,9 @@ impl TransactionSweeper {
         let is_early = self.early_sweeps > 0 && image.brokers().count() <= 1;
         self.early_sweeps = if is_early { self.early_sweeps - 1 } else { 0 };
         let pause = interval.max(MIN_INTERVAL) / if is_early { EARLY_SWEEPS } else { 1 };
+        if !is_early {
+            self.transactions.expire_doubts();
+        }
         let checked = check(self.transactions.clone(), stalled, is_early).into_actor(self);
         ctx.spawn(checked.map(move |(), _, ctx| {
             run_later(ctx, pause, Self::sweep);
@@ -241,24 +243,11 @@ async fn was_committed(
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
         Some(Committed::Range(_)) | None => return Some(false),
-        Some(committed) => {
-            let mut follows = ANY_TIME;
-            if matches!(committed, Committed::Periods(_)) {
-                let open = partitions.in_doubt(partition, None).await.ok()?;
-                follows = open.into_iter().find(|it| it.last_offset == *last_offset)?.follows;
-            }
-            return match committed.decision(&follows) {
-                Decision::Commit => Some(true),
-                Decision::Abort | Decision::Absent => Some(false),
-                // Without a loss, Kafka has left it hanging through a write after its marker.
-                Decision::Ambiguous if !transactions.0.host.image.load().has_legacy_loss() => {
-                    Some(false)
-                }
-                Decision::Ambiguous => {
-                    transactions.resolution(partition, *producer, REASON, Some(false))
-                }
-                Decision::Forgotten => transactions.resolution(partition, *producer, REASON, None),
-            };
+        Some(Committed::Epoch(Decision::Forgotten)) => {
+            return transactions.resolution(partition, *producer, REASON, None);
+        }
+        Some(known) => {
+            return transactions.hanging_outcome(partition, *producer, *last_offset, &known).await;
         }
     };
     // Records of a later leader epoch were written after the marker, whatever their offsets.

@@ -88,7 +88,16 @@ impl LogDir {
     /// # Errors
     /// Fails if the file cannot be removed.
     pub fn finish_takeover(&self) -> Result<(), StorageError> {
-        let (disk, path) = (&self.env.disk, self.path.join(FILE));
+        self.remove_marker(FILE)
+    }
+
+    /// Records for the next start that no transaction of Kafka or version 0.1.0 remains.
+    pub fn clear_legacy_loss(&self) -> Result<(), StorageError> {
+        self.remove_marker(crate::storage::names::LEGACY_LOSS)
+    }
+
+    fn remove_marker(&self, name: &str) -> Result<(), StorageError> {
+        let (disk, path) = (&self.env.disk, self.path.join(name));
         match disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.path)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(StorageError::io("delete", &path, error))
