@@ -350,8 +350,8 @@ impl RaftConsensus {
                 voters,
                 "waiting for all voters of the metadata quorum, because this node's log is a \
                  restored copy and only one of the others may have the latest changes. If a voter \
-                 is gone for good, stop this node, delete {} and start it again; that loses nothing \
-                 if the copy was made after this node last ran",
+                 is gone for good, stop this node, delete {} and start it again; that loses \
+                 nothing if the copy was made after this node last ran",
                 self.settings.dir.join(checkpoint::FILE).display()
             );
         } else {

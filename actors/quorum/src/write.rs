@@ -11,6 +11,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use openraft::EntryPayload;
@@ -122,6 +123,8 @@ pub(super) struct Writer {
     view: Arc<View>,
     latest: LatestImage,
     queue: Arc<Queue>,
+    /// The offset of this node's last committed proposal, which it may not have applied yet.
+    last_committed: Arc<AtomicI64>,
 }
 
 /// Whether the node leads and has applied its whole log, including an entry of its own term.
@@ -167,7 +170,13 @@ fn outcome_in(successor: Entry, records: Vec<MetadataRecord>) -> Result<Proposed
 
 impl Writer {
     pub(super) fn new(raft: Raft, view: Arc<View>, latest: LatestImage) -> Self {
-        Self { raft, view, latest, queue: Arc::default() }
+        Self {
+            raft,
+            view,
+            latest,
+            queue: Arc::default(),
+            last_committed: Arc::new(i64::MIN.into()),
+        }
     }
 
     /// The time that `proposer` needs to send a proposal of `bytes` bytes again.
@@ -260,9 +269,16 @@ impl Writer {
         base: Offset,
         records: Vec<MetadataRecord>,
     ) -> Result<Proposed, ProposeError> {
-        let successor = if records.is_empty() { None } else { self.latest.successor_of(base) };
+        // A proposal on an outdated base cannot be committed, and must not be mistaken for an equal
+        // one that was: the node would use the same producer ids twice.
+        let is_outdated = base.0 < self.last_committed.load(Ordering::Relaxed);
+        let successor =
+            if records.is_empty() || is_outdated { None } else { self.latest.successor_of(base) };
         match (self.attempt(base, records.clone()).await, successor) {
-            (Some(Outcome::Committed(proposed)), _) => Ok(proposed),
+            (Some(Outcome::Committed(proposed)), _) => {
+                self.last_committed.fetch_max(proposed.offset.0, Ordering::Relaxed);
+                Ok(proposed)
+            }
             (Some(Outcome::Rejected), _) => Err(ProposeError::Failed(ConsensusError::Rejected)),
             (Some(Outcome::Stale(_)), _) => Err(ProposeError::Stale),
             _ if self.has_stopped() => Err(ProposeError::Failed(ConsensusError::Stopped)),

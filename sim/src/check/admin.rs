@@ -21,14 +21,17 @@ mod tests {
     use crate::plan::ALL_MACHINES;
     use crate::{Event, Fault, Options, Workload, run_plan};
 
-    /// The violations of a run in which one node's connections are reset again and again, while
-    /// all nodes create topics.
+    /// The violations of a run in which all nodes create topics several times, while the
+    /// connections of each node in turn are reset.
     fn violations(bug: Option<Bug>, seed: u64) -> Vec<String> {
         let event = |ms, fault, machine| Event { at: Duration::from_millis(ms), fault, machine };
-        let mut plan = vec![event(2_000, Fault::CreateTopics, ALL_MACHINES)];
-        plan.extend((2_010..2_200).step_by(15).map(|ms| event(ms, Fault::Reset, 1)));
+        let mut plan = Vec::new();
+        for (start_ms, machine) in (2_000..8_000).step_by(1_000).zip((1..=3).cycle()) {
+            plan.push(event(start_ms, Fault::CreateTopics, ALL_MACHINES));
+            plan.extend((1..10).map(|step| event(start_ms + 23 * step, Fault::Reset, machine)));
+        }
         let options = Options {
-            length: Duration::from_secs(4),
+            length: Duration::from_secs(8),
             faults: vec![Fault::CreateTopics, Fault::Reset],
             machines: 3,
             workloads: vec![Workload::Records],
@@ -43,7 +46,7 @@ mod tests {
             let found = violations(Some(Bug::UnansweredProposalRepeated), *seed);
             found.iter().any(|violation| violation.contains("false answer"))
         };
-        let seed = (0..30).find(shows_bug).expect("the planted bug is found");
+        let seed = (0..5).find(shows_bug).expect("the planted bug is found");
         assert_eq!(violations(None, seed), Vec::<String>::new(), "seed {seed}");
     }
 }

@@ -142,6 +142,7 @@ impl Handles {
             .with_timestamp(LATEST);
         let topic = ListOffsetsTopic::default().with_name(wire_topic(&partition.topic));
         let request = ListOffsetsRequest::default()
+            .with_replica_id((-1).into())
             .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
             .with_topics(vec![topic.with_partitions(vec![wanted])]);
         let response = self.brokers.call(state.leader, 5..=5, request, REQUEST_TIMEOUT).await;

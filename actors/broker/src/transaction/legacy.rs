@@ -72,8 +72,8 @@ impl TransactionsHandle {
         Some(outcomes)
     }
 
-    /// Whether the hanging transaction of `producer` that ends at `last_offset` was committed, given
-    /// what its coordinator has `known`. Returns `None` while it is in doubt.
+    /// Whether the hanging transaction of `producer` that ends at `last_offset` was committed,
+    /// given what its coordinator has `known`. Returns `None` while it is in doubt.
     pub(super) async fn hanging_outcome(
         &self,
         partition: &TopicPartition,
