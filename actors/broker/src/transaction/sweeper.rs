@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{
-    ANY_TIME, Committed, Decision, FORGOTTEN_ID, ListFilter, Producer, TransactionState,
-    TransactionalId,
+    Committed, Decision, FORGOTTEN_ID, ListFilter, Producer, TransactionState, TransactionalId,
 };
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
@@ -29,12 +28,11 @@ use crate::controller::CONTROL_CORE;
 use crate::partition::messages::{DescribeProducers, EpochEnd};
 
 /// The shortest pause between two sweeps. Only transactions that were open during all of it are
-/// checked: it is longer than the lease of a replaced coordinator, which knows nothing of newer
-/// transactions.
+/// checked.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many extra sweeps a single broker makes in its first interval. It has no lease to wait for,
-/// and its transactions hang right after a start or not at all.
+/// How many extra sweeps a single broker makes in its first interval. Its transactions hang right
+/// after a start or not at all.
 const EARLY_SWEEPS: u32 = 20;
 
 /// Why a hanging transaction is in doubt.
@@ -99,6 +97,9 @@ impl TransactionSweeper {
         let is_early = self.early_sweeps > 0 && image.brokers().count() <= 1;
         self.early_sweeps = if is_early { self.early_sweeps - 1 } else { 0 };
         let pause = interval.max(MIN_INTERVAL) / if is_early { EARLY_SWEEPS } else { 1 };
+        if !is_early {
+            self.transactions.expire_doubts();
+        }
         let checked = check(self.transactions.clone(), stalled, is_early).into_actor(self);
         ctx.spawn(checked.map(move |(), _, ctx| {
             run_later(ctx, pause, Self::sweep);
@@ -127,6 +128,11 @@ async fn check(
     for (partition, below) in stalled {
         let open = open_transactions(&transactions.0.host, &partition).await;
         suspects.extend(open.into_iter().filter(|it| it.first_offset < below));
+    }
+    // An outdated image may name a replaced coordinator that still has its lease, but knows nothing
+    // of newer transactions.
+    if suspects.is_empty() || !transactions.0.host.controller.catch_up().await {
+        return;
     }
     for suspects in suspects.chunks(PRODUCERS_PER_LOOKUP) {
         let producer_ids: BTreeSet<_> = suspects.iter().map(|it| it.producer.id).collect();
@@ -237,24 +243,11 @@ async fn was_committed(
     let range = match transactions.committed_anywhere(id, *producer, partition).await? {
         Some(Committed::Range(it)) if it.end.topic_id == partitions.topic_id(partition)? => it,
         Some(Committed::Range(_)) | None => return Some(false),
-        Some(committed) => {
-            let mut follows = ANY_TIME;
-            if matches!(committed, Committed::Periods(_)) {
-                let open = partitions.in_doubt(partition, None).await.ok()?;
-                follows = open.into_iter().find(|it| it.last_offset == *last_offset)?.follows;
-            }
-            return match committed.decision(&follows) {
-                Decision::Commit => Some(true),
-                Decision::Abort | Decision::Absent => Some(false),
-                // Without a loss, Kafka has left it hanging through a write after its marker.
-                Decision::Ambiguous if !transactions.0.host.image.load().has_legacy_loss() => {
-                    Some(false)
-                }
-                Decision::Ambiguous => {
-                    transactions.resolution(partition, *producer, REASON, Some(false))
-                }
-                Decision::Forgotten => transactions.resolution(partition, *producer, REASON, None),
-            };
+        Some(Committed::Epoch(Decision::Forgotten)) => {
+            return transactions.resolution(partition, *producer, REASON, None);
+        }
+        Some(known) => {
+            return transactions.hanging_outcome(partition, *producer, *last_offset, &known).await;
         }
     };
     // Records of a later leader epoch were written after the marker, whatever their offsets.
