@@ -149,6 +149,39 @@ fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
 }
 
 #[test]
+fn a_repair_that_cannot_fill_a_gap_leaves_all_other_records_readable() {
+    with_cluster(Fault::LoseSegments, ALL_MACHINES, async |cluster| {
+        cluster.clients.create_topics().await?;
+        let partition = TopicPartition::new(topics::TOPIC, 0);
+        let mut machines = cluster.hold_all(&cluster.members()).await;
+        while machines.iter().any(|it| it.disk().segment_files(&partition).len() < 3) {
+            cluster.clients.write_to_all().await?;
+        }
+        let mut expected = cluster.clients.read_all().await?.remove(&0).expect("a log");
+        join_all(machines.iter_mut().map(|machine| machine.shut_down(Shutdown::Clean))).await;
+        // no replica keeps the first segment, and only one the second
+        let first_kept = machines[0].disk().segment_files(&partition)[1].base;
+        expected.retain(|(offset, _)| *offset >= first_kept);
+        for (machine, count) in machines.iter_mut().zip([1, 2, 2]) {
+            machine.change_files(check::losses::Loss::Files, |disk| {
+                let lost = &disk.segment_files(&partition)[..count];
+                lost.iter().try_for_each(|file| disk.take(&file.path).map(drop))
+            })?;
+        }
+        try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
+        sleep(Duration::from_secs(15)).await;
+        // each node stops once, so a repaired replica gets to lead
+        for machine in &mut machines {
+            machine.shut_down(Shutdown::Clean).await;
+            assert_eq!(cluster.clients.read_all().await?[&0], expected);
+            machine.boot().await?;
+            sleep(Duration::from_secs(2)).await;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_new_metadata_directory_survives_a_power_loss() {
     with_cluster(Fault::MetadataDir, ALL_MACHINES, async |cluster| {
         let mut machine = cluster.hold(1).await;

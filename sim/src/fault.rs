@@ -141,6 +141,15 @@ impl Fault {
         matches!(self, Self::Power | Self::NewDisks)
     }
 
+    /// Whether the fault leaves every file as the broker wrote it, and the page cache too.
+    pub(crate) fn spares_disks(self) -> bool {
+        let hits_processes =
+            matches!(self, Self::Kill | Self::Restart | Self::KillAll | Self::StopAll);
+        let hits_network = matches!(self, Self::Reset | Self::Silence | Self::Cut);
+        let hits_time = matches!(self, Self::Pause | Self::SlowDisk | Self::Clock);
+        hits_processes || hits_network || hits_time || self.scope() == Scope::Topology
+    }
+
     /// Whether this machine fault is meaningful for a single broker.
     pub(crate) fn applies_to_single_broker(self) -> bool {
         !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)

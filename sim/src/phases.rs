@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{FusedFuture, try_join, try_join_all, try_join3};
 use ottla_runtime::random;
+use ottla_wire::base::ProducerId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::check::history::Logs;
-use crate::check::{compaction, observer, recovery, replica};
+use crate::check::{availability, compaction, observer, recovery, replica};
 use crate::cluster::Cluster;
 use crate::fault::{Fault, Scope};
 use crate::links::LinkQuality;
@@ -47,6 +48,9 @@ pub(crate) async fn run(
             if zookeeper_faults.is_terminated() { Ok(()) } else { zookeeper_faults.await }
         };
         try_join(inject_under_load(cluster, begun, length, plan), remaining_faults).await?;
+        if plan.iter().all(|event| event.fault.spares_disks()) {
+            availability::check_producer_ids(cluster, ProducerId(0))?;
+        }
         verify(cluster).await
     };
     tokio::select! {
@@ -149,6 +153,7 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     }
     zookeeper::wait_for_mirror(cluster).await?;
     verify_ledger(cluster).await?;
+    let first_id = availability::current_image(cluster).min_unrotated_producer_id();
     // written records must survive both a clean restart and a kill
     let mut machines = cluster.hold_all(&cluster.members()).await;
     let restarts = machines.iter_mut().map(|machine| {
@@ -168,6 +173,10 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     }
     if env.config.runs(Workload::Transactions) {
         cluster.clients.commit_with_each_id().await?;
+    }
+    availability::check_producer_ids(cluster, first_id)?;
+    if env.seed.is_multiple_of(2) {
+        Box::pin(availability::reboot_without_a_broker(cluster)).await?;
     }
     Ok(logs)
 }

@@ -72,6 +72,8 @@ fn options(bug: Bug) -> Options {
         Bug::HoleStaysInLog | Bug::LogsNotMerged => (3, &[Fault::PowerAll]),
         Bug::MissingSegmentIgnored => (3, &[Fault::LoseSegments]),
         Bug::PowerLossTakenForRestore => (3, &[Fault::TwoElections]),
+        Bug::KillRetiresProducerIds => (3, &[Fault::KillAll]),
+        Bug::WaitsForStaleReplica => (3, &[]),
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
         Bug::AbortedRecordWinsKeyMap | Bug::TombstoneDroppedEarly => (1, &[]),
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
@@ -83,6 +85,7 @@ fn options(bug: Bug) -> Options {
     };
     let seconds = match bug {
         Bug::AssignedBeforeRevoked | Bug::DelayIgnored | Bug::DeadLetterNotWritten => 5,
+        Bug::KillRetiresProducerIds | Bug::WaitsForStaleReplica => 6,
         Bug::ShareAckNotStored => 20,
         _ if faults.iter().any(|it| it.scope() == Scope::Operator) => 20,
         _ => 60,
@@ -90,6 +93,7 @@ fn options(bug: Bug) -> Options {
     let workloads = match bug {
         Bug::MarkerBeforeCommit
         | Bug::MarkerCountedAtAppend
+        | Bug::KillRetiresProducerIds
         | Bug::CommitMarkerNotSynced
         | Bug::AddedPartitionsNotSynced => {
             vec![Workload::Transactions]

@@ -43,6 +43,7 @@ pub(crate) fn with_recovery(image: &MetadataImage) -> MetadataImage {
         isr: Vec::new(),
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
         removing_replicas: Vec::new(),
         adding_replicas: Vec::new(),
         leader: BrokerId(-1),

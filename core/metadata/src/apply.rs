@@ -133,7 +133,12 @@ impl MetadataImage {
             MetadataRecord::ProducerIds { next_producer_id, .. } => {
                 self.next_producer_id = *next_producer_id;
             }
+            MetadataRecord::RotateProducerIds { below } => {
+                self.min_unrotated_producer_id = *below;
+                self.next_producer_id = self.next_producer_id.max(*below);
+            }
             MetadataRecord::RetireProducerIds { below } => {
+                self.min_unrotated_producer_id = *below;
                 self.min_producer_id = *below;
                 self.next_producer_id = self.next_producer_id.max(*below);
             }
@@ -215,6 +220,7 @@ impl MetadataImage {
             replicas: r.replicas.clone(),
             isr: r.isr.clone(),
             isr_exits: r.isr_exits.clone(),
+            log_bounds: r.log_bounds.clone(),
             removing_replicas: r.removing_replicas.clone(),
             adding_replicas: r.adding_replicas.clone(),
             leader_recovery_state: r.leader_recovery_state,
@@ -417,7 +423,12 @@ fn merge(
     if let Some(directories) = &r.directories {
         partition.directories.clone_from(directories);
     }
-    let PartitionImage { isr_exits, replicas, isr, .. } = partition;
+    let PartitionImage { isr_exits, log_bounds, replicas, isr, .. } = partition;
+    if let Some(bound) = r.log_bound {
+        log_bounds.retain(|it| it.replica != bound.replica);
+        log_bounds.push(bound);
+    }
+    log_bounds.retain(|it| replicas.contains(&it.replica));
     isr_exits.retain(|exit| replicas.contains(&exit.replica) && !isr.contains(&exit.replica));
     partition.partition_epoch = partition.partition_epoch.saturating_add(1);
 }

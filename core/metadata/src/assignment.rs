@@ -77,6 +77,7 @@ pub(super) fn new_partition(
         isr,
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
         recovery: None,
         removing_replicas: Vec::new(),
         adding_replicas: Vec::new(),

@@ -7,6 +7,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, Topic
 use uuid::Uuid;
 
 use super::acl::Acls;
+use super::log_bound::LogBound;
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramUser;
@@ -32,6 +33,7 @@ pub struct MetadataImage {
     pub(super) acls: Arc<Acls>,
     pub(super) next_producer_id: ProducerId,
     pub(super) min_producer_id: ProducerId,
+    pub(super) min_unrotated_producer_id: ProducerId,
     pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
     pub(super) recoveries: Arc<BTreeMap<PartitionKey, ReplicaRecovery>>,
 }
@@ -73,6 +75,8 @@ pub struct PartitionImage {
     pub isr: Vec<BrokerId>,
     /// For each replica outside the ISR, when it left the ISR, if that is known.
     pub isr_exits: Vec<IsrExit>,
+    /// How far the logs of fenced replicas can reach.
+    pub log_bounds: Vec<LogBound>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment adds.
@@ -364,6 +368,12 @@ impl MetadataImage {
 
     /// The lowest id that a starting producer may get. Partitions may know later epochs of lower
     /// ids than the transaction log does.
+    #[must_use]
+    pub fn min_unrotated_producer_id(&self) -> ProducerId {
+        self.min_unrotated_producer_id
+    }
+
+    /// The lowest producer id that is not retired. A retired id is also rotated.
     #[must_use]
     pub fn min_producer_id(&self) -> ProducerId {
         self.min_producer_id

@@ -158,6 +158,7 @@ pub fn import_metadata(
                 isr: vec![broker],
                 elr: Vec::new(),
                 isr_exits: Vec::new(),
+                log_bounds: Vec::new(),
                 recovery: None,
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),

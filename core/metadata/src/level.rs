@@ -40,8 +40,10 @@ impl MetadataLevel {
     pub const GROUP_PROTOCOLS: Self = Self(5);
     /// Adds the merge of logs after a power loss, which an older leader would skip.
     pub const LOG_MERGE: Self = Self(5);
+    /// Adds the bounds of fenced replicas' logs, which an older active controller would drop.
+    pub const LOG_BOUNDS: Self = Self(6);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::SCHEMAS;
+    pub const LATEST: Self = Self::LOG_BOUNDS;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {

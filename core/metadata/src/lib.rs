@@ -26,6 +26,7 @@ mod invariants;
 mod leaders;
 mod level;
 mod lineage;
+mod log_bound;
 mod log_extent;
 mod loss;
 mod merge;
@@ -82,6 +83,7 @@ pub use leaders::{
 };
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use lineage::Lineage;
+pub use log_bound::{BoundReport, BoundRequest, LogBound, record_log_bounds};
 pub use log_extent::{EpochRange, EpochStart, LogExtent};
 pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
@@ -93,7 +95,7 @@ pub use names::{
 pub use nodes::{NodeDirectory, mark_controller_only_nodes};
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
-pub use producer_ids::retire_ids_after_election;
+pub use producer_ids::{replace_ids_after_election, skip_past_producer_ids};
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,

@@ -15,7 +15,7 @@ use super::image::MetadataImage;
 use super::leaders::remove_from_isr;
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
-use super::producer_ids::retire_ids;
+use super::producer_ids::PossibleLoss;
 use super::record::{MetadataRecord, RegisterBrokerRecord, Suspect};
 
 /// The registered feature of a broker that may have lost writes under Kafka or version 0.1.0.
@@ -160,12 +160,6 @@ pub fn register_with_losses(
             draft.push(record);
         }
     }
-    // An only replica leads again, whatever it has lost.
-    let is_behind = |partition: PartitionRef<'_>| {
-        *partition.topic.name == *TRANSACTION_STATE
-            && partition.replicas == [broker]
-            && losses.condition_of(partition) > LogCondition::Crashed
-    };
     // Under Kafka and 0.1.0 any partition can lose an abort marker, which no commit may then cover.
     let is_new_legacy_loss = names_legacy_loss(&registration.features)
         && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
@@ -174,8 +168,19 @@ pub fn register_with_losses(
             && partition.replicas.contains(&broker)
             && partition.complete_replicas().all(|id| id == broker)
     };
-    if unclean && image.partition_refs().any(|it| is_behind(it) || may_lack_aborts(it)) {
-        draft.records.extend(retire_ids(image));
+    let possible_loss = |partition: PartitionRef<'_>| {
+        // An only replica leads again, whatever it has lost.
+        let is_only_transaction_log =
+            *partition.topic.name == *TRANSACTION_STATE && partition.replicas == [broker];
+        match is_only_transaction_log.then(|| losses.condition_of(partition)) {
+            _ if may_lack_aborts(partition) => PossibleLoss::Anything,
+            Some(LogCondition::Restored | LogCondition::Lost) => PossibleLoss::Anything,
+            Some(LogCondition::Incomplete) => PossibleLoss::Unsynced,
+            Some(LogCondition::Intact | LogCondition::Crashed) | None => PossibleLoss::Nothing,
+        }
+    };
+    if unclean && let Some(loss) = image.partition_refs().map(possible_loss).max() {
+        draft.records.extend(loss.replace_ids(image));
     }
     let registered = register_broker(&draft.image, registration, unclean, min_insync_replicas);
     draft.records.into_iter().chain(registered).collect()
@@ -258,11 +263,14 @@ impl Loss<'_> {
         Some(MetadataRecord::PartitionChange(record))
     }
 
-    /// Whether the partition can simply be left to the complete replica `other`. After a mere crash
-    /// that replica must be running, because it may never return.
+    /// Whether the partition can simply be left to the complete replica `other`. One that is down
+    /// may never return, so the logs are compared if that could do without it: after a mere crash,
+    /// or if its log has a bound.
     fn yields_to(&self, partition: PartitionRef<'_>, other: BrokerId) -> bool {
         let is_running = self.running.contains(&other) && partition.image.is_alive(other);
-        other != self.broker && (self.condition > LogCondition::Crashed || is_running)
+        let is_needed =
+            self.condition > LogCondition::Crashed && partition.log_bound(other).is_none();
+        other != self.broker && (is_needed || is_running)
     }
 
     /// Empties the ISR, so that the replicas' logs are compared.

@@ -110,7 +110,8 @@ impl PartitionRef<'_> {
         self.report_of(replica).is_some_and(|log| !log.pending.is_empty())
     }
 
-    fn may_lack_committed(&self) -> bool {
+    /// Whether as many replicas may have lost records as a committed record has copies.
+    pub(super) fn may_lack_committed(&self) -> bool {
         // Replicas that are still being added do not raise the effective `min.insync.replicas`.
         let present = self.replicas.iter().filter(|id| !self.adding_replicas.contains(id));
         let min_isr = self.min_isr(&present.copied().collect::<Vec<_>>());
@@ -121,7 +122,8 @@ impl PartitionRef<'_> {
         self.replicas.iter().filter_map(|id| self.report_of(*id)).any(|log| log.may_lack_aborts)
     }
 
-    fn may_have_lost(&self, replica: BrokerId) -> bool {
+    /// Whether `replica` has not reported, or may lack records that it once had.
+    pub(super) fn may_have_lost(&self, replica: BrokerId) -> bool {
         self.report_of(replica).is_none_or(|log| !log.pending.is_empty())
             || self.isr_exit(replica).is_some_and(|exit| exit.suspect_after.is_some())
     }

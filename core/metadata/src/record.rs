@@ -9,6 +9,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
 use super::acl::Acl;
+use super::log_bound::LogBound;
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramChange;
 
@@ -57,7 +58,13 @@ pub enum MetadataRecord {
         /// The first id of the next block.
         next_producer_id: ProducerId,
     },
-    /// The transaction log may have lost records (15, with a tagged field of Ottla).
+    /// The transaction log may have lost records that were not fsynced (15, with tagged fields of
+    /// Ottla).
+    RotateProducerIds {
+        /// The first id of the next block. Lower ids get no further epoch.
+        below: ProducerId,
+    },
+    /// The transaction log may have lost any records (15, with a tagged field of Ottla).
     RetireProducerIds {
         /// The first id of the next block. No starting producer may get a lower one.
         below: ProducerId,
@@ -156,6 +163,8 @@ pub struct PartitionRecord {
     /// When each former ISR member left the ISR. Only set in snapshots: when the log is replayed,
     /// this is derived from the ISR changes.
     pub isr_exits: Vec<IsrExit>,
+    /// How far the logs of fenced replicas can reach. Only set in snapshots.
+    pub log_bounds: Vec<LogBound>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment adds.
@@ -229,6 +238,8 @@ pub struct PartitionChangeRecord {
     pub recovery: Option<ReplicaRecovery>,
     /// A replica whose [`IsrExit`] becomes suspect, from metadata level 2 on.
     pub suspect: Option<Suspect>,
+    /// The new bound of a fenced replica's log, from metadata level 6 on.
+    pub log_bound: Option<LogBound>,
 }
 
 impl PartitionChangeRecord {
@@ -248,6 +259,7 @@ impl PartitionChangeRecord {
             directories: None,
             recovery: None,
             suspect: None,
+            log_bound: None,
         }
     }
 }

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
+use super::log_bound::LogBound;
 use super::log_extent::{EpochRange, EpochStart, LogExtent};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
@@ -39,9 +40,17 @@ const SUSPECT_TAG: u32 = 10_002;
 /// The tagged field that dates the suspect log. A release that skips it only trusts the log less.
 const SUSPECT_AFTER_TAG: u32 = 10_003;
 
+/// The tagged field that holds `log_bounds` in a partition record and `log_bound` in a change, an
+/// Ottla extension.
+const LOG_BOUND_TAG: u32 = 10_004;
+
 /// The empty tagged field of a producer ids record that retires the ids allocated so far, an Ottla
 /// extension.
 const RETIRES_TAG: u32 = 10_000;
+
+/// The empty tagged field after [`RETIRES_TAG`] that only rotates the ids. A release that skips it
+/// retires them, as it must, because it fsyncs fewer records.
+const ROTATES_TAG: u32 = 10_001;
 
 /// Encodes `records` as consecutive frames.
 #[must_use]
@@ -125,12 +134,11 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.i64(next_producer_id.0);
             w.no_tagged();
         }
+        MetadataRecord::RotateProducerIds { below } => {
+            encode_replaced_ids(*below, &[RETIRES_TAG, ROTATES_TAG], w);
+        }
         MetadataRecord::RetireProducerIds { below } => {
-            head(w, 15, 0);
-            w.i32(-1);
-            w.i64(-1);
-            w.i64(below.0);
-            w.tagged(vec![(RETIRES_TAG, Writer::default())]);
+            encode_replaced_ids(*below, &[RETIRES_TAG], w)
         }
         MetadataRecord::BrokerRegistrationChange(r) => encode_registration_change(r, w),
         MetadataRecord::Acl { id, acl } => encode_acl(*id, acl, w),
@@ -235,13 +243,23 @@ fn decode_acl(r: &mut Reader<'_>) -> Result<Acl, CodecError> {
     })
 }
 
+fn encode_replaced_ids(below: ProducerId, tags: &[u32], w: &mut Writer) {
+    head(w, 15, 0);
+    w.i32(-1);
+    w.i64(-1);
+    w.i64(below.0);
+    w.tagged(tags.iter().map(|tag| (*tag, Writer::default())).collect::<Vec<_>>());
+}
+
 fn decode_producer_ids(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecError> {
     let (broker_id, broker_epoch) = (BrokerId(r.i32()?), r.i64()?);
     let next_producer_id = ProducerId(r.i64()?);
     let mut record = MetadataRecord::ProducerIds { broker_id, broker_epoch, next_producer_id };
     r.tagged(|tag, _| {
-        if tag == RETIRES_TAG {
-            record = MetadataRecord::RetireProducerIds { below: next_producer_id };
+        match tag {
+            RETIRES_TAG => record = MetadataRecord::RetireProducerIds { below: next_producer_id },
+            ROTATES_TAG => record = MetadataRecord::RotateProducerIds { below: next_producer_id },
+            _ => {}
         }
         Ok(())
     })?;
@@ -293,6 +311,25 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
         })?;
         Ok(exit)
     })
+}
+
+fn log_bound(w: &mut Writer, bound: &LogBound) {
+    w.i32(bound.replica.0);
+    w.i64(bound.broker_epoch);
+    w.i32(bound.last_epoch.0);
+    w.i64(bound.end.0);
+    w.no_tagged();
+}
+
+fn read_log_bound(r: &mut Reader<'_>) -> Result<LogBound, CodecError> {
+    let bound = LogBound {
+        replica: BrokerId(r.i32()?),
+        broker_epoch: r.i64()?,
+        last_epoch: LeaderEpoch(r.i32()?),
+        end: Offset(r.i64()?),
+    };
+    r.no_tagged()?;
+    Ok(bound)
 }
 
 /// The tag of a replica report's pending batches.
@@ -483,6 +520,9 @@ fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
         tags.push((ISR_EXITS_TAG, field(|w| isr_exits(w, &r.isr_exits))));
     }
     tags.extend(r.recovery.as_ref().map(recovery_field));
+    if !r.log_bounds.is_empty() {
+        tags.push((LOG_BOUND_TAG, field(|w| w.list(&r.log_bounds, log_bound))));
+    }
     w.tagged(tags);
 }
 
@@ -494,6 +534,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         isr: read_brokers(r)?,
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
         recovery: None,
         removing_replicas: read_brokers(r)?,
         adding_replicas: read_brokers(r)?,
@@ -507,6 +548,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         match tag {
             0 => record.leader_recovery_state = r.i8()?,
             1 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
+            LOG_BOUND_TAG => record.log_bounds = r.list(read_log_bound)?,
             ISR_EXITS_TAG => record.isr_exits = read_isr_exits(r)?,
             RECOVERY_TAG => record.recovery = Some(read_recovery(r)?),
             _ => {}
@@ -545,6 +587,7 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
     if let Some(Suspect { replica, after }) = r.suspect {
         tags.extend(suspect_fields(field(|w| w.i32(replica.0)), after));
     }
+    tags.extend(r.log_bound.map(|bound| (LOG_BOUND_TAG, field(|w| log_bound(w, &bound)))));
     tags.sort_by_key(|(tag, _)| *tag);
     w.tagged(tags);
 }
@@ -562,6 +605,7 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
             6 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             8 => record.directories = r.nullable_array(Reader::uuid)?,
+            LOG_BOUND_TAG => record.log_bound = Some(read_log_bound(r)?),
             SUSPECT_TAG => {
                 let replica = BrokerId(r.i32()?);
                 record.suspect = Some(Suspect { replica, after: Suspect::UNDATED });

@@ -4,7 +4,7 @@
 //! Every live replica of a leaderless partition reports where its log ends. While the ISR has a
 //! member, the reports only guide an unclean election. Once the last member may have lost records
 //! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon
-//! as no absent replica can be better.
+//! as no absent replica can be better (see `log_bound.rs`).
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
@@ -241,7 +241,9 @@ impl<'a> PartitionRef<'a> {
             && awaited.contains(&reporter)
             && !self.elr().iter().any(has_reported)
             && !self.unclean_election_enabled();
-        let is_excluded = |id: &BrokerId| may_exclude && !has_reported(id) && !awaited.contains(id);
+        let is_excluded = |id: &BrokerId| {
+            may_exclude && !has_reported(id) && !awaited.contains(id) && !self.has_nothing_more(*id)
+        };
         let was_complete = |id| expected.contains(&id) || self.elr().contains(&id);
         let absent = |broker| AbsentReplica { was_complete: was_complete(broker), broker };
         self.registered_replicas().filter(is_excluded).map(absent).max()
@@ -262,10 +264,13 @@ impl<'a> PartitionRef<'a> {
         let awaited = self.recovery().awaited;
         let best = self.most_recent(&self.registered_replicas().collect::<Vec<_>>());
         let is_best_absent = best.iter().all(|id| !self.is_available(*id));
+        let expects_reports = self.replicas.iter().any(|id| self.expects_report(*id));
         let blocks = |id: &BrokerId| match self.report_of(*id) {
             Some(_) if self.needs_merge() && awaited.contains(id) => true,
             Some(_) => is_best_absent && best.contains(id),
-            None => awaited.contains(id),
+            // The election needs the outstanding reports anyway, and one may reach the bound.
+            None if expects_reports && self.log_bound(*id).is_some() => false,
+            None => awaited.contains(id) && !self.has_nothing_more(*id),
         };
         self.registered_replicas().filter(|id| !self.is_available(*id)).filter(blocks).collect()
     }

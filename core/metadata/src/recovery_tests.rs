@@ -73,6 +73,17 @@ impl Cluster {
         self.report_log(id, extent(0, epoch, end));
     }
 
+    /// The leader's responses to its bound requests, for a log of epoch 0 that ends at `end`.
+    fn bound_reports(&self, end: i64) -> Vec<BoundReport> {
+        let requests = self.0.bound_requests(BrokerId(self.leader())).into_iter();
+        requests.map(|request| BoundReport { request, log: extent(0, 0, end) }).collect()
+    }
+
+    fn record_bounds(&mut self, end: i64) {
+        self.decide(record_log_bounds(&self.0, &self.bound_reports(end)));
+        assert_eq!(self.bound_reports(end), []);
+    }
+
     fn elect_due(&mut self) {
         assert!(self.0.has_due_recovery());
         self.decide(recover_replicas(&self.0, BrokerId(1), Uuid::nil(), &[]));
@@ -417,6 +428,57 @@ fn only_a_mere_crash_lets_the_last_replica_lead_without_those_that_were_behind()
         cluster.report(1, 0, 200);
         assert_eq!(cluster.leader(), leader);
     }
+}
+
+#[test]
+fn a_dead_replica_is_awaited_only_if_no_log_reaches_its_bound() {
+    let uncommitted =
+        |epoch, end| LogExtent { high_watermark: Offset::ZERO, ..extent(0, epoch, end) };
+    for (log, is_reached) in [
+        (uncommitted(0, 100), true),
+        (extent(0, 9, 500), true),
+        (uncommitted(0, 99), false),
+        (uncommitted(1, 100), false),
+        (with_hole(50, 0, 60..300), false),
+    ] {
+        let mut cluster = Cluster::new(2);
+        cluster.fence(&[3]);
+        cluster.record_bounds(100);
+        let before = cluster.clone();
+        [1, 2].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+        cluster.report(1, 0, 10);
+        assert_eq!(cluster.blocking(), [], "the next report may make the election a clean one");
+        cluster.report_log(2, log.clone());
+        let expected = if is_reached { (2, ids(&[])) } else { (-1, ids(&[3])) };
+        assert_eq!((cluster.leader(), cluster.blocking()), expected, "{log:?}");
+    }
+}
+
+#[test]
+fn the_partition_is_not_left_to_a_dead_elr_member_that_has_nothing_more() {
+    let mut cluster = Cluster::new(2);
+    cluster.fence(&[3, 2]);
+    cluster.record_bounds(100);
+    let before = cluster.clone();
+    cluster.fence(&[1]);
+    cluster.restart(1, LogCondition::Incomplete, &before);
+    cluster.report(1, 0, 100);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn a_bound_is_void_once_its_broker_has_registered_again() {
+    let mut cluster = Cluster::new(2);
+    cluster.fence(&[3]);
+    let stale = cluster.bound_reports(100);
+    cluster.record_bounds(100);
+    let before = cluster.clone();
+    cluster.restart(3, LogCondition::Intact, &before);
+    cluster.fence(&[3]);
+    assert_eq!(record_log_bounds(&cluster.0, &stale), []);
+    [1, 2].into_iter().for_each(|id| cluster.restart(id, LogCondition::Incomplete, &before));
+    [1, 2].into_iter().for_each(|id| cluster.report(id, 0, 100));
+    assert_eq!(cluster.blocking(), ids(&[3]));
 }
 
 #[test]

@@ -52,6 +52,7 @@ fn partition(topic_id: Uuid, partition_id: i32) -> MetadataRecord {
         isr: vec![BrokerId(1)],
         elr: if partition_id == 2 { vec![BrokerId(2)] } else { Vec::new() },
         isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
         recovery: None,
         removing_replicas: Vec::new(),
         adding_replicas: vec![BrokerId(3)],

@@ -51,6 +51,9 @@ impl MetadataImage {
         if self.min_producer_id() != ProducerId(0) {
             out.push(MetadataRecord::RetireProducerIds { below: self.min_producer_id() });
         }
+        if self.min_unrotated_producer_id() != self.min_producer_id() {
+            out.push(MetadataRecord::RotateProducerIds { below: self.min_unrotated_producer_id() });
+        }
         if self.next_producer_id() != ProducerId(0) {
             out.push(MetadataRecord::ProducerIds {
                 broker_id: BrokerId(-1),
@@ -95,6 +98,7 @@ impl MetadataImage {
                 elr: self.elr(topic.id, index).to_vec(),
                 recovery: self.recovery(topic.id, index).cloned(),
                 isr_exits: partition.isr_exits.clone(),
+                log_bounds: partition.log_bounds.clone(),
                 removing_replicas: partition.removing_replicas.clone(),
                 adding_replicas: partition.adding_replicas.clone(),
                 leader: partition.leader,

@@ -98,6 +98,7 @@ impl KafkaPartition {
             isr: isr.clone(),
             elr: Vec::new(),
             isr_exits: stale.map(exit).collect(),
+            log_bounds: Vec::new(),
             recovery: isr.is_empty().then(|| ReplicaRecovery::awaiting(&self.replicas)),
             removing_replicas: self.removing.clone(),
             adding_replicas: self.adding.clone(),

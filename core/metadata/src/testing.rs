@@ -41,6 +41,7 @@ pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> P
         isr: replicas.clone(),
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
         recovery: None,
         leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
         replicas,

@@ -149,6 +149,8 @@ def transaction(command):
             **BASE,
             "transactional.id": command["id"],
             "transaction.timeout.ms": command["timeout_ms"],
+            # Otherwise sending offsets can hang after all brokers were down (librdkafka bug 5511).
+            "metadata.recovery.strategy": "none",
         })
     producer = PRODUCERS[name]
     try:

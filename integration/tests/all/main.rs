@@ -105,6 +105,7 @@ mod transaction_tools;
 mod transactions;
 mod transactions_exactly_once;
 mod transactions_from_kafka;
+mod transactions_through_outages;
 mod upgrade;
 mod zookeeper;
 mod zookeeper_bridge;

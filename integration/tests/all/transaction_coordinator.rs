@@ -504,6 +504,22 @@ fn a_transaction_whose_id_has_expired_waits_for_the_operator() {
     assert_eq!((markers(&broker.data_dir(), "t"), listed(&broker.bootstrap())), (vec![true], 1));
 }
 
+#[test]
+fn a_restored_broker_hands_out_no_producer_id_again() {
+    let mut broker = options().start();
+    broker.stop();
+    let backup = tempfile::tempdir().expect("a temporary directory");
+    let copy = backup.path().join("data");
+    let copied =
+        std::process::Command::new("cp").arg("-a").arg(broker.data_dir()).arg(&copy).status();
+    assert!(copied.expect("cp runs").success());
+    broker.start_again();
+    let running = Producer::init(broker.port(), "running");
+    broker.kill();
+    let restored = options().data_dir(copy).start();
+    assert!(Producer::init(restored.port(), "new").id > running.id);
+}
+
 /// Runs `lose` on the files of a killed broker, and starts it as after a power loss.
 fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
     broker.kill();

@@ -73,10 +73,23 @@ impl Client {
     /// group's offset after its next record of the topic `in`. Returns that record's value.
     #[track_caller]
     pub(crate) fn consume(&mut self, group: &str) -> String {
+        self.init_member(group);
+        self.consume_next(group)
+    }
+
+    /// Starts the producer of [`Self::consume`].
+    #[track_caller]
+    pub(crate) fn init_member(&mut self, group: &str) {
         let fields = json!({"id": group, "timeout_ms": LONG_MS, "group": group, "topic": "in"});
-        self.step_with(group, "init", fields.clone());
+        self.step_with(group, "init", fields);
+    }
+
+    /// Like [`Self::consume`], with the producer that is running already.
+    #[track_caller]
+    pub(crate) fn consume_next(&mut self, group: &str) -> String {
         self.step(group, "begin");
-        self.step_with(group, "consume", fields)["value"].as_str().expect("a value").to_owned()
+        let done = self.step_with(group, "consume", json!({"group": group, "topic": "in"}));
+        done["value"].as_str().expect("a value").to_owned()
     }
 
     /// The error of a commit that must fail.

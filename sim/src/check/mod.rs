@@ -12,8 +12,10 @@
 //! | `observer` | the metadata, while the run goes on |
 //! | `panics` | the assertions and state validators of brokers and clients |
 //! | `recovery` | the state of the cluster once all faults have ended |
+//! | `availability` | that an incident without a loss needs no operator and no new producer |
 //! | `wire` | the requests and responses on a connection |
 
+pub(crate) mod availability;
 pub(crate) mod compaction;
 pub(crate) mod history;
 pub(crate) mod jobs;

@@ -2,9 +2,10 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage, MetadataRecord,
-    PendingMerge, alter_isr, assign_directories, controlled_shutdown, elect_preferred_leaders,
-    end_merges, hand_over, recover_replicas, resign_in_dirs, resign_user_topics_in_dirs,
+    BoundReport, DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage,
+    MetadataRecord, PendingMerge, alter_isr, assign_directories, controlled_shutdown,
+    elect_preferred_leaders, end_merges, hand_over, record_log_bounds, recover_replicas,
+    resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -23,6 +24,8 @@ pub(crate) enum BrokerRequest {
         /// The reports.
         reports: Vec<LogReport>,
     },
+    /// Records how far the logs of fenced replicas can reach, in partitions that this broker leads.
+    RecordLogBounds(Vec<BoundReport>),
     /// Starts to lead the partitions whose logs this broker has merged.
     EndMerges(Vec<PendingMerge>),
     /// Gives up leadership of the partitions in log directories that reject writes.
@@ -56,6 +59,7 @@ impl BrokerRequest {
             Self::ReportLogs { incarnation, reports } => {
                 recover_replicas(image, broker, *incarnation, reports)
             }
+            Self::RecordLogBounds(reports) => record_log_bounds(image, reports),
             Self::EndMerges(merges) => end_merges(image, merges),
             Self::ResignInDirs { full, low } => {
                 let mut records = resign_in_dirs(image, broker, full);

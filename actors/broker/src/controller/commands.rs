@@ -14,7 +14,8 @@ use ottla_metadata::{
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, alter_scram, create_partitions, create_topics, delete_topics,
     import_metadata, is_internal_topic, log_dirs_failed, register_with_losses,
-    retire_ids_after_election, take_over, too_many_partitions, unregister_broker, update_features,
+    replace_ids_after_election, skip_past_producer_ids, take_over, too_many_partitions,
+    unregister_broker, update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -173,6 +174,7 @@ impl ControllerActor {
                 let min_isr = rules.min_insync_replicas();
                 let Registration { record, losses } = &registration;
                 let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
+                records.extend(skip_past_producer_ids(&image, record.broker_id, now().wall_ms));
                 records.extend(initial_unclean_election(&image, &*rules));
                 let retry = move |reply| Command::RegisterBroker(registration, reply);
                 (records, waiter(reply, (), retry))
@@ -208,7 +210,7 @@ impl ControllerActor {
         waiter: Waiter,
         ctx: &mut Context<Self>,
     ) {
-        records.extend(retire_ids_after_election(self.pipeline.tip(), &records));
+        records.extend(replace_ids_after_election(self.pipeline.tip(), &records));
         let mut out = Vec::new();
         if let Err((error, waiter)) = self.pipeline.decided(records, waiter, &mut out) {
             tracing::error!(%error, "a decision conflicts with the metadata it was based on");

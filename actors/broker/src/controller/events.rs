@@ -75,6 +75,15 @@ impl Change<'_> {
                 counts.add(event, affected.count);
             }
         }
+        if self.after.min_producer_id() > self.before.min_producer_id() {
+            report!(
+                is_active,
+                warn,
+                below = self.after.min_producer_id().0,
+                "producer ids retired, because records of their transactions may be lost: running \
+                 transactional producers may have to abort or restart"
+            );
+        }
     }
 
     fn partition_events(self) -> BTreeMap<Event, Affected> {
@@ -315,6 +324,7 @@ mod tests {
             removing_replicas: ids(removing),
             adding_replicas: ids(adding),
             isr_exits: Vec::new(),
+            log_bounds: Vec::new(),
             leader_recovery_state: 0,
             directories: Vec::new(),
         }
@@ -349,6 +359,7 @@ mod tests {
             isr: Vec::new(),
             elr: Vec::new(),
             isr_exits: Vec::new(),
+            log_bounds: Vec::new(),
             removing_replicas: Vec::new(),
             adding_replicas: Vec::new(),
             leader: BrokerId(-1),

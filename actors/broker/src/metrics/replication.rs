@@ -130,6 +130,7 @@ mod tests {
             replicas: ids(replicas),
             isr: ids(isr),
             isr_exits: Vec::new(),
+            log_bounds: Vec::new(),
             removing_replicas: Vec::new(),
             adding_replicas: ids(adding),
             leader_recovery_state: 0,

@@ -1,5 +1,5 @@
 //! Reports this broker's logs of leaderless partitions to the controller, which elects the replica
-//! with the most recent one.
+//! with the most recent one. A leader also reports its log as the bound of a fenced replica's.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -12,7 +12,8 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::{
-    AbsentReplica, LogReport, METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, ReportRequest,
+    AbsentReplica, BoundReport, BoundRequest, LogReport, METADATA_LEVEL_FEATURE, MetadataImage,
+    MetadataLevel, ReportRequest,
 };
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, TopicPartition};
@@ -88,8 +89,10 @@ impl LogReporter {
         loop {
             let image = self.image.load_full();
             let mut requests = image.report_requests(self.broker);
+            let bounds = image.bound_requests(self.broker);
             let is_due = image.has_due_recovery();
-            if !self.is_registered_in(&image) || requests.is_empty() && !is_due {
+            if !self.is_registered_in(&image) || requests.is_empty() && bounds.is_empty() && !is_due
+            {
                 return self.is_running.set(false);
             }
             requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
@@ -104,6 +107,7 @@ impl LogReporter {
                 // After a failure, the next round finds the same work again.
                 self.controller.try_request(request).await;
             }
+            self.record_bounds(bounds).await;
             if self.image.load().offset() == image.offset() {
                 sleep(BACKOFF).await;
             }
@@ -142,6 +146,19 @@ impl LogReporter {
 
     fn waited_ms(&self) -> u64 {
         self.registered_ms.map_or(0, |since| monotonic_ms() - since)
+    }
+
+    async fn record_bounds(&self, requests: Vec<BoundRequest>) {
+        let read = async |request: BoundRequest| {
+            let log =
+                self.partitions.extent(&request.partition, request.leader_epoch).await.ok()?;
+            Some(BoundReport { request, log })
+        };
+        let reports = join_all(requests.into_iter().map(read)).await;
+        let reports: Vec<_> = reports.into_iter().flatten().collect();
+        if !reports.is_empty() {
+            self.controller.try_request(BrokerRequest::RecordLogBounds(reports)).await;
+        }
     }
 
     async fn read_logs(&self, requests: Vec<ReportRequest>) -> Vec<LogReport> {

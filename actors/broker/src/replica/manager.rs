@@ -151,9 +151,10 @@ impl ReplicaManager {
             plan.close.append(&mut plan.delete);
         }
         let may_owe_reports = plan.has_leaderless()
-            || delta.as_ref().is_none_or(|it| {
-                it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
-            });
+            || plan.lacks_log_bound(&image)
+            || delta
+                .as_ref()
+                .is_none_or(|it| it.features_changed || !it.changed_brokers.is_empty());
         let reports = self.reporter.on_image(&image, may_owe_reports);
         let merges = is_registered.then(|| self.merger.on_image(&image)).flatten();
         // Only an image with this process's registration is known to be newer than the disks.

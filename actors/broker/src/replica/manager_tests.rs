@@ -394,6 +394,7 @@ async fn a_snapshot_quarantines_the_logs_of_topics_that_it_lacks() {
             isr: vec![node.broker_id],
             elr: Vec::new(),
             isr_exits: Vec::new(),
+            log_bounds: Vec::new(),
             recovery: None,
             removing_replicas: Vec::new(),
             adding_replicas: Vec::new(),

@@ -46,6 +46,12 @@ impl Plan {
     pub(super) fn has_leaderless(&self) -> bool {
         self.host.iter().any(|hosted| hosted.spec.leadership.leader.0 < 0)
     }
+
+    /// Whether a hosted partition has a fenced replica whose log has no bound yet.
+    pub(super) fn lacks_log_bound(&self, image: &MetadataImage) -> bool {
+        let mut specs = self.host.iter().map(|hosted| &hosted.spec);
+        specs.any(|spec| image.lacks_log_bound(spec.topic_id, spec.partition.partition))
+    }
 }
 
 /// A replica of this broker.

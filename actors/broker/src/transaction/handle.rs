@@ -147,7 +147,7 @@ impl TransactionsHandle {
     /// Returns a producer id that has never been used.
     pub(crate) async fn new_producer_id(&self) -> Result<ProducerId, ResponseError> {
         let Shared { producer_ids, host, .. } = &*self.0;
-        let min = host.image.load().min_producer_id();
+        let min = host.image.load().min_unrotated_producer_id();
         producer_ids.next(&host.controller, min).await.map_err(|error| match error.code() {
             // Kafka's clients retry on this error.
             code if code.is_retriable() => ResponseError::CoordinatorNotAvailable,
@@ -183,10 +183,6 @@ impl TransactionsHandle {
     }
 
     /// Sends a call about one id to its coordinator, which must be on this broker.
-    ///
-    /// In version 1, added partitions are also fsynced here. No request or marker of that version
-    /// names its transaction, so a coordinator that lost them would take the producer's commit for
-    /// a retry, or commit the transaction with the markers of the previous one.
     pub(crate) fn call(&self, call: Call, done: impl FnOnce(Response) + Send + 'static) {
         let image = self.0.host.image.load();
         let id = call.request.transactional_id().filter(|id| !id.is_empty()).cloned();
@@ -195,13 +191,14 @@ impl TransactionsHandle {
             return done(Response::Failed(error));
         }
         let index = self.0.coordinators.index_of(&image, &id);
-        let must_sync = matches!(&call.request, Request::Add(it) if it.mode == V1_ADD);
-        if !must_sync || Bug::AddedPartitionsNotSynced.is_planted() {
+        if !must_sync(&call.request) {
             return self.0.coordinators.call_index(index, call, done);
         }
         let partitions = Arc::clone(&self.0.host.partitions);
         self.0.coordinators.call_index(index, call, move |response| {
-            let Response::Added { .. } = response else { return done(response) };
+            if !matches!(response, Response::Added { .. } | Response::Producer(_)) {
+                return done(response);
+            }
             let reply = ReplyPort::new(|synced: Option<()>| {
                 done(synced.map_or(Response::Failed(ResponseError::NotCoordinator), |()| response));
             });
@@ -253,6 +250,21 @@ impl TransactionsHandle {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Whether the coordinator's log is fsynced before `request` succeeds. This lets a producer of
+/// version 1, whose requests and markers do not name their transaction, go on after a power loss.
+fn must_sync(request: &Request) -> bool {
+    match request {
+        // Without the new epoch, the fenced instance could go on.
+        Request::Init(_) => true,
+        // Without the partitions, the commit would be taken for a retry, or the markers of the
+        // previous transaction would end this one.
+        Request::Add(add) => add.mode == V1_ADD && !Bug::AddedPartitionsNotSynced.is_planted(),
+        // Without the abort, the next transaction would extend this one and commit its records.
+        Request::End(end) => end.version == TransactionVersion::V1 && !end.commit,
+        Request::Describe(_) | Request::Committed { .. } | Request::List { .. } => false,
     }
 }
 

@@ -79,6 +79,7 @@ impl Service for TransactionService {
             ),
             id_memory_bytes: memory.unwrap_or(usize::MAX) / partitions,
             max_batch_bytes: self.max_batch_bytes(&image),
+            min_unrotated_producer_id: image.min_unrotated_producer_id(),
             min_producer_id: image.min_producer_id(),
             has_legacy_loss: image.has_legacy_loss(),
         };

@@ -22,9 +22,9 @@ impl TransactionCoordinator {
         let known = self.transaction(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         known.check_producer(add.producer)?;
         // The log may have lost an abort of this epoch, or a partition the marker of a transaction
-        // that the next would join. Clients react by asking for a new epoch (KIP-360).
+        // that the next would join.
         if add.mode == AddMode::Add(TransactionVersion::V1) && self.is_retired(add.producer.id) {
-            return Err(ResponseError::UnknownProducerId);
+            return Err(self.refuse_retired(id));
         }
         let is_ongoing = known.state == TransactionState::Ongoing;
         let positions = add.partitions.iter().enumerate();
@@ -38,7 +38,9 @@ impl TransactionCoordinator {
         if known.state.is_completing() {
             return Ok(Step::Park);
         }
-        self.check_may_commit(known)?;
+        if self.may_lack_abort(known) {
+            return Err(self.refuse_retired(id));
+        }
         let mut partitions = add.partitions.clone();
         if is_ongoing {
             partitions.extend_from_slice(&known.partitions);

@@ -47,7 +47,9 @@ pub struct TransactionSettings {
     pub id_memory_bytes: usize,
     /// The topic's `max.message.bytes`, which limits the partitions of a transaction.
     pub max_batch_bytes: usize,
-    /// Producer ids below this one are retired, because the log may have lost their last epochs.
+    /// Producer ids below this one are rotated, because the log may have lost their last epochs.
+    pub min_unrotated_producer_id: ProducerId,
+    /// Producer ids below this one are retired, because even their fsynced records may be lost.
     pub min_producer_id: ProducerId,
     /// Whether partitions may have lost markers under Kafka or version 0.1.0.
     pub has_legacy_loss: bool,
@@ -63,6 +65,8 @@ pub(super) struct Entry {
     pub(super) written_at: Option<u64>,
     /// The newest connection on which a transaction was ended; 0 if none.
     pub(super) end_connection: u64,
+    /// How many requests were refused because the producer id is retired.
+    pub(super) refusals: u8,
 }
 
 /// The volatile state of a transaction that is ongoing or completing.
@@ -142,23 +146,6 @@ impl TransactionCoordinator {
 
     pub(super) fn transaction(&self, id: &str) -> Option<&Transaction> {
         self.entries.get(id).map(|entry| &entry.transaction)
-    }
-
-    /// Whether the log may have lost later epochs of this producer id. No further epoch of it is
-    /// handed out: partitions that have seen that epoch would take new batches for duplicates, or
-    /// add them to another instance's open transaction.
-    pub(super) fn is_retired(&self, id: ProducerId) -> bool {
-        id < self.settings.min_producer_id
-    }
-
-    /// Fails if a partition may have lost an abort marker of the current epoch, so that the next
-    /// commit marker would cover the aborted records. Clients react by asking for a new epoch
-    /// (KIP-360).
-    pub(super) fn check_may_commit(&self, known: &Transaction) -> Result<(), ResponseError> {
-        match known.outcomes.has_abort_in_epoch && self.is_retired(known.producer.id) {
-            true => Err(ResponseError::UnknownProducerId),
-            false => Ok(()),
-        }
     }
 
     /// Whether the memory budget allows one more id.
@@ -284,6 +271,7 @@ impl Coordinator for TransactionCoordinator {
                     sequence: Sequence::default(),
                     written_at: None,
                     end_connection: 0,
+                    refusals: 0,
                 });
                 None
             }

@@ -52,8 +52,16 @@ impl TransactionCoordinator {
                 return Ok(Step::Park);
             }
         }
-        if end.commit {
-            self.check_may_commit(known)?;
+        if end.commit && self.may_lack_abort(known) {
+            // Kafka and 0.1.0 would commit it, and leave nothing that tells a loss from a kill.
+            if !self.open.get(id).is_some_and(|it| it.is_legacy) {
+                return Err(self.refuse_retired(id));
+            }
+            tracing::warn!(
+                transactional_id = ?id,
+                "committing a transaction that Kafka or version 0.1.0 left open at an unclean \
+                 stop; if that lost writes, it may lack records or include aborted ones"
+            );
         }
         let mut decision = Transaction {
             next_id: ProducerId::NONE,
@@ -70,7 +78,7 @@ impl TransactionCoordinator {
                 true => known.outcomes.after_commit(end.producer),
                 false => known.outcomes.in_next_epoch(),
             };
-            if !decision.producer.is_usable() || self.is_retired(end.producer.id) {
+            if !decision.producer.is_usable() || self.is_rotated(end.producer.id) {
                 let Some(fresh_id) = fresh_id else {
                     return Ok(Step::Respond(Response::NeedsProducerId));
                 };
@@ -95,8 +103,8 @@ impl TransactionCoordinator {
     ) -> Result<Step, ResponseError> {
         let id = &end.transactional_id;
         let known = self.transaction(id).expect("the caller has found the id");
-        // A commit that left a retired id is older than the loss, and has handed out its epoch.
-        if known.successor().is_usable() && (end.commit || !self.is_retired(known.successor().id)) {
+        // A commit that left a rotated id is older than the loss, and has handed out its epoch.
+        if known.successor().is_usable() && (end.commit || !self.is_rotated(known.successor().id)) {
             return Ok(Step::Respond(Response::Producer(known.successor())));
         }
         if known.state.is_completing() {
@@ -164,7 +172,7 @@ impl TransactionCoordinator {
     /// Orders the markers of `id`. The runtime holds the order until the decision is committed.
     pub(super) fn send_markers(&self, id: &TransactionalId, out: &mut Outbox<Self>) {
         let known = self.completing(id);
-        // `check_may_commit` allows a new commit only if nothing is lost.
+        // A commit that the producer has just requested is that of its open transaction.
         let is_loaded = self.entries.get(id).is_some_and(|it| it.written_at.is_none());
         let is_new_commit = known.state == PrepareCommit && !is_loaded;
         // The record of an abort may have outlasted those of the transaction's start.

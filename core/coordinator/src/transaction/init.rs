@@ -59,7 +59,7 @@ impl TransactionCoordinator {
         // end of the ids that it has used.
         let epoch = producer.filter(|_| init.current.is_none()).map_or(0, |it| it.epoch.0);
         let fresh = fresh_id.map(|id| Producer::new(id.0, epoch));
-        let Some(producer) = producer.filter(|it| !self.is_retired(it.id)).or(fresh) else {
+        let Some(producer) = producer.filter(|it| !self.is_rotated(it.id)).or(fresh) else {
             return Ok(Step::Respond(Response::NeedsProducerId));
         };
         let previous = match known {
@@ -83,7 +83,7 @@ impl TransactionCoordinator {
             started_ms: -1,
             outcomes: known.map(|it| it.outcomes.in_next_epoch()).unwrap_or_default(),
         };
-        self.store(now, id, transaction, out)?;
+        self.store(now, id, transaction, out)?.refusals = 0;
         Ok(Step::Respond(Response::Producer(producer)))
     }
 }

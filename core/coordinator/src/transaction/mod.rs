@@ -29,6 +29,7 @@ mod outcomes;
 mod parking;
 mod queries;
 mod records;
+mod retired;
 mod state;
 mod stats;
 #[cfg(test)]

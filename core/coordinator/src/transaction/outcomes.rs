@@ -13,7 +13,7 @@ use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use super::{Producer, TransactionalId};
 
 /// The most producer ids in [`Outcomes`]. One lasts for 32,767 transactions, or until a loss
-/// retires it.
+/// rotates it.
 const MAX_PRODUCER_IDS: usize = 8;
 
 /// How many runs of a producer id are kept as they are. One more spans all earlier ones.

@@ -124,7 +124,7 @@ impl TransactionState {
 pub struct Transaction {
     /// The current producer. While the transaction is completing, that of its markers.
     pub producer: Producer,
-    /// The producer id that was replaced last, being exhausted or retired; or none.
+    /// The producer id that was replaced last, being exhausted or rotated; or none.
     pub previous_id: ProducerId,
     /// The epoch in which the holder of `previous_id` asked for its successor.
     pub previous_epoch: ProducerEpoch,

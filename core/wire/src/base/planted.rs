@@ -67,6 +67,10 @@ pub enum Bug {
     MissingSegmentIgnored,
     /// An election takes a log that has lost power for an old backup.
     PowerLossTakenForRestore,
+    /// Each election that compares the transaction logs retires the producer ids.
+    KillRetiresProducerIds,
+    /// An election waits for a dead replica that cannot have more than the others.
+    WaitsForStaleReplica,
     /// A transaction coordinator sends markers before its decision is committed.
     MarkerBeforeCommit,
     /// A marker is acknowledged when it is appended, before the high watermark has passed it.
@@ -95,7 +99,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 44] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -126,6 +130,8 @@ impl Bug {
         Self::LogsNotMerged,
         Self::MissingSegmentIgnored,
         Self::PowerLossTakenForRestore,
+        Self::KillRetiresProducerIds,
+        Self::WaitsForStaleReplica,
         Self::MarkerBeforeCommit,
         Self::MarkerCountedAtAppend,
         Self::CommitMarkerNotSynced,

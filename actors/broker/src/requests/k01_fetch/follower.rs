@@ -37,10 +37,10 @@ pub(super) async fn serve(
 ) {
     let node = Arc::clone(&request.node);
     // Reject a stale broker epoch: data fetched by a replaced process does not count for the
-    // replica (KIP-903).
-    let registered = node.image.load().broker(replica).map(|broker| broker.epoch);
-    if limits.broker_epoch.zip(registered).is_some_and(|(claimed, registered)| claimed < registered)
-    {
+    // replica (KIP-903). Fencing ends an epoch too, so that the replica stays within its log bound.
+    let min_epoch =
+        node.image.load().broker(replica).map(|it| it.epoch.saturating_add(it.fenced.into()));
+    if limits.broker_epoch.zip(min_epoch).is_some_and(|(claimed, min_epoch)| claimed < min_epoch) {
         return reject(request, ResponseError::StaleBrokerEpoch);
     }
     let sessions = &node.fetch_sessions.followers;

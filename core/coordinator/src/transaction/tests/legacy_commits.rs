@@ -149,6 +149,21 @@ fn the_markers_of_an_inherited_transaction_carry_the_time_of_its_decision() {
     assert_eq!(h.write_markers().legacy_decision_ms, Some(decision.updated_ms));
 }
 
+#[test]
+fn an_inherited_open_transaction_can_commit_although_its_id_is_retired() {
+    let mut h = Harness::with(TransactionSettings {
+        has_legacy_loss: true,
+        min_producer_id: ProducerId(8),
+        ..settings()
+    });
+    let producer = Producer::new(7, 0);
+    let ongoing = Transaction { partitions: partitions(&[0]).into(), ..stored(producer, Ongoing) };
+    h.seed(&[legacy_record(ongoing)]);
+    h.fail_over();
+    assert_eq!(h.producer(end(producer, true, V1)), producer);
+    assert!(h.write_markers().commit);
+}
+
 /// The record of `transaction` without the tagged fields of this version.
 fn legacy_record(transaction: Transaction) -> crate::runtime::EncodedRecord {
     let mut record = TransactionRecord::new(ID.into(), Some(transaction)).encode().unwrap();

@@ -52,6 +52,31 @@ fn version_1_ends_its_transaction_after_a_loss_but_starts_no_other() {
 }
 
 #[test]
+fn a_rotated_id_goes_on_in_its_epoch_but_gets_no_other() {
+    let (mut before, old) = Harness::ongoing(V1);
+    before.producer(end(old, false, V1));
+    before.write_markers();
+    let min_unrotated_producer_id = ProducerId(500);
+    let mut h = Harness::with(TransactionSettings { min_unrotated_producer_id, ..settings() });
+    h.last_id = 500;
+    h.seed(&before.records());
+    h.fail_over();
+    assert_eq!(h.ask(add(old, &[0], AddMode::Add(V1))), ADDED);
+    assert_eq!(h.producer(end(old, true, V1)), old);
+    h.write_markers();
+    assert!(h.producer(init(ID, Some(old))).id >= min_unrotated_producer_id);
+}
+
+#[test]
+fn a_producer_that_keeps_using_its_retired_id_is_fenced() {
+    let (before, old) = Harness::ongoing(V1);
+    let mut h = after_loss(&before);
+    for error in [E::UnknownProducerId; 3].into_iter().chain([E::ProducerFenced; 300]) {
+        h.rejects(add(old, &[1], AddMode::Add(V1)), error);
+    }
+}
+
+#[test]
 fn an_epoch_with_an_abort_commits_nothing_after_a_loss() {
     let (mut before, old) = Harness::ongoing(V1);
     before.producer(end(old, false, V1));

@@ -31,6 +31,7 @@ fn settings() -> TransactionSettings {
         expiration_check_interval_ms: 1_000,
         id_memory_bytes: 1 << 30,
         max_batch_bytes: 1 << 20,
+        min_unrotated_producer_id: ProducerId(0),
         min_producer_id: ProducerId(0),
     }
 }

@@ -45,6 +45,7 @@ fn with_isr(topics: &[&[Uuid]], replicas: i32, in_sync: i32) -> MetadataScan {
                 isr: (1..=in_sync).map(BrokerId).collect(),
                 elr: Vec::new(),
                 isr_exits: Vec::new(),
+                log_bounds: Vec::new(),
                 recovery: None,
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
