@@ -13,9 +13,11 @@
 //! | `panics` | the assertions and state validators of brokers and clients |
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `admin` | the responses to the operator's requests |
+//! | `availability` | that an incident without a loss needs no operator and no new producer |
 //! | `wire` | the requests and responses on a connection |
 
 pub(crate) mod admin;
+pub(crate) mod availability;
 pub(crate) mod compaction;
 pub(crate) mod history;
 pub(crate) mod jobs;
