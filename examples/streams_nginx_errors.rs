@@ -70,7 +70,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let log = client.topic::<String, String>("access-log").create(4).await?;
 
     let app = Topology::new("nginx-errors").endpoint(&listen);
-    // Sites share partitions, and so stream time: the grace period lets one upload a day late.
+    // Sites share partitions, and so event time: the grace period lets one upload a day late.
     let per_minute = app
         .stream(&log)
         .flat_map_values(|line| error_time(line))

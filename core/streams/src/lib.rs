@@ -22,6 +22,7 @@ pub mod store;
 pub mod task;
 #[cfg(test)]
 mod tests;
+pub mod time;
 
 /// Converts to milliseconds, capped so that sums of a few durations and a timestamp fit an `i64`.
 #[must_use]

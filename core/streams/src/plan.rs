@@ -9,21 +9,28 @@ use ottla_wire::record::RecordRef;
 use crate::fault::Flow;
 use crate::store::Store;
 use crate::task::Context;
+use crate::time::{Lag, TimeGraph};
 
 /// The name under which an application records its stateful steps.
 const DEFINITIONS: &str = "definitions";
 
 pub(crate) type Reader = Arc<dyn Fn(&mut Context, &RecordRef<'_>) -> Flow + Send + Sync>;
 
+/// Returns the event time of an input record.
+pub(crate) type Extractor = Arc<dyn Fn(&RecordRef<'_>) -> Flow<i64> + Send + Sync>;
+
 /// A step that has work to do when time passes.
 pub(crate) trait Timed: Send + Sync {
-    /// The stream time at which `advance` has work, or an earlier one.
+    /// The watermark at which `advance` has work, or an earlier one.
     fn next_due(&self, store: &Store) -> i64;
 
     /// The same for the wall clock.
     fn next_due_by_clock(&self, _: &Store) -> i64 {
         i64::MAX
     }
+
+    /// How far its results may be behind its watermark.
+    fn lag(&self) -> Lag;
 
     /// Does a bounded part of the due work.
     fn advance(&self, cx: &mut Context) -> Flow;
@@ -49,6 +56,7 @@ pub struct Source {
     pub repartition: Option<String>,
     pub(crate) node: usize,
     pub(crate) is_table: bool,
+    pub(crate) extractor: Option<Extractor>,
     pub(crate) readers: Vec<Reader>,
 }
 
@@ -94,6 +102,10 @@ pub struct Plan {
     pub subtopologies: Vec<Subtopology>,
     /// The steps whose state may be deleted.
     pub retired: BTreeSet<String>,
+    /// How event time flows.
+    pub time: TimeGraph,
+    /// The sink for the late records of all steps.
+    pub(crate) late_sink: Option<usize>,
     pub(crate) nodes: Vec<Node>,
     /// The concurrency of each async step.
     pub(crate) async_steps: Vec<usize>,
@@ -115,6 +127,14 @@ impl Plan {
     #[must_use]
     pub fn definitions_topic(&self) -> String {
         self.changelog(DEFINITIONS)
+    }
+
+    /// Returns the index of an output topic, which it adds if it is new.
+    pub(crate) fn sink(&mut self, topic: &str) -> usize {
+        self.sinks.iter().position(|it| it == topic).unwrap_or_else(|| {
+            self.sinks.push(topic.to_owned());
+            self.sinks.len() - 1
+        })
     }
 
     /// The input topics of a sub-topology.
@@ -154,6 +174,11 @@ impl Plan {
         }
         if self.sources.is_empty() {
             return Err("the topology reads no stream and no table".to_owned());
+        }
+        if let Some(topic) = self.late_sink.map(|sink| &self.sinks[sink])
+            && self.sources.iter().any(|source| source.topic == *topic)
+        {
+            return Err(format!("late records cannot go to the input {topic}"));
         }
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let stores = self.stores.iter().map(|store| &store.name);

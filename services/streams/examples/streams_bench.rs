@@ -31,14 +31,17 @@ fn random_key(number: u64, keys: u64) -> String {
 
 async fn run(client: &Client, workload: &str, directory: &str, mib: usize) -> Result<(), BoxError> {
     let app = Topology::new("bench").state_dir(directory).memory_budget(mib << 20);
-    let input = app.stream::<String, String>("input");
+    let mut input = app.stream::<String, String>("input");
+    if workload == "rekeyed-window" {
+        input = input.select_key(|_, line| line[..8].to_owned());
+    }
     match workload {
         "word-count" => input
             .flat_map_values(|line| line.split(' ').map(String::from).collect::<Vec<_>>())
             .group_by(|_, word| word.clone())
             .count("counts")
             .to("output"),
-        "window" => input
+        "window" | "rekeyed-window" => input
             .windowed_by(Windows::tumbling(Duration::from_secs(10), Duration::from_secs(1)))
             .aggregate("sums", 0, |sum, value| sum + value.len() as i64)
             .to_stream()
@@ -98,7 +101,7 @@ async fn feed(
     // Each input record adds this much to the sum of all results.
     let weight = match workload {
         "word-count" => WORDS_PER_LINE,
-        "window" => WORDS_PER_LINE * 9 - 1,
+        "window" | "rekeyed-window" => WORDS_PER_LINE * 9 - 1,
         _ => 1,
     };
     let (mut latest, mut total) = (HashMap::<Vec<u8>, i64>::default(), 0);

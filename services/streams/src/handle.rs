@@ -18,7 +18,7 @@ use crate::task::Unit;
 use crate::topology::Config;
 use crate::{
     Owner, Queryable, StreamsError, TableView, TaskStatus, WindowView, WindowedTable, placement,
-    worker,
+    snapshot, worker,
 };
 
 /// A running worker that has not finished a round for this long is stuck.
@@ -45,8 +45,14 @@ impl Streams {
         let setup = Arc::new(Setup::run(client, &plan, &config).await?);
         placement::check(client, &plan, &setup).await?;
         let workers = (0..config.threads).map(|_| WorkerView::default()).collect();
-        let board =
-            Board { setup, workers, owners: BTreeMap::new(), last_error: None, fatal: None };
+        let board = Board {
+            setup,
+            workers,
+            owners: BTreeMap::new(),
+            last_error: None,
+            fatal: None,
+            is_stop_requested: false,
+        };
         let instance = Arc::new(Instance {
             id: directory.as_ref().map_or_else(|| new_id().to_string(), |it| it.instance.clone()),
             client: client.clone(),
@@ -118,7 +124,7 @@ impl Streams {
     }
 
     /// Waits until the application, on all its instances, has committed the results of all input
-    /// that exists now.
+    /// that exists now. It does not wait for a partition to become idle.
     ///
     /// # Errors
     /// This instance has stopped, or the cluster cannot be reached.
@@ -129,9 +135,25 @@ impl Streams {
         for _ in 0..=topics.iter().filter(|topic| plan.sinks.contains(topic)).count() {
             let partitions = Vec::from_iter(topics.iter().flat_map(|it| setup.partitions(it)));
             self.await_commits(&partitions).await?;
+            self.await_watermarks(&setup).await?;
             topics.retain(|topic| plan.sinks.contains(topic));
         }
         drop(self.instance.committing.write().await);
+        Ok(())
+    }
+
+    /// Waits until the current watermarks have crossed the repartition topics.
+    async fn await_watermarks(&self, setup: &Setup) -> Result<(), StreamsError> {
+        let plan = &self.instance.plan;
+        if !plan.time.needs_snapshots() {
+            return Ok(());
+        }
+        let read = || snapshot::read(&self.instance, setup, BTreeSet::new());
+        let first = read().await?;
+        while !read().await?.has_delivered(plan, &first) {
+            self.instance.check_running()?;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
         Ok(())
     }
 
@@ -157,6 +179,7 @@ impl Streams {
     /// # Errors
     /// As [`stopped`](Self::stopped).
     pub async fn stop(&self) -> Result<(), StreamsError> {
+        self.instance.board.lock().is_stop_requested = true;
         self.workers.iter().for_each(TaskHandle::stop);
         self.stopped().await
     }

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, RwLock};
 use crate::setup::Setup;
 use crate::task::{TaskActor, Unit};
 use crate::topology::Config;
-use crate::{Counters, StreamsError, TaskId};
+use crate::{Counters, StreamsError, TaskId, Watermark};
 
 /// An instance of the application.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +50,8 @@ pub struct TaskStatus {
     pub records: Counters,
     /// The input offsets that it has not committed, once that is known.
     pub lag: Option<i64>,
+    /// Its event time, if it is running and a step here or downstream depends on time.
+    pub watermark: Option<Watermark>,
     /// The changelog offsets that it has read.
     pub restored: i64,
     /// The changelog offsets that it has yet to read, once that is known.
@@ -74,6 +76,8 @@ pub(crate) struct Board {
     pub(crate) last_error: Option<StreamsError>,
     /// The error that stops all workers.
     pub(crate) fatal: Option<StreamsError>,
+    /// Whether the program has called `stop`.
+    pub(crate) is_stop_requested: bool,
 }
 
 pub(crate) struct Instance {
@@ -102,6 +106,21 @@ impl Instance {
         let application = &self.plan.application;
         tracing::error!(application, %error, "stream processing has stopped");
         self.board.lock().fatal.get_or_insert(error);
+    }
+
+    /// Says why the instance has stopped, unless `fail` has.
+    pub(crate) fn log_stop(&self) {
+        let application = &self.plan.application;
+        let board = self.board.lock();
+        if board.fatal.is_some() {
+            return;
+        }
+        if board.is_stop_requested {
+            tracing::info!(application, "stream processing has stopped as requested");
+        } else {
+            let reason = "its last handle was dropped, or its client was closed";
+            tracing::warn!(application, reason, "stream processing has stopped");
+        }
     }
 
     pub(crate) fn check_running(&self) -> Result<(), StreamsError> {

@@ -16,6 +16,8 @@ use crate::{
 /// The smallest memory budget per thread.
 const MIN_BUDGET: usize = 1 << 20;
 
+const MAX_TEST_PARTITIONS: i32 = 1_000;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) state_dir: Option<PathBuf>,
@@ -36,6 +38,8 @@ pub(crate) struct Config {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     pub(crate) stores: usize,
+    /// The part of `stores` for records that are ahead of the watermark.
+    pub(crate) lead: usize,
     pub(crate) block_cache: usize,
     pub(crate) uncommitted: usize,
     pub(crate) fetched: usize,
@@ -46,7 +50,7 @@ impl Config {
         let total = self.memory_budget / self.threads;
         let stores = if self.state_dir.is_some() { total / 4 } else { total / 4 * 3 };
         let (uncommitted, fetched) = ((total / 32).min(4 << 20), (total / 32).min(2 << 20));
-        Budget { stores, block_cache: total / 8, uncommitted, fetched }
+        Budget { stores, lead: total / 4, block_cache: total / 8, uncommitted, fetched }
     }
 
     /// The settings of tasks, still without the limits of their topics.
@@ -183,8 +187,16 @@ impl Topology {
         self
     }
 
-    /// Lets a step's stream time follow the wall clock once it has had no record for this long and
-    /// its task has read all input. The last window then closes without a further record.
+    /// Writes the late records of all windows and stream joins to a topic. Each has the key, value
+    /// and timestamp with which it reached its step, and that step in the header `ottla.late.step`.
+    pub fn late_records_to(self, topic: &str) -> Self {
+        self.graph.late_records_to(topic);
+        self
+    }
+
+    /// Sets how long a partition without records holds the watermark back, instead of 10 s. It also
+    /// lets the watermark follow the wall clock once all partitions are idle, so that the last
+    /// window closes without a further record.
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.config.idle_timeout = Some(timeout);
         self
@@ -209,13 +221,35 @@ impl Topology {
         self.graph.describe()
     }
 
-    /// Runs the topology without a broker. The driver's clock starts at the current time.
+    /// Runs the topology without a broker, on one partition. The clock starts at the current time.
     ///
     /// # Errors
     /// The topology is invalid.
     pub fn test_driver(&self) -> Result<TestDriver, StreamsError> {
         let plan = self.graph.finish().map_err(StreamsError::Topology)?;
         Ok(driver::start(plan, &self.config.settings(), ottla_runtime::now().wall_ms))
+    }
+
+    /// Like [`test_driver`](Self::test_driver), but every topic has this many partitions, and the
+    /// seed decides in which order the tasks process, commit and learn of each other.
+    ///
+    /// # Errors
+    /// The topology is invalid, or `partitions` is not from 1 to 1,000.
+    pub fn test_driver_with(&self, partitions: i32, seed: u64) -> Result<TestDriver, StreamsError> {
+        if !(1..=MAX_TEST_PARTITIONS).contains(&partitions) {
+            return Err(StreamsError::Topology(format!(
+                "a test driver has 1 to {MAX_TEST_PARTITIONS} partitions, not {partitions}"
+            )));
+        }
+        let plan = self.graph.finish().map_err(StreamsError::Topology)?;
+        let wall_ms = ottla_runtime::now().wall_ms;
+        Ok(driver::start_partitioned(
+            plan,
+            &self.config.settings(),
+            wall_ms,
+            partitions,
+            Some(seed),
+        ))
     }
 
     /// Checks the topology against the cluster, creates its internal topics, and starts it.

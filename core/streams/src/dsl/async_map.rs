@@ -94,10 +94,13 @@ impl<K: Clone + 'static, V: Clone + 'static> Stream<K, V> {
         self.pipe(self.step.then("map_async"), move |cx, key, value, time, out| {
             let (key, value, out, map) = (key.clone(), value.clone(), out.clone(), map.clone());
             let sleep = cx.settings.sleep;
+            let lineage = cx.lineage;
             let call = Call::new(async move {
                 let attempt = async || map(key.clone(), value.clone()).await;
                 let result = limits.call(sleep, attempt).await;
-                let next: Continuation = Box::new(move |cx| out.emit(cx, &key, &result?, time));
+                let next: Continuation = Box::new(move |cx| {
+                    cx.with_lineage(lineage, |cx| out.emit(cx, &key, &result?, time))
+                });
                 next
             });
             cx.staged_calls.push((index, call));

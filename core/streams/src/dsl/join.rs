@@ -1,6 +1,6 @@
 //! The windowed join of two streams.
 //!
-//! Each side keeps its records in a series, with a queue that expires them by that side's own time.
+//! Each side keeps its records in a series, with a queue that expires them as the watermark passes.
 //! A record that an outer join must report waits in a third queue until it matches or is due.
 
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use crate::plan::Timed;
 use crate::store::keys::{self, Series};
 use crate::store::{Queue, Register, Store, View};
 use crate::task::Context;
+use crate::time::{Lag, Lineage, Target};
 
 const UNMATCHED: Queue = Queue { entries: 2, reader: 2 };
 
@@ -50,8 +51,11 @@ impl JoinWindows {
 }
 
 struct Side {
+    /// Names it in its late records.
+    name: Arc<str>,
     records: Series,
     expiry: Queue,
+    /// Its highest timestamp.
     time: Register,
     /// How much later a record of the other side may be.
     reach: i64,
@@ -59,10 +63,10 @@ struct Side {
 }
 
 impl Side {
-    fn new(index: u8, reach: i64, keeps_unmatched: bool) -> Self {
+    fn new(name: String, index: u8, reach: i64, keeps_unmatched: bool) -> Self {
         let reader = usize::from(index);
         let (expiry, time) = (Queue { entries: index, reader }, Register(2 + reader));
-        Self { records: Series(index), expiry, time, reach, keeps_unmatched }
+        Self { name: name.into(), records: Series(index), expiry, time, reach, keeps_unmatched }
     }
 }
 
@@ -70,6 +74,9 @@ type Joiner<V, T, R> = Box<dyn Fn(Option<&V>, Option<&T>) -> Option<R> + Send + 
 
 struct Join<K, V, T, R> {
     store: usize,
+    gate: usize,
+    /// Whether a side has the records of several partitions.
+    interleaves: bool,
     sides: [Side; 2],
     grace: i64,
     join: Joiner<V, T, R>,
@@ -78,7 +85,13 @@ struct Join<K, V, T, R> {
 
 impl<K: Codec, V: Codec, T: Codec, R> Join<K, V, T, R> {
     fn emit(&self, cx: &mut Context, key: &K, result: Option<R>, time: i64) -> Flow {
-        result.map_or(Ok(()), |result| self.out.emit(cx, key, &result, time))
+        let Some(result) = result else { return Ok(()) };
+        cx.with_lineage(Lineage::result_of(self.gate), |cx| self.out.emit(cx, key, &result, time))
+    }
+
+    /// For how much event time a record is kept.
+    fn retention(&self) -> i64 {
+        (self.sides[0].reach + self.sides[1].reach + self.grace).max(1)
     }
 
     fn on_record<Other: Codec>(
@@ -98,23 +111,31 @@ impl<K: Codec, V: Codec, T: Codec, R> Join<K, V, T, R> {
                 cx.drop_null_key()
             };
         };
-        let now = cx.observe(self.store, time)?;
-        let retention = (own.reach + other.reach + self.grace).max(1);
+        let partition_time = cx.observe(self.gate, time)?;
+        let retention = self.retention();
         let store = &mut cx.stores[self.store];
-        // A timestamp beyond `now` is in the future, and must not expire anything.
-        let own_time = store.register(own.time).max(if time <= now { time } else { -1 });
+        let watermark = store.register(Register::TIME);
+        // A timestamp beyond the partition time is in the future, and must not expire anything.
+        let own_time = store.register(own.time).max(time.min(partition_time));
         store.set_register(own.time, own_time);
-        own.expiry.expire(store, own_time - retention)?;
+        own.expiry.expire(store, own_time.min(watermark) - retention - 1)?;
         if value.is_null() {
             return Ok(());
         }
-        let oldest = (time - other.reach).max(store.register(other.time) - retention + 1);
+        let mut oldest = time - other.reach;
+        if time + (own.reach + self.grace).max(1) <= partition_time.max(watermark) {
+            // As in Kafka Streams, a late record still joins what the other side has not expired.
+            let other_time = if self.interleaves { i64::MAX } else { store.register(other.time) };
+            oldest = oldest.max(other_time.min(partition_time) - retention + 1);
+            cx.on_late(&own.name, key, value, time)?;
+        }
+        let store = &mut cx.stores[self.store];
         let [from, to] = other.records.bounds(&bytes, oldest, time + own.reach);
         let matches = store.scan(View::Current, &from, &to, usize::MAX)?;
 
         let entry = own.records.key(&bytes, time, store.next_sequence());
         Stamped::write(&mut cx.value, time, value)?;
-        if time > own_time - retention {
+        if time > partition_time - retention {
             store.put(&entry, &cx.value)?;
             own.expiry.push(store, time, &entry, &[])?;
         }
@@ -135,6 +156,11 @@ impl<K: Codec, V: Codec, T: Codec, R> Join<K, V, T, R> {
 impl<K: Codec, V: Codec, T: Codec, R> Timed for Join<K, V, T, R> {
     fn next_due(&self, store: &Store) -> i64 {
         UNMATCHED.next(store).saturating_add(self.grace + 1)
+    }
+
+    fn lag(&self) -> Lag {
+        let waits = self.sides.iter().filter(|side| side.keeps_unmatched).map(|side| side.reach);
+        Lag { behind: waits.max().unwrap_or(0) + self.grace, multiple: 1, span: self.retention() }
     }
 
     fn advance(&self, cx: &mut Context) -> Flow {
@@ -208,13 +234,24 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         let right = other.partitioned(&format!("{name}-right"));
         let definition = format!("stream {} before={before}ms after={after}ms", kind.name());
         let stored = format!("{definition}, other={}", format_of::<T>());
-        let step = left.step.join(&right.step, &format!("{name}: {definition}"));
-        let (store, joined) = (step.store::<K, V>(name, &stored), Stream::new(step, false));
+        let mut step = left.step.join(&right.step, &format!("{name}: {definition}"));
+        let store = step.store::<K, V>(name, &stored);
+        let gate = step.add_gate(Target::Store(store));
+        let interleaves = left.step.interleaves() || right.step.interleaves();
+        let joined = Stream::new(step, false);
         let sides = [
-            Side::new(0, after, kind != JoinKind::Inner),
-            Side::new(1, before, kind == JoinKind::Outer),
+            Side::new(format!("{name}-left"), 0, after, kind != JoinKind::Inner),
+            Side::new(format!("{name}-right"), 1, before, kind == JoinKind::Outer),
         ];
-        let shared = Arc::new(Join { store, sides, grace, join, out: joined.port.clone() });
+        let shared = Arc::new(Join {
+            store,
+            gate,
+            interleaves,
+            sides,
+            grace,
+            join,
+            out: joined.port.clone(),
+        });
         joined.step.set_timed(store, shared.clone());
         let join = shared.clone();
         left.attach(move |cx, key, value, time| {

@@ -29,6 +29,7 @@ use crate::encoding::{format_of, input_key, input_value};
 use crate::fault::Flow;
 use crate::plan::{Description, Node, Plan, Source, StoreSpec, Timed};
 use crate::task::Context;
+use crate::time::{Route, Target, TimeGraph};
 
 /// A plan under construction, shared by the handles of its steps.
 #[derive(Clone)]
@@ -43,7 +44,8 @@ impl Graph {
 
     /// Reads a topic as a stream.
     pub fn stream<K: Codec, V: Codec>(&self, topic: &str) -> Stream<K, V> {
-        let stream = Stream::new(self.source(topic), false);
+        let mut stream = Stream::new(self.source(topic), false);
+        stream.decode = Some(|record| Ok((input_key(record.key)?, input_value(record.value)?)));
         let out = stream.port.clone();
         stream.step.read(false, move |cx, record| {
             out.emit(cx, &input_key(record.key)?, &input_value(record.value)?, record.timestamp)
@@ -70,6 +72,12 @@ impl Graph {
         self.edit().retired.insert(name.to_owned());
     }
 
+    /// Writes the late records of all steps to a topic.
+    pub fn late_records_to(&self, topic: &str) {
+        let mut plan = self.edit();
+        plan.late_sink = Some(plan.sink(topic));
+    }
+
     /// Describes the steps so far.
     #[must_use]
     pub fn describe(&self) -> Description {
@@ -81,7 +89,8 @@ impl Graph {
         let mut plan = self.0.lock();
         plan.is_finished = true;
         plan.divide();
-        plan.check().map(|()| Arc::new(plan.clone()))
+        plan.check()?;
+        Ok(Arc::new(Plan { time: TimeGraph::of(&plan), ..plan.clone() }))
     }
 
     fn edit(&self) -> MutexGuard<'_, Plan> {
@@ -93,20 +102,25 @@ impl Graph {
     fn step(&self, label: &str, parents: Vec<usize>) -> Step {
         let mut plan = self.edit();
         plan.nodes.push(Node { label: label.to_owned(), parents, remote: None, is_join: false });
-        Step { graph: self.clone(), node: plan.nodes.len() - 1 }
+        Step { graph: self.clone(), node: plan.nodes.len() - 1, routes: Vec::new() }
     }
 
     fn source(&self, topic: &str) -> Step {
-        if let Some(known) = self.edit().sources.iter().find(|it| it.topic == topic) {
-            return Step { graph: self.clone(), node: known.node };
+        let plan = self.edit();
+        let known = plan.sources.iter().position(|it| it.topic == topic);
+        let routes = vec![Route::from_source(known.unwrap_or(plan.sources.len()))];
+        if let Some(known) = known {
+            return Step { graph: self.clone(), node: plan.sources[known].node, routes };
         }
-        let step = self.step(&format!("from {topic}"), Vec::new());
+        drop(plan);
+        let step = Step { routes, ..self.step(&format!("from {topic}"), Vec::new()) };
         let (topic, node, readers) = (topic.to_owned(), step.node, Vec::new());
         self.edit().sources.push(Source {
             topic,
             node,
             repartition: None,
             is_table: false,
+            extractor: None,
             readers,
         });
         step
@@ -118,17 +132,39 @@ impl Graph {
 struct Step {
     graph: Graph,
     node: usize,
+    /// Where its results may have come from.
+    routes: Vec<Route>,
 }
 
 impl Step {
     fn then(&self, label: &str) -> Self {
-        self.graph.step(label, vec![self.node])
+        Self { routes: self.routes.clone(), ..self.graph.step(label, vec![self.node]) }
+    }
+
+    /// Gives this step an input gate, and returns its index. Its results then come from there.
+    fn add_gate(&mut self, target: Target) -> usize {
+        let gate = self.graph.edit().time.add_gate(target, std::mem::take(&mut self.routes));
+        self.routes.push(Route::from_step(gate));
+        gate
+    }
+
+    /// This step, for results to which the watermark of its input does not apply.
+    fn with_own_time(&self) -> Self {
+        Self { routes: self.routes.iter().map(|it| it.with_own_time()).collect(), ..self.clone() }
+    }
+
+    fn interleaves(&self) -> bool {
+        let plan = self.graph.edit();
+        plan.time.interleaves(&plan, &self.routes)
     }
 
     /// Puts `other` into the same task, as an input of this step.
-    fn and(self, other: &Self) -> Self {
+    fn and(mut self, other: &Self) -> Self {
         self.check_same_topology(other);
         self.graph.edit().nodes[self.node].parents.push(other.node);
+        self.routes.extend(&other.routes);
+        self.routes.sort_unstable();
+        self.routes.dedup();
         self
     }
 
@@ -176,10 +212,7 @@ impl Step {
     /// Adds a step that writes a topic, and returns it with the index of the sink.
     fn sink(&self, topic: &str) -> (Self, usize) {
         let step = self.then(&format!("to {topic}"));
-        let sinks = &mut self.graph.edit().sinks;
-        let sink = sinks.iter().position(|it| it == topic).unwrap_or(sinks.len());
-        sinks.extend((sink == sinks.len()).then(|| topic.to_owned()));
-        (step, sink)
+        (step, self.graph.edit().sink(topic))
     }
 
     /// Gives this step a store, and returns its index.

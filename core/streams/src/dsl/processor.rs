@@ -14,9 +14,11 @@ use crate::plan::Timed;
 use crate::query::{self, Queryable};
 use crate::store::{Queue, Register, Store, View};
 use crate::task::Context;
+use crate::time::{Lag, Lineage, Route, Target};
 
 const EVENT_TIMERS: Queue = Queue { entries: 0, reader: 0 };
 const CLOCK_TIMERS: Queue = Queue { entries: 1, reader: 1 };
+const STREAM_TIME: Register = Register(2);
 
 /// A custom step. It keeps its state in stores, so that the state is committed and restored.
 pub trait Processor<K, V>: Send + Sync + 'static {
@@ -53,7 +55,7 @@ pub trait Processor<K, V>: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Timer {
-    /// When the processor's stream time has reached this.
+    /// When the processor's watermark has reached this.
     EventTime(i64),
     /// When the wall clock has reached this, give or take 100 ms.
     WallClock(i64),
@@ -134,6 +136,12 @@ impl<K: Codec, O> ProcessorContext<'_, K, O> {
     /// The highest timestamp that the processor has accepted in this task.
     #[must_use]
     pub fn stream_time(&self) -> i64 {
+        self.cx.stores[self.wiring.timers].register(STREAM_TIME).max(self.watermark())
+    }
+
+    /// The event time that all partitions before the processor have reached; -1 at first.
+    #[must_use]
+    pub fn watermark(&self) -> i64 {
         self.cx.stores[self.wiring.timers].register(Register::TIME)
     }
 
@@ -262,6 +270,10 @@ impl<K: Codec, V, P: Processor<K, V>> Timed for Hosted<K, V, P> {
         CLOCK_TIMERS.next(store)
     }
 
+    fn lag(&self) -> Lag {
+        Lag::NONE
+    }
+
     fn advance(&self, cx: &mut Context) -> Flow {
         let timers = self.wiring.timers;
         let now = cx.stores[timers].register(Register::TIME);
@@ -303,19 +315,26 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         processor: P,
     ) -> Stream<K, P::Output> {
         let input = self.partitioned(name);
-        let step = input.step.then(&format!("process {name}"));
+        let mut step = input.step.then(&format!("process {name}"));
         for StoreId(store) in stores {
             let mut plan = step.graph.edit();
             let node = plan.stores[*store].node;
             plan.nodes[step.node].parents.push(node);
         }
-        let (timers, output) = (step.store::<K, ()>(name, "processor"), Stream::new(step, false));
+        let timers = step.store::<K, ()>(name, "processor");
+        let gate = step.add_gate(Target::Store(timers));
+        let output = Stream::new(step, false);
         let wiring = Wiring { timers, stores: stores.to_vec(), out: output.port.clone() };
         let hosted = Arc::new(Hosted::<K, V, P> { processor, wiring });
         output.step.set_timed(timers, hosted.clone());
         input.attach(move |cx, key, value, time| {
-            cx.observe(timers, time)?;
-            hosted.wiring.call(cx, key, time, |it| hosted.processor.process(it, key, value))
+            let partition_time = cx.observe(gate, time)?;
+            if time > cx.stores[timers].register(STREAM_TIME) && !cx.is_in_future(time) {
+                cx.stores[timers].set_register(STREAM_TIME, time);
+            }
+            cx.with_lineage(Lineage { route: Route::from_step(gate), partition_time }, |cx| {
+                hosted.wiring.call(cx, key, time, |it| hosted.processor.process(it, key, value))
+            })
         });
         output
     }

@@ -1,11 +1,18 @@
 //! Streams: their stateless steps, their sinks, and repartitioning.
 
+use std::sync::Arc;
+
 use ottla_codec::{Codec, TypedTopic};
+use ottla_wire::record::RecordRef;
 
 use super::port::StreamPort;
 use super::{Step, Table};
 use crate::fault::Flow;
-use crate::task::Context;
+use crate::plan::Extractor;
+use crate::task::{AddedHeader, Context};
+use crate::time::{TableLookup, Target};
+
+type Decoder<K, V> = fn(&RecordRef<'_>) -> Flow<(K, V)>;
 
 /// A sequence of records (Kafka Streams' `KStream`). Any number of steps may follow it.
 ///
@@ -15,17 +22,19 @@ pub struct Stream<K, V> {
     pub(super) port: StreamPort<K, V>,
     /// Whether a record may be in another partition than its key.
     pub(super) is_rekeyed: bool,
+    /// Set if these are the records of a topic, before any step.
+    pub(super) decode: Option<Decoder<K, V>>,
 }
 
 impl<K, V> Clone for Stream<K, V> {
     fn clone(&self) -> Self {
-        Self { step: self.step.clone(), port: self.port.clone(), is_rekeyed: self.is_rekeyed }
+        Self { step: self.step.clone(), port: self.port.clone(), ..*self }
     }
 }
 
 impl<K: 'static, V: 'static> Stream<K, V> {
     pub(super) fn new(step: Step, is_rekeyed: bool) -> Self {
-        Self { step, port: StreamPort::default(), is_rekeyed }
+        Self { step, port: StreamPort::default(), is_rekeyed, decode: None }
     }
 
     pub(super) fn attach(
@@ -61,13 +70,21 @@ impl<K: 'static, V: 'static> Stream<K, V> {
         })
     }
 
-    /// Replaces each value.
+    /// Replaces each value. [`map_values_with_key`](Self::map_values_with_key) also shows the key.
     pub fn map_values<V2: 'static>(
         &self,
         map: impl Fn(&V) -> V2 + Send + Sync + 'static,
     ) -> Stream<K, V2> {
+        self.map_values_with_key(move |_, value| map(value))
+    }
+
+    /// Replaces each value, given its key. Unlike [`map`](Self::map), it causes no repartitioning.
+    pub fn map_values_with_key<V2: 'static>(
+        &self,
+        map: impl Fn(&K, &V) -> V2 + Send + Sync + 'static,
+    ) -> Stream<K, V2> {
         self.pipe(self.step.then("map_values"), move |cx, key, value, time, out| {
-            out.emit(cx, key, &map(value), time)
+            out.emit(cx, key, &map(key, value), time)
         })
     }
 
@@ -76,12 +93,21 @@ impl<K: 'static, V: 'static> Stream<K, V> {
         &self,
         map: impl Fn(&V) -> I + Send + Sync + 'static,
     ) -> Stream<K, I::Item> {
+        self.flat_map_values_with_key(move |_, value| map(value))
+    }
+
+    /// Like [`flat_map_values`](Self::flat_map_values), and also shows the key.
+    pub fn flat_map_values_with_key<I: IntoIterator<Item: 'static>>(
+        &self,
+        map: impl Fn(&K, &V) -> I + Send + Sync + 'static,
+    ) -> Stream<K, I::Item> {
         self.pipe(self.step.then("flat_map_values"), move |cx, key, value, time, out| {
-            map(value).into_iter().try_for_each(|value| out.emit(cx, key, &value, time))
+            map(key, value).into_iter().try_for_each(|value| out.emit(cx, key, &value, time))
         })
     }
 
-    /// Replaces each key and value. The next stateful step repartitions the stream.
+    /// Replaces each key and value. The next stateful step repartitions the stream, so prefer
+    /// [`map_values_with_key`](Self::map_values_with_key) if the key stays.
     pub fn map<K2: 'static, V2: 'static>(
         &self,
         map: impl Fn(&K, &V) -> (K2, V2) + Send + Sync + 'static,
@@ -118,9 +144,21 @@ impl<K: 'static, V: 'static> Stream<K, V> {
     }
 
     /// Takes the event time from the record's contents, in milliseconds since the Unix epoch.
+    ///
+    /// Call it before any repartitioning, which mixes the times of partitions. Directly on the
+    /// stream of a topic it also orders the inputs of a task, and may run twice for a record.
     pub fn with_timestamps(&self, time: impl Fn(&K, &V) -> i64 + Send + Sync + 'static) -> Self {
-        self.pipe(self.step.then("with_timestamps"), move |cx, key, value, _, out| {
-            out.emit(cx, key, value, time(key, value))
+        let time = Arc::new(time);
+        if let Some(decode) = self.decode {
+            let time = time.clone();
+            let extractor: Extractor =
+                Arc::new(move |record| decode(record).map(|(key, value)| time(&key, &value)));
+            self.step.edit_source(|source| _ = source.extractor.get_or_insert(extractor));
+        }
+        let step = self.step.then("with_timestamps").with_own_time();
+        self.pipe(step, move |cx, key, value, _, out| {
+            let lineage = cx.lineage.with_own_time();
+            cx.with_lineage(lineage, |cx| out.emit(cx, key, value, time(key, value)))
         })
     }
 
@@ -163,11 +201,7 @@ impl<K: Codec, V: Codec> Stream<K, V> {
 
     pub(super) fn write(&self, topic: &str) {
         let (_, sink) = self.step.sink(topic);
-        self.attach(move |cx, key, value, time| {
-            // Brokers refuse timestamps far in the future, which would stop the application.
-            let time = if time < 0 || cx.is_in_future(time) { cx.wall_ms } else { time };
-            cx.output.stage(sink, key, value, time)
-        });
+        self.attach(move |cx, key, value, time| cx.send(sink, key, value, time, None));
     }
 
     /// Sends the records through the topic `{application}-{name}-repartition`, which places them by
@@ -178,8 +212,15 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         if graph.edit().sinks.contains(&topic) {
             self.step.refuse_duplicate(name);
         }
-        let (writer, sink) = self.step.sink(&topic);
-        self.attach(move |cx, key, value, time| cx.output.stage(sink, key, value, time.max(-1)));
+        let (mut writer, sink) = self.step.sink(&topic);
+        let gate = writer.add_gate(Target::Sink(sink));
+        self.attach(move |cx, key, value, time| {
+            let time = time.max(-1);
+            let partition_time = cx.pass_gate(gate, time);
+            let header = (partition_time > time)
+                .then(|| AddedHeader::PartitionTime(partition_time.to_be_bytes()));
+            cx.output.stage(sink, key, value, time, header)
+        });
         let next = graph.stream(&topic);
         next.step.after(&writer);
         next.step.edit_source(|source| source.repartition = Some(name.to_owned()));
@@ -230,7 +271,11 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         join: impl Fn(&V, Option<&T>) -> Option<R> + Send + Sync + 'static,
     ) -> Stream<K, R> {
         let (input, get) = (self.partitioned(name), table.get.clone());
-        let step = input.step.join(&table.step, &format!("join {name}"));
+        let mut step = input.step.join(&table.step, &format!("join {name}"));
+        // Only the stream causes results, so a quiet table holds no watermark back.
+        step.routes.clone_from(&input.step.routes);
+        let lookup = TableLookup { stream: input.step.node, table: table.step.node };
+        step.graph.edit().time.lookups.push(lookup);
         input.pipe(step, move |cx, key, value, time, out| {
             match join(value, get(cx, key)?.0.as_ref()) {
                 Some(result) => out.emit(cx, key, &result, time),

@@ -127,6 +127,14 @@ impl<K: Codec, V: 'static> Table<K, V> {
         self.view("map_values", move |_, value| Some(map(value)))
     }
 
+    /// Like [`map_values`](Self::map_values), and also shows the key.
+    pub fn map_values_with_key<V2: 'static>(
+        &self,
+        map: impl Fn(&K, &V) -> V2 + Send + Sync + 'static,
+    ) -> Table<K, V2> {
+        self.view("map_values", move |key, value| Some(map(key, value)))
+    }
+
     /// A table without a store, whose rows are computed from this one's.
     fn view<V2: 'static>(
         &self,

@@ -61,7 +61,7 @@ pub(crate) enum View {
 pub(crate) struct Register(pub(crate) usize);
 
 impl Register {
-    /// The step's stream time: the highest timestamp that it has accepted.
+    /// The step's watermark. It never falls.
     pub(crate) const TIME: Self = Self(0);
     /// Counts records, to keep those with equal keys and timestamps apart and in order.
     pub(crate) const SEQUENCE: Self = Self(1);

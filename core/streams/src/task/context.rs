@@ -9,20 +9,14 @@ use ottla_codec::Codec;
 use ottla_wire::record::{Header, RecordRef};
 
 use super::calls::Call;
-use super::output::Output;
+use super::output::{AddedHeader, Output};
 use super::{Counters, Settings};
 use crate::assignment::TaskId;
 use crate::encoding::{Stamped, append};
 use crate::fault::{FailedRecord, Fault, Flow, guarded};
 use crate::plan::Plan;
-use crate::store::{ByteView, Register, Store, keys};
-
-/// When a step last had a record: the wall clock, and its stream time then.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Activity {
-    pub(super) wall_ms: i64,
-    pub(super) time: i64,
-}
+use crate::store::{ByteView, Store, keys};
+use crate::time::{Lineage, NO_TIME, Watermarks};
 
 pub(crate) struct Context {
     pub(crate) id: TaskId,
@@ -38,7 +32,8 @@ pub(crate) struct Context {
     /// How many of `staged_calls` precede the last savepoint.
     pub(super) accepted_calls: usize,
     pub(super) failures: Vec<FailedRecord>,
-    pub(super) activity: Vec<Activity>,
+    pub(super) watermarks: Watermarks,
+    pub(crate) lineage: Lineage,
     pub(crate) counters: Counters,
     pub(crate) wall_ms: i64,
     /// A buffer for a store key. Any successor may overwrite it.
@@ -113,27 +108,68 @@ impl Context {
         timestamp > self.horizon()
     }
 
-    /// Advances a step's stream time for a record, and returns it. A timestamp in the future does
-    /// not advance it, because all correct records after it would be late.
+    /// Passes the current record through a gate, and returns its partition time. A timestamp in the
+    /// future does not advance that, because all correct records after it would be late.
     #[inline]
-    pub(crate) fn observe(&mut self, store: usize, timestamp: i64) -> Flow<i64> {
+    pub(crate) fn pass_gate(&mut self, gate: usize, timestamp: i64) -> i64 {
+        let trusted = if self.is_in_future(timestamp) { NO_TIME } else { timestamp };
+        self.watermarks.observe(gate, self.lineage, trusted, self.wall_ms, &mut self.stores)
+    }
+
+    /// Like `pass_gate`, for a step that computes with the timestamp.
+    #[inline]
+    pub(crate) fn observe(&mut self, gate: usize, timestamp: i64) -> Flow<i64> {
         if timestamp < 0 {
             return Err(Fault::record("its timestamp is negative", timestamp));
         }
-        let mut time = self.stores[store].register(Register::TIME);
         if self.is_in_future(timestamp) {
             if timestamp > 8 * crate::MAX_TIME {
                 return Err(Fault::record("its timestamp is out of range", timestamp));
             }
             self.counters.future_timestamps += 1;
-            return Ok(time);
         }
-        if timestamp > time {
-            time = timestamp;
-            self.stores[store].set_register(Register::TIME, time);
-        }
-        self.activity[store] = Activity { wall_ms: self.wall_ms, time };
-        Ok(time)
+        Ok(self.pass_gate(gate, timestamp))
+    }
+
+    /// Gives the results that `work` emits this lineage.
+    #[inline]
+    pub(crate) fn with_lineage<T>(
+        &mut self,
+        lineage: Lineage,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let outer = std::mem::replace(&mut self.lineage, lineage);
+        let result = work(self);
+        self.lineage = outer;
+        result
+    }
+
+    /// Stages a record for an output topic.
+    #[inline]
+    pub(crate) fn send(
+        &mut self,
+        sink: usize,
+        key: &impl Codec,
+        value: &impl Codec,
+        time: i64,
+        header: Option<AddedHeader>,
+    ) -> Flow {
+        // Brokers refuse timestamps far in the future, which would stop the application.
+        let time = if time < 0 || self.is_in_future(time) { self.wall_ms } else { time };
+        self.output.stage(sink, key, value, time, header)
+    }
+
+    /// Counts a late record, and writes it to the topic for those, if there is one.
+    pub(crate) fn on_late(
+        &mut self,
+        step: &Arc<str>,
+        key: &impl Codec,
+        value: &impl Codec,
+        time: i64,
+    ) -> Flow {
+        self.counters.late += 1;
+        let Some(sink) = self.plan.late_sink else { return Ok(()) };
+        self.send(sink, key, value, time, Some(AddedHeader::LateStep(step.clone())))
     }
 
     /// Runs `work` whole or not at all, and applies the error policy. `origin` names the record.
@@ -147,6 +183,7 @@ impl Context {
         for store in &self.own_stores {
             self.stores[*store].savepoint();
         }
+        self.watermarks.savepoint();
         self.accepted_calls = self.staged_calls.len();
         let result = guarded(|| work(self));
         match result.and_then(|()| self.output.accept(&self.settings, self.id.partition, cause)) {
@@ -159,9 +196,8 @@ impl Context {
     fn on_fault(&mut self, fault: Fault, record: FailedRecord) -> Flow {
         for store in &self.own_stores {
             self.stores[*store].undo();
-            let time = &mut self.activity[*store].time;
-            *time = self.stores[*store].register(Register::TIME).min(*time);
         }
+        self.watermarks.undo();
         self.output.discard_staged();
         self.staged_calls.truncate(self.accepted_calls);
         let Fault::Record(error) = fault else { return Err(Box::new(fault)) };
@@ -195,7 +231,8 @@ impl Context {
             ..FailedRecord::default()
         };
         let before = self.staged_calls.len();
-        self.atomically(None, origin, work)?;
+        // A panic would otherwise leave the lineage of a later step to the next result.
+        self.with_lineage(self.lineage, |cx| cx.atomically(None, origin, work))?;
         for (_, call) in &mut self.staged_calls[before..] {
             call.origin = Some(super::calls::Origin::Due(Box::new(origin(&self.plan))));
         }

@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 
 use ottla_wire::base::Offset;
-use ottla_wire::record::RecordCursor;
+use ottla_wire::record::{RecordCursor, RecordRef};
+
+use crate::fault::guarded;
+use crate::plan::Extractor;
 
 /// How many records with future timestamps in a row are looked past.
 const LOOKAHEAD: usize = 16;
 
 /// One input partition.
-#[derive(Debug)]
 pub struct Input {
     /// The index into the plan's sources.
     pub source: usize,
@@ -25,6 +27,19 @@ pub struct Input {
     is_at_end: bool,
     /// Caches `time`.
     time: Option<i64>,
+    pub(super) extractor: Option<Extractor>,
+    /// The metadata of the offset at which it started.
+    pub(crate) metadata: String,
+    /// Whether a watermark or a join in another task depends on its records.
+    pub(super) is_needed: bool,
+    /// Whether it should pause until slower partitions have caught up.
+    pub(crate) is_ahead: bool,
+    /// The used bytes of the current part of its lead.
+    pub(crate) lead_bytes: usize,
+    /// The offset from which its records wait for a repartitioned table.
+    pub(crate) limit: Option<Offset>,
+    /// Whether it has the rows of such a table.
+    pub(crate) is_awaited: bool,
 }
 
 impl Input {
@@ -41,7 +56,31 @@ impl Input {
             end: None,
             is_at_end: false,
             time: None,
+            extractor: None,
+            metadata: String::new(),
+            is_needed: false,
+            is_ahead: false,
+            lead_bytes: 0,
+            limit: None,
+            is_awaited: false,
         }
+    }
+
+    /// Sets the metadata that was committed with the position.
+    #[must_use]
+    pub fn with_metadata(self, metadata: String) -> Self {
+        Self { metadata, ..self }
+    }
+
+    /// Whether it has records that wait for the progress of other partitions.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        !self.is_empty() && (self.is_ahead || self.is_at_limit())
+    }
+
+    fn is_at_limit(&self) -> bool {
+        // The position may be that of a marker before the next record.
+        self.limit.is_some_and(|limit| self.batches[0].peek().is_ok_and(|it| it.offset >= limit))
     }
 
     /// Adds batches, none of them empty, that end before `position`. `lag` offsets follow, if that
@@ -97,11 +136,17 @@ impl Input {
     /// The time by which the next record is ordered. A malformed one sorts first, to be reported.
     #[inline]
     fn time(&mut self, horizon: i64) -> i64 {
-        let time = self.time.unwrap_or_else(|| match self.batches[0].peek() {
-            Ok(it) if it.timestamp > horizon => self.next_time(horizon).unwrap_or(it.timestamp),
-            record => record.map_or(i64::MIN, |it| it.timestamp),
+        let time = self.time.unwrap_or_else(|| {
+            let time = self.batches[0].peek().map_or(i64::MIN, |it| self.event_time(&it));
+            if time > horizon { self.next_time(horizon).unwrap_or(time) } else { time }
         });
         *self.time.insert(time)
+    }
+
+    #[inline]
+    fn event_time(&self, record: &RecordRef<'_>) -> i64 {
+        let Some(extract) = &self.extractor else { return record.timestamp };
+        guarded(|| extract(record)).unwrap_or(i64::MIN)
     }
 
     /// The next timestamp up to `horizon`. Ordered by its own, a record from the future would hold
@@ -110,7 +155,7 @@ impl Input {
     fn next_time(&self, horizon: i64) -> Option<i64> {
         let times = self.batches.iter().cloned().flat_map(|mut batch| {
             std::iter::from_fn(move || {
-                let (time, size) = batch.peek().ok().map(|it| (it.timestamp, it.size))?;
+                let (time, size) = batch.peek().ok().map(|it| (self.event_time(&it), it.size))?;
                 batch.advance(size);
                 Some(time)
             })
@@ -129,12 +174,39 @@ impl Input {
 /// in the future.
 #[inline]
 pub(super) fn choose(inputs: &mut [Input], horizon: i64) -> Option<&mut Input> {
+    oldest(inputs, horizon, |_| true)
+}
+
+/// Like `choose`, in a task whose inputs may have to wait. With `keeps_order`, no input overtakes
+/// one that is ahead, because a table would then be newer than the records that look it up.
+pub(super) fn choose_ready(
+    inputs: &mut [Input],
+    horizon: i64,
+    keeps_order: bool,
+) -> Option<&mut Input> {
+    if !keeps_order {
+        return oldest(inputs, horizon, |input| !input.is_ahead);
+    }
+    // The others may be waiting for just this input, so whatever precedes it must be processed.
+    let has_slow_input = inputs.iter().any(|it| it.is_needed && !it.is_ahead && !it.is_empty());
+    let next = choose(inputs, horizon)?;
+    let must_wait = next.is_at_limit() || next.is_ahead && !has_slow_input;
+    oldest(inputs, horizon, |input| !must_wait || input.is_awaited)
+}
+
+#[inline]
+fn oldest(
+    inputs: &mut [Input],
+    horizon: i64,
+    is_eligible: impl Fn(&Input) -> bool,
+) -> Option<&mut Input> {
     let mut chosen: Option<&mut Input> = None;
     for input in inputs {
         if input.is_starved() {
             return None;
         }
         if !input.is_empty()
+            && is_eligible(input)
             && chosen.as_mut().is_none_or(|it| input.time(horizon) < it.time(horizon))
         {
             chosen = Some(input);

@@ -23,11 +23,12 @@ use std::time::Duration;
 pub(crate) use calls::{Call, Continuation};
 use calls::{Calls, Origin};
 pub(crate) use context::Context;
-use context::{Activity, failed_input};
+use context::failed_input;
 use futures_util::future::LocalBoxFuture;
 pub use input::Input;
 use ottla_wire::base::Offset;
 use ottla_wire::record::{BatchBuilder, RecordCursor};
+pub(crate) use output::AddedHeader;
 use output::{Batches, Output};
 
 use crate::assignment::TaskId;
@@ -35,6 +36,7 @@ use crate::encoding::Stamped;
 use crate::fault::{FailedRecord, Fault, Flow};
 use crate::plan::{Plan, StoreSpec, Timed};
 use crate::store::{Register, Store, keys};
+use crate::time::{Lineage, NO_TIME, Route, Snapshot, TableBarrier, Target, Watermark, Watermarks};
 
 /// What a task must know about a topic that it writes.
 #[derive(Clone, Copy, Debug)]
@@ -61,9 +63,9 @@ pub struct Settings {
     pub sleep: Option<Sleep>,
     /// Whether a failed record is handed out by `prepare` instead of stopping the task.
     pub skips_failures: bool,
-    /// How far ahead of the wall clock a timestamp may be and still advance stream time.
+    /// How far ahead of the wall clock a timestamp may be and still advance event time.
     pub max_clock_skew_ms: i64,
-    /// After how long without a record a step's stream time follows the wall clock.
+    /// After how long without a record a partition is idle, and may follow the wall clock.
     pub idle_timeout_ms: Option<i64>,
 }
 
@@ -75,11 +77,11 @@ pub struct Counters {
     pub processed: u64,
     /// Records for output and repartition topics.
     pub emitted: u64,
-    /// Records whose windows had all closed.
+    /// Records that came too late for all their windows, or for their window of a join.
     pub late: u64,
     /// Records that a stateful step dropped for their null key.
     pub null_keys: u64,
-    /// Records whose timestamp was too far ahead to advance stream time.
+    /// Records whose timestamp was too far ahead to advance event time.
     pub future_timestamps: u64,
     /// Records that the error policy was applied to.
     pub failed: u64,
@@ -105,6 +107,8 @@ pub struct Prepared {
     pub changelogs: Vec<OutputBatch>,
     /// The position in each input.
     pub positions: Vec<Offset>,
+    /// The metadata to commit with each position.
+    pub metadata: Vec<String>,
     /// The records that were skipped.
     pub failures: Vec<FailedRecord>,
 }
@@ -112,13 +116,27 @@ pub struct Prepared {
 /// The global stores of one thread, by the plan's index.
 pub type Globals = Vec<Option<Rc<RefCell<Store>>>>;
 
+struct TimedStep {
+    gate: usize,
+    store: usize,
+    step: Arc<dyn Timed>,
+}
+
 /// One sub-topology on one partition.
 pub struct Task {
     plan: Arc<Plan>,
     cx: Context,
     /// The inputs; empty unless the task is started.
     pub inputs: Vec<Input>,
-    timed: Vec<(usize, Arc<dyn Timed>)>,
+    /// How much state an input may cause ahead of the watermark before it pauses, in bytes.
+    pub max_lead_bytes: usize,
+    timed: Vec<TimedStep>,
+    barrier: Option<TableBarrier>,
+    /// Whether an input may have to wait for other partitions.
+    may_wait: bool,
+    joins_table: bool,
+    /// Whether other tasks wait for its offsets, which it may never have committed.
+    must_commit: bool,
     calls: Calls,
     /// Whether a window, a timer or an async call was consumed without its result.
     is_broken: bool,
@@ -129,7 +147,11 @@ impl Task {
     #[must_use]
     pub fn new(plan: Arc<Plan>, settings: Arc<Settings>, id: TaskId, globals: Globals) -> Self {
         let own_stores = plan.subtopologies[id.subtopology].stores.clone();
-        let timed = own_stores.iter().filter_map(|it| Some((*it, plan.stores[*it].timed.clone()?)));
+        let timed = plan.time.gates.iter().enumerate().filter_map(|(gate, spec)| {
+            let Target::Store(store) = spec.target else { return None };
+            let step = plan.stores[store].timed.clone().filter(|_| own_stores.contains(&store))?;
+            Some(TimedStep { gate, store, step })
+        });
         let timed = timed.collect();
         let stores = settings.changelogs.iter().map(|it| Store::in_memory(it.max_record_bytes));
         let cx = Context {
@@ -143,14 +165,29 @@ impl Task {
             staged_calls: Vec::new(),
             accepted_calls: 0,
             failures: Vec::new(),
-            activity: Vec::new(),
+            watermarks: Watermarks::new(&plan, id.partition, 0, &[], &[]),
+            lineage: Lineage { route: Route::from_source(0), partition_time: NO_TIME },
             counters: Counters::default(),
             wall_ms: 0,
             key: Vec::new(),
             value: Vec::new(),
         };
         let calls = Calls::new(&plan.async_steps);
-        Self { plan, cx, inputs: Vec::new(), timed, calls, is_broken: false }
+        let nodes = &plan.subtopologies[id.subtopology].nodes;
+        let joins_table = plan.time.lookups.iter().any(|it| nodes.contains(&it.stream));
+        Self {
+            plan,
+            cx,
+            inputs: Vec::new(),
+            max_lead_bytes: usize::MAX,
+            timed,
+            barrier: None,
+            may_wait: false,
+            joins_table,
+            must_commit: false,
+            calls,
+            is_broken: false,
+        }
     }
 
     /// The store with this index in the plan.
@@ -159,9 +196,19 @@ impl Task {
     }
 
     /// Starts processing, once the stores are restored.
-    pub fn start(&mut self, wall_ms: i64, inputs: Vec<Input>) {
-        let activity = |store: &Store| Activity { wall_ms, time: store.register(Register::TIME) };
-        self.cx.activity = self.cx.stores.iter().map(activity).collect();
+    pub fn start(&mut self, wall_ms: i64, mut inputs: Vec<Input>) {
+        let Self { plan, cx, .. } = self;
+        cx.watermarks = Watermarks::new(plan, cx.id.partition, wall_ms, &inputs, &cx.stores);
+        for input in &mut inputs {
+            let source = input.source;
+            input.extractor = plan.sources[source].extractor.clone();
+            input.is_needed = cx.watermarks.depends_on(source) || plan.time.is_awaited(source);
+        }
+        self.barrier = plan.time.barriers[cx.id.subtopology].clone();
+        self.barrier.iter().for_each(|barrier| barrier.start(&mut inputs));
+        self.may_wait =
+            inputs.iter().any(|it| it.limit.is_some() || cx.watermarks.is_aligned(it.source));
+        self.must_commit = inputs.iter().any(|input| plan.time.is_awaited(input.source));
         (self.inputs, self.cx.wall_ms) = (inputs, wall_ms);
     }
 
@@ -182,29 +229,41 @@ impl Task {
 
     #[inline]
     fn advance(&mut self) -> Flow<bool> {
-        for (store, step) in &self.timed {
+        for TimedStep { gate, store, step } in &self.timed {
             let store = &self.cx.stores[*store];
             if step.next_due(store) <= store.register(Register::TIME)
                 || step.next_due_by_clock(store) <= self.cx.wall_ms
             {
+                self.cx.lineage = Lineage::result_of(*gate);
                 step.advance(&mut self.cx).inspect_err(|_| self.is_broken = true)?;
                 self.calls.accept(&mut self.cx, || None);
                 return Ok(true);
             }
         }
-        Ok(false)
+        let Context { watermarks, stores, .. } = &mut self.cx;
+        Ok(watermarks.may_advance
+            && self.calls.is_empty()
+            && watermarks.advance(&self.inputs, stores))
     }
 
     #[inline]
     fn process(&mut self) -> Flow<bool> {
-        let Some(input) = input::choose(&mut self.inputs, self.cx.horizon()) else {
-            return Ok(false);
+        let input = if self.may_wait {
+            let ahead = self.inputs.iter_mut().filter(|input| input.is_ahead);
+            ahead.for_each(|input| self.cx.watermarks.align(input));
+            input::choose_ready(&mut self.inputs, self.cx.horizon(), self.joins_table)
+        } else {
+            input::choose(&mut self.inputs, self.cx.horizon())
         };
+        let Some(input) = input else { return Ok(false) };
         let (source, batch) = (&self.plan.sources[input.source], &input.batches[0]);
         let record = batch.peek().map_err(|error| {
             let (topic, partition, offset) = (&source.topic, self.cx.id.partition, input.position);
             Fault::fatal(format_args!("{topic}-{partition} is corrupt at offset {offset}: {error}"))
         })?;
+        let carried = source.repartition.as_ref().and_then(|_| output::partition_time(&record));
+        let route = Route::from_source(input.source);
+        self.cx.lineage = Lineage { route, partition_time: carried.unwrap_or(NO_TIME) };
         self.cx.atomically(
             Some(&record),
             |_| failed_input(&source.topic, &record),
@@ -213,24 +272,32 @@ impl Task {
         let origin = || Some(Origin::Input { source: input.source, record: batch.clone() });
         self.calls.accept(&mut self.cx, origin);
         self.cx.counters.processed += 1;
-        input.advance(record.offset, record.size);
+        let size = record.size;
+        input.advance(record.offset, size);
+        if self.may_wait {
+            self.cx.watermarks.use_lead(input, size, self.max_lead_bytes);
+        }
         Ok(true)
     }
 
-    /// Notes that all input that existed at this time has been processed, and lets the stream time
-    /// of idle steps follow the wall clock.
-    pub fn on_caught_up(&mut self, wall_ms: i64) {
-        let timeout = self.cx.settings.idle_timeout_ms.filter(|_| self.calls.is_empty());
-        let Some(timeout) = timeout else { return };
-        for (index, step) in &self.timed {
-            let (store, last) = (&mut self.cx.stores[*index], self.cx.activity[*index]);
-            let idle_ms = wall_ms - last.wall_ms;
-            let time = (last.time + idle_ms).max(store.register(Register::TIME));
-            // Without due work, moving the time would only cause commits.
-            if last.time >= 0 && idle_ms >= timeout && step.next_due(store) <= time {
-                store.set_register(Register::TIME, time);
-            }
+    /// Takes in the progress of the other tasks.
+    pub fn on_snapshot(&mut self, snapshot: Arc<Snapshot>) {
+        if let Some(barrier) = &mut self.barrier {
+            barrier.on_snapshot(&snapshot, self.cx.id.partition, &mut self.inputs);
         }
+        self.cx.watermarks.on_snapshot(snapshot, self.cx.settings.idle_timeout_ms);
+    }
+
+    /// Its watermark, unless no step here or downstream depends on time.
+    #[must_use]
+    pub fn watermark(&self) -> Option<Watermark> {
+        self.cx.watermarks.status()
+    }
+
+    /// Whether other tasks need it to commit, even if it has processed nothing.
+    #[must_use]
+    pub fn has_unpublished_progress(&self) -> bool {
+        self.must_commit || self.cx.watermarks.has_changed(&self.cx.stores)
     }
 
     /// Whether every record before the positions has had all its effects.
@@ -270,14 +337,18 @@ impl Task {
         }
         prepared.failures = std::mem::take(&mut cx.failures);
         prepared.positions = self.inputs.iter().map(Input::position).collect();
+        let metadata = |input| cx.watermarks.metadata(input, &cx.stores);
+        prepared.metadata = (0..self.inputs.len()).map(metadata).collect();
         let has_moved = self.inputs.iter().any(|input| input.position != input.committed);
         let count = prepared.output.len() + prepared.changelogs.len() + prepared.failures.len();
-        Ok((has_moved || count > 0).then_some(prepared))
+        Ok((has_moved || count > 0 || self.has_unpublished_progress()).then_some(prepared))
     }
 
     /// Notes that what `prepare` handed out is committed.
     pub fn commit(&mut self) {
         self.cx.stores.iter_mut().for_each(Store::commit);
+        self.cx.watermarks.commit(&self.cx.stores);
+        self.must_commit = false;
         self.inputs.iter_mut().for_each(|input| input.committed = input.position);
     }
 

@@ -2,6 +2,7 @@
 //! so that a record that fails halfway leaves none.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use ottla_codec::Codec;
 use ottla_wire::record::{BatchBuilder, RecordRef};
@@ -12,6 +13,38 @@ use crate::fault::{Fault, Flow};
 
 /// The size at which a batch is closed, unless its topic has a lower limit.
 const BATCH_BYTES: usize = 256 << 10;
+
+/// The last header of a record in a repartition topic that is behind its partition time.
+const PARTITION_TIME: &[u8] = b"ottla.partition.time";
+const LATE_STEP: &[u8] = b"ottla.late.step";
+
+type HeaderRef<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A header that a result gets after those of its input record.
+pub(crate) enum AddedHeader {
+    PartitionTime([u8; 8]),
+    LateStep(Arc<str>),
+}
+
+impl AddedHeader {
+    fn parts(&self) -> HeaderRef<'_> {
+        match self {
+            Self::PartitionTime(time) => (PARTITION_TIME, Some(time)),
+            Self::LateStep(step) => (LATE_STEP, Some(step.as_bytes())),
+        }
+    }
+}
+
+fn header_size((key, value): HeaderRef<'_>) -> usize {
+    10 + key.len() + value.map_or(0, <[u8]>::len)
+}
+
+/// The partition time that a record of a repartition topic carries.
+#[inline]
+pub(super) fn partition_time(record: &RecordRef<'_>) -> Option<i64> {
+    let (_, value) = record.headers().last().filter(|(key, _)| *key == PARTITION_TIME)?;
+    Some(i64::from_be_bytes(value?.try_into().ok()?).min(8 * crate::MAX_TIME))
+}
 
 /// The batches for one partition.
 #[derive(Clone, Default)]
@@ -36,6 +69,7 @@ struct Staged {
     timestamp: i64,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
+    header: Option<AddedHeader>,
     size: usize,
 }
 
@@ -56,13 +90,15 @@ impl Output {
         key: &impl Codec,
         value: &impl Codec,
         timestamp: i64,
+        header: Option<AddedHeader>,
     ) -> Flow {
         let bytes = &mut self.staged_bytes;
         let start = bytes.len();
         let key = append(bytes, key)?.then_some(start..bytes.len());
         let middle = bytes.len();
         let value = append(bytes, value)?.then_some(middle..bytes.len());
-        self.staged.push(Staged { sink, timestamp, key, value, size: bytes.len() - start });
+        let size = bytes.len() - start + header.as_ref().map_or(0, |it| header_size(it.parts()));
+        self.staged.push(Staged { sink, timestamp, key, value, header, size });
         Ok(())
     }
 
@@ -80,17 +116,18 @@ impl Output {
         task_partition: i32,
         cause: Option<&RecordRef<'_>>,
     ) -> Flow {
-        let headers = cause.map(RecordRef::headers).filter(|headers| headers.len() > 0);
-        let size =
-            |(key, value): (&[u8], Option<&[u8]>)| 10 + key.len() + value.map_or(0, <[u8]>::len);
-        let extra: usize = headers.clone().map_or(0, |headers| headers.map(size).sum());
+        let headers = cause.filter(|record| record.headers().len() > 0).map(|record| {
+            let internal = usize::from(partition_time(record).is_some());
+            record.headers().take(record.headers().len() - internal)
+        });
+        let extra: usize = headers.clone().map_or(0, |headers| headers.map(header_size).sum());
         for staged in &self.staged {
             let limit = settings.sinks[staged.sink].max_record_bytes;
             if staged.size + extra > limit {
                 return Err(Fault::too_large("a result", staged.size + extra, limit));
             }
         }
-        for Staged { sink, timestamp, key, value, size } in self.staged.drain(..) {
+        for Staged { sink, timestamp, key, value, header, size } in self.staged.drain(..) {
             let topic = &settings.sinks[sink];
             let key = key.map(|range| &self.staged_bytes[range]);
             let value = value.map(|range| &self.staged_bytes[range]);
@@ -100,9 +137,15 @@ impl Output {
             };
             let batches = grown(grown(&mut self.batches, sink), partition as usize);
             let batch = batches.open(size + extra, topic);
-            match headers.clone() {
-                Some(headers) => batch.push_at(batch.len() as i32, timestamp, key, value, headers),
-                None => batch.push(timestamp, key, value, &[]),
+            let delta = batch.len() as i32;
+            match (headers.clone(), &header) {
+                (None, None) => batch.push(timestamp, key, value, &[]),
+                (Some(headers), None) => batch.push_at(delta, timestamp, key, value, headers),
+                (headers, Some(added)) => {
+                    let inherited = Vec::from_iter(headers.into_iter().flatten());
+                    let all = [&inherited[..], &[added.parts()]].concat();
+                    batch.push_at(delta, timestamp, key, value, all.iter().copied())
+                }
             };
             self.bytes += size + extra + 10;
         }

@@ -1,8 +1,10 @@
 //! Tests of whole topologies, through the test driver.
 
+mod determinism;
 mod failures;
 mod steps;
 mod topology;
+mod watermarks;
 mod windows;
 
 use std::time::Duration;
@@ -41,6 +43,20 @@ fn app() -> (Graph, Stream<String, String>) {
 
 fn drive(graph: &Graph) -> TestDriver {
     driver::start(graph.finish().unwrap(), &settings(), NOW)
+}
+
+fn partition_of(key: &[u8], partitions: i32) -> i32 {
+    key.iter().map(|byte| i32::from(*byte)).sum::<i32>() % partitions
+}
+
+fn drive_partitions(
+    graph: &Graph,
+    partitions: i32,
+    seed: u64,
+    idle_timeout_ms: Option<i64>,
+) -> TestDriver {
+    let settings = Settings { partitioner: partition_of, idle_timeout_ms, ..settings() };
+    driver::start_partitioned(graph.finish().unwrap(), &settings, NOW, partitions, Some(seed))
 }
 
 fn values<V: Codec>(driver: &mut TestDriver, topic: &str) -> Vec<V> {

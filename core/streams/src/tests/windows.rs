@@ -11,7 +11,7 @@ fn events(seed: u64) -> Vec<(String, i64)> {
 }
 
 /// The inclusive bounds of the windows of sorted timestamps, by their definition.
-fn bounds(kind: u64, times: &[i64]) -> BTreeSet<(i64, i64)> {
+pub(super) fn bounds(kind: u64, times: &[i64]) -> BTreeSet<(i64, i64)> {
     match kind {
         0 => (0..200).step_by(4).map(|start| (start, start + 9)).collect(),
         1 => {
@@ -87,7 +87,7 @@ fn an_outer_join_of_streams_equals_a_batch_computation_across_restarts() {
 }
 
 #[test]
-fn a_null_value_joins_nothing_but_expires_its_side() {
+fn a_null_value_joins_nothing_but_advances_the_time() {
     let graph = Graph::new("app");
     let [left, right] = ["left", "right"].map(|it| graph.stream::<String, Option<i64>>(it));
     left.join_stream("j", &right, JoinWindows::new(ms(5), ms(0)), |_, it| *it).to("out");
@@ -97,6 +97,7 @@ fn a_null_value_joins_nothing_but_expires_its_side() {
         ("right", Some(1), 0),
         ("left", None, 1),
         ("left", None, 10),
+        ("right", None, 10),
         ("right", Some(2), 0),
     ] {
         driver.send::<String, Option<i64>>(topic, "a", value, time).unwrap();

@@ -23,8 +23,9 @@ impl Handler<ProcessBatches> for TaskActor {
 
     fn handle(&mut self, message: ProcessBatches, _: &mut Context<Self>) -> Self::Result {
         let (task, started) = (self.machine.task(), now());
-        if let Some(wall_ms) = message.caught_up_ms {
-            task.on_caught_up(wall_ms);
+        task.max_lead_bytes = message.lead;
+        if let Some(snapshot) = message.snapshot {
+            task.on_snapshot(snapshot);
         }
         for (input, fetched) in task.inputs.iter_mut().zip(message.fetched) {
             input.push(fetched.batches, fetched.position, fetched.lag);
@@ -41,14 +42,17 @@ impl Handler<ProcessBatches> for TaskActor {
             }
             stride = MAX_STRIDE.min(stride * 2);
         }
-        let inputs = task
-            .inputs
-            .iter()
-            .map(|input| InputProgress { position: input.position(), is_empty: input.is_empty() });
+        let inputs = task.inputs.iter().map(|input| InputProgress {
+            position: input.position(),
+            is_empty: input.is_empty(),
+            is_waiting: input.is_waiting(),
+        });
         MessageResult(Progress {
             is_busy: matches!(result, Ok(true)),
             fault: result.err(),
             can_commit: task.can_commit(),
+            is_unpublished: task.has_unpublished_progress(),
+            watermark: task.watermark(),
             inputs: inputs.collect(),
             uncommitted_bytes: task.uncommitted_bytes(),
             memory: task.memory(),

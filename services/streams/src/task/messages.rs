@@ -1,11 +1,14 @@
 //! The messages of a `TaskActor`. All are sent with `ask`, and all but `ReadStore` by its worker.
 
+use std::sync::Arc;
+
 use actix::Message;
 use ottla_client::{FetchedBatches, Offset};
 use ottla_streams_core::fault::{Fault, Flow};
 use ottla_streams_core::query::Query;
 use ottla_streams_core::store::{Pair, Write};
 use ottla_streams_core::task::{Input, Prepared};
+use ottla_streams_core::time::{Snapshot, Watermark};
 use ottla_wire::record::RecordCursor;
 
 use crate::Counters;
@@ -33,14 +36,16 @@ pub(crate) struct ProcessBatches {
     pub(crate) drains: bool,
     /// The slice ends when memory and uncommitted data have grown by this many bytes.
     pub(crate) allowance: usize,
-    /// A wall-clock time whose input has all been processed.
-    pub(crate) caught_up_ms: Option<i64>,
+    /// How many bytes of state an input may cause ahead of the watermark.
+    pub(crate) lead: usize,
+    pub(crate) snapshot: Option<Arc<Snapshot>>,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct InputProgress {
     pub(crate) position: Offset,
     pub(crate) is_empty: bool,
+    pub(crate) is_waiting: bool,
 }
 
 /// The state of a task after a time slice.
@@ -50,6 +55,9 @@ pub(crate) struct Progress {
     /// Whether another slice may get further at once.
     pub(crate) is_busy: bool,
     pub(crate) can_commit: bool,
+    /// Whether other tasks need it to commit.
+    pub(crate) is_unpublished: bool,
+    pub(crate) watermark: Option<Watermark>,
     pub(crate) inputs: Vec<InputProgress>,
     pub(crate) uncommitted_bytes: usize,
     pub(crate) memory: usize,

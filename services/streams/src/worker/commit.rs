@@ -14,9 +14,9 @@ use ottla_streams_core::millis;
 use ottla_streams_core::task::{OutputBatch, Prepared};
 use ottla_wire::record::BatchBuilder;
 
-use super::Worker;
 use super::slots::{Offsets, Slot};
 use super::timing::CommitSchedule;
+use super::{WAITING_TICK_MS, Worker};
 use crate::FailedRecord;
 use crate::error::Failure;
 use crate::instance::Instance;
@@ -42,7 +42,11 @@ impl Worker {
         let is_full = uncommitted >= self.budget.uncommitted || self.memory() > self.budget.stores;
         let started_ms = monotonic_ms();
         let has_backlog = self.slots.values().any(|slot| slot.progress.is_busy);
-        if is_forced || is_full || self.schedule.is_due(started_ms, has_backlog) {
+        // Records that wait for other partitions go on only after those have committed.
+        let is_awaited = !has_backlog
+            && self.is_waiting()
+            && started_ms >= self.schedule.last_ms + WAITING_TICK_MS;
+        if is_forced || is_full || is_awaited || self.schedule.is_due(started_ms, has_backlog) {
             self.slots.values_mut().for_each(|it| it.is_commit_due |= it.has_uncommitted_work());
         }
         let is_ready = |slot: &&mut Slot| slot.is_commit_due && slot.progress.can_commit;
@@ -73,6 +77,7 @@ impl Worker {
         }
         let interval_ms = millis(self.instance.config.commit_interval).unsigned_abs();
         self.schedule = CommitSchedule::after(started_ms, monotonic_ms(), interval_ms);
+        self.snapshots.is_outdated = true;
         self.failures = 0;
         self.waker.wake_by_ref();
         Ok(())
@@ -92,6 +97,7 @@ impl Slot {
             .zip(&self.progress.inputs)
             .for_each(|(it, now)| it.committed = now.position);
         (self.is_commit_due, self.progress.uncommitted_bytes) = (false, 0);
+        self.progress.is_unpublished = false;
     }
 }
 
@@ -99,8 +105,11 @@ impl Transaction {
     fn add(&mut self, instance: &Instance, slot: &mut Slot, prepared: Prepared) {
         let Instance { plan, config, .. } = instance;
         // Offsets that have not moved are sent too: they are what fences a former owner.
-        for (input, position) in slot.inputs.iter().zip(prepared.positions) {
-            self.offsets.offsets.insert(input.partition.clone(), OffsetAndMetadata::at(position));
+        let positions = prepared.positions.into_iter().zip(prepared.metadata);
+        for (input, (position, metadata)) in slot.inputs.iter().zip(positions) {
+            let mut offset = OffsetAndMetadata::at(position);
+            offset.metadata = metadata;
+            self.offsets.offsets.insert(input.partition.clone(), offset);
         }
         for OutputBatch { target, partition, batch } in prepared.output {
             let topic = plan.sinks[target].as_str();

@@ -2,13 +2,15 @@
 //! batches, commits their results, and supervises them.
 //!
 //! Each round applies the group's changes (`slots`), reads changelogs (`restore`), gives each task
-//! a time slice (`process`), commits (`commit`), and keeps memory and disks in bounds (`upkeep`).
+//! a time slice (`process`), commits (`commit`), reads the watermarks of other tasks (`snapshots`),
+//! and keeps memory and disks in bounds (`upkeep`).
 //! Lookups that may take long are polled once a round, so that they hold up no other task.
 
 mod commit;
 mod process;
 mod restore;
 mod slots;
+mod snapshots;
 mod supervision;
 mod timing;
 mod upkeep;
@@ -31,6 +33,7 @@ use ottla_runtime::monotonic_ms;
 use ottla_streams_core::fault::Fault;
 use ottla_streams_core::task::Globals;
 use slots::Slot;
+use snapshots::Snapshots;
 pub(crate) use supervision::supervise;
 use timing::CommitSchedule;
 use tokio::sync::Notify;
@@ -47,6 +50,9 @@ use crate::{StreamsError, TaskPhase};
 
 /// The longest pause between rounds, which is the precision of wall-clock timers.
 const TICK_MS: u64 = 100;
+
+/// The time between commits and between snapshots while records wait for them.
+const WAITING_TICK_MS: u64 = 10;
 
 /// The decompressed bytes that a task gets from one partition at a time.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -95,6 +101,7 @@ struct Worker {
     wakeup: Arc<Wakeup>,
     waker: Waker,
     schedule: CommitSchedule,
+    snapshots: Snapshots,
     /// The rollbacks since the last commit.
     failures: u32,
     upkeep: Upkeep,
@@ -150,6 +157,7 @@ impl Worker {
             waker: wakeup.clone().into(),
             wakeup,
             schedule: CommitSchedule::default(),
+            snapshots: Snapshots::default(),
             failures: 0,
             upkeep: Upkeep::default(),
         })
@@ -175,7 +183,8 @@ impl Worker {
                 return self.checkpoint_all().await;
             }
             let commit_in = self.schedule.next_ms.checked_sub(monotonic_ms()).filter(|_| has_work);
-            let pause = Duration::from_millis(commit_in.unwrap_or(TICK_MS).clamp(1, TICK_MS));
+            let tick_ms = if self.is_waiting() { WAITING_TICK_MS } else { TICK_MS };
+            let pause = Duration::from_millis(commit_in.unwrap_or(tick_ms).clamp(1, tick_ms));
             _ = tokio::time::timeout(pause, self.wakeup.0.notified()).await;
         }
     }
@@ -208,6 +217,7 @@ impl Worker {
             result => result?,
         }
         self.commit(is_stopping).await?;
+        self.poll_snapshot();
         self.keep_up().await
     }
 
@@ -227,6 +237,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
+        self.slots.values_mut().for_each(|slot| slot.log(&self.instance.plan.application));
         // The actors stop with their last addresses.
         self.instance.board.lock().workers[self.index].tasks.clear();
     }

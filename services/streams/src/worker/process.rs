@@ -12,19 +12,26 @@ use crate::task::{ProcessBatches, Progress};
 /// The most chunks that a task takes in a row. Its state stays in the CPU's cache meanwhile.
 const CHUNKS_PER_TURN: usize = 8;
 
+/// An input that has waited this long for other partitions is logged.
+const STALL_MS: u64 = 30_000;
+
 impl Worker {
     pub(super) async fn process(&mut self, is_stopping: bool) -> Result<(), Failure> {
         let allowance = self.budget.uncommitted / self.slots.len().max(2);
         // A task without stores may feed those of another.
         let is_stateful = self.instance.plan.stores.iter().any(|store| !store.is_global);
+        let inputs: usize = self.slots.values().map(|slot| slot.inputs.len()).sum();
+        let lead = self.budget.lead / inputs.max(1);
+        let was_waiting = self.is_waiting();
         for slot in self.slots.values_mut().filter(|slot| slot.is_processing()) {
             let before = slot.progress.counters.processed;
             let drains = is_stopping || slot.is_commit_due;
-            slot.take_turn(&self.consumer, allowance, drains, is_stateful).await?;
+            slot.take_turn(&self.consumer, allowance, lead, drains, is_stateful).await?;
             if slot.progress.is_busy || slot.progress.counters.processed != before {
                 self.waker.wake_by_ref();
             }
         }
+        self.snapshots.is_outdated |= !was_waiting && self.is_waiting();
         // Tasks have read rows of global tables into memory.
         for (slot, store) in self.slots.values_mut().zip(self.globals.iter().flatten()) {
             slot.progress.memory = store.borrow().memory();
@@ -69,16 +76,18 @@ impl Slot {
         &mut self,
         consumer: &Consumer,
         allowance: usize,
+        lead: usize,
         drains: bool,
         is_stateful: bool,
     ) -> Result<(), Failure> {
         let used = |it: &Progress| it.memory + it.uncommitted_bytes;
         let limit = used(&self.progress) + allowance;
         for _ in 0..CHUNKS_PER_TURN {
-            let (caught_up_ms, allowance) = (self.take_probe(), limit - used(&self.progress));
+            let allowance = limit - used(&self.progress);
+            let snapshot = self.snapshot.take();
             let fetched = self.fetch(consumer, is_stateful)?;
             let has_more = fetched.iter().any(|it| !it.batches.is_empty() && it.lag != Some(0));
-            let batches = ProcessBatches { fetched, drains, allowance, caught_up_ms };
+            let batches = ProcessBatches { fetched, drains, allowance, lead, snapshot };
             self.progress = ask(&self.actor, batches).await?;
             self.progress.fault.take().map_or(Ok(()), Err)?;
             if !has_more || self.progress.is_busy || used(&self.progress) >= limit {
@@ -116,7 +125,7 @@ impl Slot {
         for ((input, progress), fetched) in inputs.zip(&mut all) {
             if !input.is_paused
                 && !progress.is_empty
-                && (is_starved || now > input.wanted_ms + TICK_MS)
+                && (is_starved || progress.is_waiting || now > input.wanted_ms + TICK_MS)
             {
                 input.is_paused = true;
                 _ = consumer.pause(std::slice::from_ref(&input.partition));
@@ -126,13 +135,13 @@ impl Slot {
         Ok(all)
     }
 
-    /// The time of the probe, if the task has processed all input that existed then.
-    fn take_probe(&mut self) -> Option<i64> {
-        let reached = self.probe.take_if(|(_, ends)| {
-            self.inputs.iter().enumerate().all(|(index, input)| {
-                self.progress.inputs.get(index).map(|it| &it.position) >= ends.get(&input.partition)
-            })
-        });
-        reached.map(|(wall_ms, _)| wall_ms)
+    pub(super) fn log_stall(&self, application: &str) {
+        for (input, progress) in self.inputs.iter().zip(&self.progress.inputs) {
+            if progress.is_waiting && monotonic_ms() > input.wanted_ms + STALL_MS {
+                let message = "an input waits for slower partitions; see the status of the tasks";
+                let partition = &input.partition;
+                tracing::warn!(application, task = %self.id, %partition, "{message}");
+            }
+        }
     }
 }

@@ -70,9 +70,11 @@ fn look_up(client: &Client, consumer: &Rc<Consumer>, slot: &Slot) -> Lookup<Goal
         partitions.retain(|partition| !committed.contains_key(partition));
         let mut inputs = client.offsets(&partitions, OffsetSpec::Earliest).await?;
         let has_commits = !committed.is_empty();
+        let metadata = committed.iter().map(|(at, it)| (at.clone(), it.metadata.clone())).collect();
         inputs.extend(committed.into_iter().map(|(partition, it)| (partition, it.offset)));
         Ok(Goal {
             inputs,
+            metadata,
             has_commits,
             changelog_ends: client.offsets(&logs, OffsetSpec::Latest).await?,
         })
@@ -133,7 +135,10 @@ impl Slot {
             _ = consumer.seek(&input.partition, input.committed);
         }
         if !self.inputs.is_empty() {
-            let inputs = self.inputs.iter().map(|input| Input::new(input.source, input.committed));
+            let inputs = self.inputs.iter().map(|input| {
+                let metadata = goal.metadata.get(&input.partition).cloned().unwrap_or_default();
+                Input::new(input.source, input.committed).with_metadata(metadata)
+            });
             ask(&self.actor, StartTask(inputs.collect())).await?;
         }
         self.stores.iter_mut().for_each(|store| store.current_ms = now().wall_ms);

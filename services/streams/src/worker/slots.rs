@@ -3,12 +3,14 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use actix::Addr;
 use ottla_client::{Offset, TopicPartition};
 use ottla_runtime::{ask, monotonic_ms, now, start_here};
 use ottla_streams_core::store::Store;
 use ottla_streams_core::task::Task;
+use ottla_streams_core::time::Snapshot;
 
 use super::{Lookup, Worker};
 use crate::disk::{DiskStore, Mark};
@@ -50,6 +52,8 @@ pub(super) struct InputSlot {
 /// Where a task starts.
 pub(super) struct Goal {
     pub(super) inputs: Offsets,
+    /// The metadata of the committed offsets.
+    pub(super) metadata: BTreeMap<TopicPartition, String>,
     pub(super) has_commits: bool,
     pub(super) changelog_ends: Offsets,
 }
@@ -65,8 +69,8 @@ pub(super) struct Slot {
     pub(super) progress: Progress,
     /// Whether the task takes no input until its next commit.
     pub(super) is_commit_due: bool,
-    /// The ends of the inputs at a wall-clock time, for the idle timeout.
-    pub(super) probe: Option<(i64, Rc<Offsets>)>,
+    /// A snapshot that the task has not been given yet.
+    pub(super) snapshot: Option<Arc<Snapshot>>,
     pub(super) restored: i64,
     /// The changelog bytes that a restart would have to read.
     pub(super) unsaved_bytes: usize,
@@ -87,7 +91,9 @@ impl Slot {
 
     pub(super) fn has_uncommitted_work(&self) -> bool {
         let mut inputs = self.inputs.iter().zip(&self.progress.inputs);
-        self.progress.uncommitted_bytes > 0 || inputs.any(|(it, now)| it.committed != now.position)
+        self.progress.uncommitted_bytes > 0
+            || self.progress.is_unpublished
+            || inputs.any(|(it, now)| it.committed != now.position)
     }
 
     pub(super) fn status(&self) -> TaskStatus {
@@ -95,7 +101,8 @@ impl Slot {
             if self.is_processing() { Some(0) } else { self.logs().map(|it| it.lag).sum() };
         let Progress { counters: records, lag, memory, .. } = self.progress;
         let Self { id, phase, restored, .. } = *self;
-        TaskStatus { id, phase, records, lag, restored, restore_lag, memory }
+        let watermark = self.progress.watermark.clone();
+        TaskStatus { id, phase, records, lag, watermark, restored, restore_lag, memory }
     }
 }
 
@@ -157,11 +164,12 @@ impl Worker {
         slot.progress =
             Progress { memory, counters: slot.progress.counters, ..Progress::default() };
         (slot.phase, slot.is_commit_due) = (TaskPhase::Standby, false);
-        (slot.lookup, slot.goal, slot.probe) = (None, None, None);
+        (slot.lookup, slot.goal, slot.snapshot) = (None, None, None);
     }
 
     fn close(&mut self, unit: Unit) {
-        let slot = self.slots.remove(&unit);
+        let mut slot = self.slots.remove(&unit);
+        slot.iter_mut().for_each(|slot| slot.log(&self.instance.plan.application));
         slot.iter().flat_map(Slot::logs).for_each(|log| self.changelogs.remove(&log.partition));
     }
 
@@ -205,7 +213,7 @@ impl Worker {
             goal: None,
             progress: Progress::default(),
             is_commit_due: false,
-            probe: None,
+            snapshot: None,
             restored: 0,
             unsaved_bytes: 0,
             checkpoint_ms: monotonic_ms(),

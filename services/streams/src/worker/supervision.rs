@@ -80,6 +80,9 @@ pub(crate) async fn supervise(
             tracing::warn!(application = plan.application, "stopped without a last commit");
         }
     }
+    if index == 0 {
+        instance.log_stop();
+    }
     instance.board.lock().workers[index].state = TaskState::Stopped;
     instance.published.notify_waiters();
     if let Some(directory) = directory {

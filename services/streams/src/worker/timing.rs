@@ -19,12 +19,18 @@ pub(super) struct CommitSchedule {
     pub(super) next_ms: u64,
     /// Until when a backlog postpones it, so that slow commits leave time to process.
     backlog_ms: u64,
+    /// When the last commit ended.
+    pub(super) last_ms: u64,
 }
 
 impl CommitSchedule {
     pub(super) fn after(started_ms: u64, ended_ms: u64, interval_ms: u64) -> Self {
         let postponement = MAX_POSTPONEMENT_MS.min(3 * (ended_ms - started_ms));
-        Self { next_ms: ended_ms + interval_ms, backlog_ms: ended_ms + postponement }
+        Self {
+            next_ms: ended_ms + interval_ms,
+            backlog_ms: ended_ms + postponement,
+            last_ms: ended_ms,
+        }
     }
 
     pub(super) fn is_due(&self, now_ms: u64, has_backlog: bool) -> bool {

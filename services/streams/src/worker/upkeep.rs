@@ -1,11 +1,8 @@
-//! A worker's housekeeping: the memory budget, checkpoints, the idle probe, and periodic clean-up.
+//! A worker's housekeeping: the memory budget, checkpoints, and periodic clean-up.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
-use ottla_client::admin::OffsetSpec;
 use ottla_runtime::{ask, monotonic_ms, now};
-use ottla_streams_core::millis;
 
 use super::slots::{Offsets, Slot};
 use super::timing::Contact;
@@ -24,8 +21,6 @@ const UNUSED_STATE_MS: u64 = 600_000;
 
 #[derive(Default)]
 pub(super) struct Upkeep {
-    probe: Option<Lookup<(i64, Offsets)>>,
-    next_probe_ms: u64,
     /// Finds out whether the topics have changed.
     review: Option<Lookup<bool>>,
     next_review_ms: u64,
@@ -49,7 +44,6 @@ impl Worker {
         {
             self.checkpoint(*unit, false).await?;
         }
-        self.probe(now);
         if now >= self.upkeep.next_review_ms && self.upkeep.review.is_none() {
             self.upkeep.next_review_ms = now + REVIEW_INTERVAL_MS;
             self.slots.values_mut().for_each(|slot| slot.log(&self.instance.plan.application));
@@ -119,29 +113,6 @@ impl Worker {
         Ok(())
     }
 
-    /// Asks the leaders where the inputs end. Zero lag would not do for the idle timeout: it is
-    /// also what a consumer shows that has lost its broker.
-    fn probe(&mut self, now_ms: u64) {
-        let Some(timeout) = self.instance.config.idle_timeout else { return };
-        if now_ms >= self.upkeep.next_probe_ms && self.upkeep.probe.is_none() {
-            self.upkeep.next_probe_ms =
-                now_ms + (millis(timeout) / 2).clamp(100, 1_000).unsigned_abs();
-            let (client, wall_ms) = (self.instance.client.clone(), now().wall_ms);
-            let inputs = Vec::from_iter(self.consumer.assignment());
-            self.upkeep.probe = Some(Box::pin(async move {
-                Ok((wall_ms, client.offsets(&inputs, OffsetSpec::Latest).await?))
-            }));
-        }
-        if let Some(Ok((wall_ms, ends))) = finished(&mut self.upkeep.probe, &self.waker) {
-            let ends = Rc::new(ends);
-            for slot in self.slots.values_mut().filter(|slot| slot.is_processing()) {
-                if slot.inputs.iter().all(|input| ends.contains_key(&input.partition)) {
-                    slot.probe.get_or_insert_with(|| (wall_ms, ends.clone()));
-                }
-            }
-        }
-    }
-
     /// Deletes the processed records of repartition topics, and checks the topics for changes.
     fn review(&mut self) -> Lookup<bool> {
         self.upkeep.contact.on_request(now().wall_ms);
@@ -190,7 +161,8 @@ impl Worker {
 }
 
 impl Slot {
-    fn log(&mut self, application: &str) {
+    pub(super) fn log(&mut self, application: &str) {
+        self.log_stall(application);
         let (task, restored, remaining) = (self.id, self.restored, self.status().restore_lag);
         if self.phase == TaskPhase::Restoring {
             tracing::info!(application, %task, restored, remaining, "restoring a stream task");

@@ -16,13 +16,15 @@ use super::Stream;
 use super::group::{Fold, aggregator, reducer};
 use crate::fault::Flow;
 use crate::millis;
+use crate::store::Register;
 use crate::task::Context;
+use crate::time::{Lineage, Target};
 
 /// The most hopping windows that one record may belong to.
 const MAX_OVERLAP: i64 = 100_000;
 
-/// Windows of a fixed size, by event time. Each accepts records until stream time has passed its
-/// end by the grace period.
+/// Windows of a fixed size, by event time. Each accepts the records of an input partition until
+/// that partition has passed its end by the grace period, and closes when all have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Windows {
     shape: Shape,
@@ -50,7 +52,7 @@ impl Windows {
         Self::new(Shape::Sliding { size: millis(size) }, grace)
     }
 
-    /// Keeps closed windows for queries for this much stream time. By default they are deleted.
+    /// Keeps closed windows for queries for this much event time. By default they are deleted.
     #[must_use]
     pub fn retention(self, retention: Duration) -> Self {
         Self { retention: millis(retention), ..self }
@@ -133,7 +135,7 @@ impl<K, V, A> WindowedTable<K, V, A> {
         self.finals.clone()
     }
 
-    /// The records that came after all their windows had closed.
+    /// The records that were too far out of order for any window.
     pub fn late_records(&self) -> Stream<K, V> {
         self.late.clone()
     }
@@ -170,7 +172,7 @@ struct Event<'a, K, V> {
     key: &'a K,
     value: &'a V,
     time: i64,
-    /// The stream time, which has taken this record into account.
+    /// The time that decides which windows are closed to this record.
     now: i64,
 }
 
@@ -223,27 +225,36 @@ impl<K: Codec + Clone, V: Codec> WindowedStream<K, V> {
     {
         let (input, windows) = (self.0.partitioned(name), self.1);
         let definition = format!("{kind} {}", windows.shape);
-        let step = input.step.then(&format!("{name}: {definition}"));
+        let mut step = input.step.then(&format!("{name}: {definition}"));
         let store = step.store::<K, A>(name, &definition);
+        let late_step = step.with_own_time();
+        let interleaves = step.interleaves();
+        let gate = step.add_gate(Target::Store(store));
         let (updates, finals) = (Stream::new(step.clone(), true), Stream::new(step.clone(), true));
         let state = WindowState {
             store,
             windows,
+            interleaves,
             updates: updates.port.clone(),
             finals: finals.port.clone(),
         };
         let state = Arc::new(state);
         step.set_timed(store, state.clone());
-        let late = input.pipe(step, move |cx, key, value, time, late| {
+        let step_name = Arc::from(name);
+        let late = input.pipe(late_step, move |cx, key, value, time, late| {
             if key.is_null() {
                 return cx.drop_null_key();
             }
-            let now = cx.observe(store, time)?;
-            if add(&state, cx, &Event { key, value, time, now })? {
-                return Ok(());
+            let partition_time = cx.observe(gate, time)?;
+            let watermark = cx.stores[store].register(Register::TIME);
+            if let Some(now) = state.admit(cx, time, partition_time, watermark) {
+                let event = Event { key, value, time, now };
+                if cx.with_lineage(Lineage::result_of(gate), |cx| add(&state, cx, &event))? {
+                    return Ok(());
+                }
             }
-            cx.counters.late += 1;
-            late.emit(cx, key, value, time)
+            cx.on_late(&step_name, key, value, time)?;
+            cx.with_lineage(cx.lineage.with_own_time(), |cx| late.emit(cx, key, value, time))
         });
         WindowedTable { name: name.to_owned(), shape: windows.shape, updates, finals, late }
     }

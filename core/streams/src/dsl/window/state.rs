@@ -16,6 +16,7 @@ use crate::plan::Timed;
 use crate::store::keys::Series;
 use crate::store::{Pair, Queue, Register, Store, View};
 use crate::task::Context;
+use crate::time::Lag;
 
 const CLOSING: Queue = Queue { entries: 0, reader: 0 };
 const EXPIRING: Queue = Queue { entries: 0, reader: 1 };
@@ -142,6 +143,8 @@ const CLOSED_UNTIL: Register = Register(2);
 pub(super) struct WindowState<K, A> {
     pub(super) store: usize,
     pub(super) windows: Windows,
+    /// Whether the order of its records depends on scheduling.
+    pub(super) interleaves: bool,
     pub(super) updates: StreamPort<Windowed<K>, Option<A>>,
     pub(super) finals: StreamPort<Windowed<K>, A>,
 }
@@ -152,6 +155,9 @@ impl<K: Codec + Clone, A: Codec> WindowState<K, A> {
     fn delay(&self) -> i64 {
         let grace = self.windows.grace;
         match self.windows.shape {
+            Shape::Fixed { .. } => grace,
+            // These windows include their end, and another record with that time may still come.
+            shape if self.interleaves => grace + shape.gap() + 1,
             // Kafka Streams emits the final result of a sliding window 1 ms before it refuses
             // records, and so may emit it twice. We close at whichever time the topology observes.
             Shape::Sliding { .. } if self.finals.is_used() => grace.max(1),
@@ -160,10 +166,29 @@ impl<K: Codec + Clone, A: Codec> WindowState<K, A> {
         }
     }
 
-    /// The highest end of a window that is closed at this stream time.
+    /// The highest end of a window that is closed at this time.
     #[inline]
     pub(super) fn closed_until(&self, cx: &Context, now: i64) -> i64 {
         (now - self.delay()).max(cx.stores[self.store].register(CLOSED_UNTIL))
+    }
+
+    /// Returns the time that decides which windows are closed to a record; `None` if it is late.
+    ///
+    /// Which sliding windows and sessions exist depends on the records that came first. If that
+    /// order varies, a record is judged by the one window that ends with it.
+    #[inline]
+    pub(super) fn admit(
+        &self,
+        cx: &Context,
+        time: i64,
+        partition_time: i64,
+        watermark: i64,
+    ) -> Option<i64> {
+        let now = partition_time.max(watermark);
+        if !self.interleaves || matches!(self.windows.shape, Shape::Fixed { .. }) {
+            return Some(now);
+        }
+        (time > self.closed_until(cx, now)).then_some(watermark)
     }
 
     #[inline]
@@ -232,6 +257,17 @@ impl<K: Codec + Clone, A: Codec> Timed for WindowState<K, A> {
     fn next_due(&self, store: &Store) -> i64 {
         let expiry = EXPIRING.next(store).saturating_add(self.windows.retention);
         CLOSING.next(store).min(expiry).saturating_add(self.delay())
+    }
+
+    /// A result has the timestamp of its window's last record.
+    fn lag(&self) -> Lag {
+        let span = self.delay() + self.windows.shape.size().unwrap_or(0);
+        match self.windows.shape {
+            Shape::Fixed { advance, .. } => Lag { behind: span - advance, multiple: advance, span },
+            Shape::Sliding { .. } | Shape::Session { .. } => {
+                Lag { behind: span, multiple: 1, span }
+            }
+        }
     }
 
     fn advance(&self, cx: &mut Context) -> Flow {
