@@ -64,8 +64,8 @@ pub fn start_partitioned(
 }
 
 impl TestDriver {
-    /// Processes a record of an input topic, in the partition that Kafka's Java producer chooses for
-    /// its key. A null key goes to partition 0.
+    /// Processes a record of an input topic, in the partition that Kafka's Java producer chooses
+    /// for its key. A null key goes to partition 0.
     ///
     /// # Errors
     /// The topology does not read the topic, or a record has failed under the policy to stop.
@@ -123,7 +123,7 @@ impl TestDriver {
         self.run(Waker::noop()).map_err(ProcessError)
     }
 
-    /// Sets whether tasks crash at moments that the seed chooses, and resume from their last commit.
+    /// Sets whether tasks crash at moments chosen by the seed, and resume from their last commit.
     pub fn inject_crashes(&mut self, crashes: bool) {
         self.cluster.crashes = crashes;
         self.cluster.random.get_or_insert_with(|| fastrand::Rng::with_seed(0));

@@ -3,6 +3,7 @@
 mod kills;
 mod processing;
 mod state;
+mod watermarks;
 
 use std::time::{Duration, Instant};
 

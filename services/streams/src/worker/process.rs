@@ -12,7 +12,7 @@ use crate::task::{ProcessBatches, Progress};
 /// The most chunks that a task takes in a row. Its state stays in the CPU's cache meanwhile.
 const CHUNKS_PER_TURN: usize = 8;
 
-/// An input that has waited this long for other partitions is logged.
+/// A task that has waited this long for other partitions is logged.
 const STALL_MS: u64 = 30_000;
 
 impl Worker {
@@ -27,7 +27,11 @@ impl Worker {
             let before = slot.progress.counters.processed;
             let drains = is_stopping || slot.is_commit_due;
             slot.take_turn(&self.consumer, allowance, lead, drains, is_stateful).await?;
-            if slot.progress.is_busy || slot.progress.counters.processed != before {
+            let has_processed = slot.progress.counters.processed != before;
+            if has_processed || !slot.is_waiting() {
+                slot.unblocked_ms = monotonic_ms();
+            }
+            if slot.progress.is_busy || has_processed {
                 self.waker.wake_by_ref();
             }
         }
@@ -137,7 +141,7 @@ impl Slot {
 
     pub(super) fn log_stall(&self, application: &str) {
         for (input, progress) in self.inputs.iter().zip(&self.progress.inputs) {
-            if progress.is_waiting && monotonic_ms() > input.wanted_ms + STALL_MS {
+            if progress.is_waiting && monotonic_ms() > self.unblocked_ms + STALL_MS {
                 let message = "an input waits for slower partitions; see the status of the tasks";
                 let partition = &input.partition;
                 tracing::warn!(application, task = %self.id, %partition, "{message}");

@@ -71,6 +71,8 @@ pub(super) struct Slot {
     pub(super) is_commit_due: bool,
     /// A snapshot that the task has not been given yet.
     pub(super) snapshot: Option<Arc<Snapshot>>,
+    /// When it last processed a record or had none waiting, in monotonic milliseconds.
+    pub(super) unblocked_ms: u64,
     pub(super) restored: i64,
     /// The changelog bytes that a restart would have to read.
     pub(super) unsaved_bytes: usize,
@@ -87,6 +89,11 @@ impl Slot {
     /// Whether it is a running task, which writes its changelogs instead of reading them.
     pub(super) fn is_processing(&self) -> bool {
         self.phase == TaskPhase::Running && !self.inputs.is_empty()
+    }
+
+    /// Whether it has records that wait for the progress of other partitions.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.progress.inputs.iter().any(|input| input.is_waiting)
     }
 
     pub(super) fn has_uncommitted_work(&self) -> bool {
@@ -214,6 +221,7 @@ impl Worker {
             progress: Progress::default(),
             is_commit_due: false,
             snapshot: None,
+            unblocked_ms: monotonic_ms(),
             restored: 0,
             unsaved_bytes: 0,
             checkpoint_ms: monotonic_ms(),

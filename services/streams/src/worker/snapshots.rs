@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_runtime::monotonic_ms;
 use ottla_streams_core::time::Snapshot;
 
+use super::slots::Slot;
 use super::{Lookup, TICK_MS, WAITING_TICK_MS, Worker, finished};
 use crate::snapshot;
 
@@ -24,9 +25,8 @@ pub(super) struct Snapshots {
 }
 
 impl Worker {
-    /// Whether a task has records that wait for the progress of other partitions.
     pub(super) fn is_waiting(&self) -> bool {
-        self.slots.values().flat_map(|slot| &slot.progress.inputs).any(|input| input.is_waiting)
+        self.slots.values().any(Slot::is_waiting)
     }
 
     pub(super) fn poll_snapshot(&mut self) {
