@@ -38,7 +38,7 @@ impl<C: Codec> Encode<C> for &C {
 impl<T: Serialize> Encode<Json<T>> for T {
     fn encode_in<'a>(&'a self, buffer: &'a mut Vec<u8>) -> Encoded<'a> {
         buffer.clear();
-        serde_json::to_writer(&mut *buffer, self).map_err(CodecError::new)?;
+        crate::json::write(buffer, self)?;
         Ok(Some(buffer))
     }
 }

@@ -4,6 +4,7 @@
 //! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
 
 mod encode;
+mod finite;
 mod json;
 mod primitives;
 mod topic;
@@ -19,6 +20,10 @@ pub use topic::{TopicSpec, TypedTopic};
 ///
 /// Implement [`encode`](Self::encode) and [`decode`](Self::decode) to add a format. A null key or
 /// value is an error unless the type is an `Option` or `()`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no encoding as the key or value of a record",
+    note = "wrap a struct, tuple or other serde type in `Json`, or implement `Codec` for it"
+)]
 pub trait Codec: Sized + Send + 'static {
     /// Appends the encoding to `out`.
     ///
@@ -60,22 +65,43 @@ pub trait Codec: Sized + Send + 'static {
     fn decode_nullable(bytes: Option<&[u8]>) -> Result<Self, CodecError> {
         bytes.map_or_else(Self::decode_null, Self::decode)
     }
+
+    /// The id in a schema registry that is part of every encoding, if there is one.
+    #[doc(hidden)]
+    fn registered_schema_id() -> Option<i32> {
+        None
+    }
 }
 
 /// Why a key or value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CodecError(Box<str>);
+pub struct CodecError {
+    reason: Box<str>,
+    is_fatal: bool,
+}
 
 impl CodecError {
     /// Creates an error with this reason.
     pub fn new(reason: impl fmt::Display) -> Self {
-        Self(reason.to_string().into())
+        Self { reason: reason.to_string().into(), is_fatal: false }
+    }
+
+    /// Creates an error that is not the record's fault, such as a codec that was not set up. It
+    /// stops a consumer, a table or a stream whatever the error policy.
+    pub fn fatal(reason: impl fmt::Display) -> Self {
+        Self { is_fatal: true, ..Self::new(reason) }
+    }
+
+    /// Whether the error was created with [`fatal`](Self::fatal).
+    #[must_use]
+    pub fn is_fatal(&self) -> bool {
+        self.is_fatal
     }
 }
 
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.reason)
     }
 }
 
@@ -114,6 +140,23 @@ mod tests {
         assert_eq!(encoded::<Json<Vec<u8>>>(&list).unwrap(), b"[1,2]");
         assert_eq!(encoded::<Json<Vec<u8>>>(Json(list.clone())).unwrap(), b"[1,2]");
         assert_eq!(Json::decode(b"[1, 2]"), Ok(Json(list)));
+    }
+
+    #[test]
+    fn json_rejects_numbers_that_would_not_decode() {
+        #[derive(serde::Serialize)]
+        enum Nested {
+            Prices { list: Vec<(u128, Json<Option<f32>>)> },
+        }
+        let nested = |number| Nested::Prices { list: vec![(1, Json(number))] };
+        let text = br#"{"Prices":{"list":[[1,null]]}}"#;
+        assert_eq!(encoded::<Json<Nested>>(nested(None)).unwrap(), text);
+        for number in [f32::NAN, f32::INFINITY, f32::NEG_INFINITY] {
+            let value = nested(Some(number));
+            assert!(Encode::<Json<Nested>>::encode_in(&value, &mut Vec::new()).is_err());
+            let error = Json(f64::from(number)).encode(&mut Vec::new()).unwrap_err();
+            assert_eq!(error.to_string(), format!("JSON cannot represent the number {number}"));
+        }
     }
 
     #[test]

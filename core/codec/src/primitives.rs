@@ -124,4 +124,8 @@ impl<C: Codec> Codec for Option<C> {
     fn decode_shared(bytes: &Bytes) -> Result<Self, CodecError> {
         C::decode_shared(bytes).map(Some)
     }
+
+    fn registered_schema_id() -> Option<i32> {
+        C::registered_schema_id()
+    }
 }

@@ -1,0 +1,91 @@
+//! Finds NaN and the infinities in a value. `serde_json` writes them as `null`, which does not
+//! decode as the same number.
+
+use serde::ser::{self, Error as _, Serialize, Serializer};
+use serde_json::{Error, Result};
+
+/// A serializer that writes nothing, and fails at a number that is not finite.
+pub(crate) struct FiniteCheck;
+
+/// Implements methods that ignore their arguments.
+macro_rules! accept {
+    ($result:expr => $output:ty: $($method:ident($($argument:ty),*)),*) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<$output> {
+            Ok($result)
+        }
+    )*};
+}
+
+/// Implements a method whose last argument is a nested value.
+macro_rules! descend {
+    ($receiver:ty, $method:ident($($argument:ty),*)) => {
+        fn $method<T: Serialize + ?Sized>(
+            self: $receiver,
+            $(_: $argument,)*
+            value: &T,
+        ) -> Result<()> {
+            value.serialize(FiniteCheck)
+        }
+    };
+}
+
+impl Serializer for FiniteCheck {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    fn serialize_f32(self, number: f32) -> Result<()> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<()> {
+        if number.is_finite() {
+            return Ok(());
+        }
+        Err(Error::custom(format_args!("JSON cannot represent the number {number}")))
+    }
+
+    accept! { () => ():
+        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64),
+        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64),
+        serialize_i128(i128), serialize_u128(u128), serialize_bool(bool), serialize_char(char),
+        serialize_str(&str), serialize_bytes(&[u8]), serialize_none(), serialize_unit(),
+        serialize_unit_struct(&str), serialize_unit_variant(&str, u32, &str)
+    }
+
+    accept! { Self => Self:
+        serialize_seq(Option<usize>), serialize_map(Option<usize>), serialize_tuple(usize),
+        serialize_tuple_struct(&str, usize), serialize_tuple_variant(&str, u32, &str, usize),
+        serialize_struct(&str, usize), serialize_struct_variant(&str, u32, &str, usize)
+    }
+
+    descend!(Self, serialize_some());
+    descend!(Self, serialize_newtype_struct(&str));
+    descend!(Self, serialize_newtype_variant(&str, u32, &str));
+}
+
+macro_rules! compound {
+    ($name:ident: $($method:ident($($argument:ty),*)),*) => {
+        impl ser::$name for FiniteCheck {
+            type Ok = ();
+            type Error = Error;
+
+            $(descend!(&mut Self, $method($($argument),*));)*
+            accept!(() => (): end());
+        }
+    };
+}
+
+compound!(SerializeSeq: serialize_element());
+compound!(SerializeTuple: serialize_element());
+compound!(SerializeTupleStruct: serialize_field());
+compound!(SerializeTupleVariant: serialize_field());
+compound!(SerializeMap: serialize_key(), serialize_value());
+compound!(SerializeStruct: serialize_field(&str));
+compound!(SerializeStructVariant: serialize_field(&str));
