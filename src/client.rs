@@ -63,7 +63,7 @@ pub use ottla_client::{
     Permanent, Position, ProduceError, Producer, ProducerConfig, QueueSettings, RecordError,
     RecordHandler, RecordMetadata, ResetPolicy, Route, Security, SecurityError, SeekTo,
     ShareConsumer, ShareConsumerConfig, ShareRecord, Strategy, Table, TableBuilder, TaskState, Tcp,
-    TimestampType, TopicName, TopicPartition, TransactionCause, TransactionConfig,
+    TimestampType, TopicName, TopicPartition, TopicSpec, TransactionCause, TransactionConfig,
     TransactionError, TransactionInput, TransactionalProducer, Transport, UnknownReset, WeakClient,
     WireError, admin, consumer, messages, producer,
 };

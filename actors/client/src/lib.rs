@@ -55,7 +55,7 @@ pub use http::{HttpEndpoint, HttpResponse};
 pub use kafka_protocol::messages;
 pub use login::Login;
 pub use login::stream::log_in;
-pub use ottla_codec::{Codec, CodecError, Encode, Json};
+pub use ottla_codec::{Codec, CodecError, Encode, Json, TopicSpec};
 pub use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicName, TopicPartition};
 pub use ottla_wire::codec::WireError;
 pub use ottla_wire::record::{Compression, Header, RecordError, TimestampType};

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt;
 use kafka_protocol::error::ResponseError;
+use ottla_codec::TypedTopic;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -17,7 +18,7 @@ use crate::task::{Control, catch_panic};
 use crate::{
     Admin, ClientBuilder, ClientConfig, Codec, Consumer, ConsumerConfig, Error, GroupProtocol,
     NewRecord, ProduceError, Producer, ProducerConfig, RecordMetadata, ShareConsumer,
-    ShareConsumerConfig, Topic, TransactionConfig, TransactionalProducer,
+    ShareConsumerConfig, Topic, TopicSpec, TransactionConfig, TransactionalProducer,
 };
 
 /// An application's handle to an embedded engine or to any Kafka cluster.
@@ -119,6 +120,12 @@ impl Client {
     #[must_use]
     pub fn topic<K: Codec, V: Codec>(&self, name: &str) -> Topic<K, V> {
         Topic::new(self.clone(), name)
+    }
+
+    /// Like [`topic`](Self::topic), with the name and the types of a constant.
+    #[must_use]
+    pub fn topic_of<K: Codec, V: Codec>(&self, spec: &TopicSpec<K, V>) -> Topic<K, V> {
+        self.topic(spec.topic_name())
     }
 
     /// Writes a record and waits for its acknowledgement. With [`Topic::record`], this sends

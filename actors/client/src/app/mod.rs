@@ -9,6 +9,7 @@ mod lookups;
 mod queue_settings;
 mod send_all;
 mod table;
+mod table_rows;
 mod topic;
 
 pub use builder::ClientBuilder;

@@ -12,19 +12,18 @@ use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::topic::decode;
+use super::table_rows::Rows;
+use super::topic::is_fatal;
 use crate::admin::OffsetSpec;
+use crate::machine::partition_for_key;
 use crate::task::{Backoff, Control, StopSignal, TableReader, supervise};
 use crate::{
-    BoxError, Codec, ConsumerError, ConsumerRecord, Encode, Error, FetchError, NewRecord, Offset,
+    Codec, ConsumerError, ConsumerRecord, Encode, Error, FetchError, NewRecord, Offset,
     RecordMetadata, Topic, TopicPartition,
 };
 
 /// How often a table looks for added partitions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The entries by encoded key, which is also how compaction identifies them.
-type Entries<K, V> = BTreeMap<Box<[u8]>, (K, V)>;
 
 /// How far a table has read the topic with this id.
 #[derive(Default)]
@@ -51,7 +50,7 @@ pub struct Table<K, V> {
 struct Shared<K, V> {
     options: TableBuilder<K, V>,
     /// The entries, or why the table has stopped following its topic.
-    entries: RwLock<Result<Entries<K, V>, Error>>,
+    entries: RwLock<Result<Rows<K, V>, Error>>,
     /// How far `entries` reflects each partition; empty before the first restore has ended.
     positions: watch::Sender<Arc<Positions>>,
     /// Tells the task to look up its topic again.
@@ -79,7 +78,7 @@ impl<K: Codec + Sync, V: Codec + Sync> IntoFuture for TableBuilder<K, V> {
             // The task would retry an unreachable broker forever.
             self.topic.partitions().await?;
             let (positions, mut restored) = watch::channel(Arc::default());
-            let entries = RwLock::new(Ok(Entries::new()));
+            let entries = RwLock::new(Ok(Rows::new(0)));
             let shared =
                 Arc::new(Shared { options: self, entries, positions, refresh: Notify::new() });
             let (task, stop) = Control::new();
@@ -122,10 +121,11 @@ impl<K: Codec, V: Codec> Table<K, V> {
         K: Clone,
         V: Clone,
     {
-        self.read(|entries| entries.values().cloned().collect())
+        self.read(|rows| rows.entries().cloned().collect())
     }
 
-    /// Writes a value and waits until the table has read it.
+    /// Writes a value and waits until the table has read it. An existing key stays in its
+    /// partition, whichever partitioner has put it there.
     ///
     /// # Errors
     /// As [`Topic::send`] and [`wait_for`](Self::wait_for).
@@ -142,6 +142,20 @@ impl<K: Codec, V: Codec> Table<K, V> {
     }
 
     async fn write(&self, record: NewRecord) -> Result<(), Error> {
+        let key = record.key.as_deref().unwrap_or_default();
+        let partitions = self.read(|rows| rows.partitions_of(key)).unwrap_or_default();
+        let count = self.shared.positions.borrow().offsets.len() as i32;
+        // The producer routes where it can, because the topic may have been recreated smaller.
+        if partitions.iter().all(|it| *it == partition_for_key(key, count)) {
+            return self.write_once(record).await;
+        }
+        for partition in partitions {
+            self.write_once(NewRecord { partition: Some(partition), ..record.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_once(&self, record: NewRecord) -> Result<(), Error> {
         let before = Arc::clone(&self.shared.positions.borrow());
         let write = self.topic().client().send(record).await?;
         // A write below the table's earlier position went to a log that has replaced the one read.
@@ -201,7 +215,7 @@ impl<K: Codec, V: Codec> Table<K, V> {
         if in_time { Ok(()) } else { Err(Error::TableBehind { partition, offset }) }
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Entries<K, V>) -> T) -> Result<T, Error> {
+    fn read<T>(&self, read: impl FnOnce(&Rows<K, V>) -> T) -> Result<T, Error> {
         self.topic().client().check_open()?;
         self.shared.entries.read().as_ref().map(read).map_err(Error::clone)
     }
@@ -241,7 +255,7 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         let (topic_id, mut partitions) = (found.id, found.partitions(topic));
         partitions.iter().for_each(|partition| reader.add(partition.clone(), None));
         let ends = reader.high_watermarks(&partitions).await?;
-        let mut restored = Entries::new();
+        let mut restored = Rows::new(partitions.len());
         while let Some((behind, _)) =
             ends.iter().find(|(it, end)| reader.position(it) < Some(**end))
         {
@@ -254,6 +268,7 @@ impl<K: Codec, V: Codec> Shared<K, V> {
             }
             tokio::task::yield_now().await;
         }
+        restored.on_loaded();
         *self.entries.write() = Ok(restored);
         let mut refresh_at = Instant::now() + REFRESH_INTERVAL;
         loop {
@@ -283,13 +298,14 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         }
     }
 
-    fn apply(&self, records: &[ConsumerRecord], entries: &mut Entries<K, V>) -> Result<(), Error> {
+    fn apply(&self, records: &[ConsumerRecord], entries: &mut Rows<K, V>) -> Result<(), Error> {
         for record in records {
-            match apply_record(record, entries).map_err(|cause| Error::of_record(record, cause)) {
-                Err(error) if self.options.skip_undecodable => {
+            match entries.apply(record) {
+                Err(cause) if self.options.skip_undecodable && !is_fatal(&cause) => {
+                    let error = Error::of_record(record, cause);
                     tracing::warn!(%error, "the table skips a record");
                 }
-                result => result?,
+                result => result.map_err(|cause| Error::of_record(record, cause))?,
             }
         }
         Ok(())
@@ -299,24 +315,6 @@ impl<K: Codec, V: Codec> Shared<K, V> {
 fn is_position_lost(error: &Error) -> bool {
     let Error::Consume(ConsumerError::Fetch(error)) = error else { return false };
     matches!(error, FetchError::OffsetOutOfRange { .. } | FetchError::Truncated { .. })
-}
-
-/// Copies what it keeps, because shared bytes would pin a whole fetch response.
-fn apply_record<K: Codec, V: Codec>(
-    record: &ConsumerRecord,
-    entries: &mut Entries<K, V>,
-) -> Result<(), BoxError> {
-    let key = record.key.as_deref().ok_or("the record has no key")?;
-    let Some(value) = &record.value else {
-        entries.remove(key);
-        return Ok(());
-    };
-    let value = decode("value", || V::decode(value))?;
-    match entries.get_mut(key) {
-        Some(entry) => entry.1 = value,
-        None => _ = entries.insert(key.into(), (decode("key", || K::decode(key))?, value)),
-    }
-    Ok(())
 }
 
 impl<K, V> Clone for Table<K, V> {

@@ -122,7 +122,19 @@ pub(super) fn decode<C>(
 ) -> Result<C, BoxError> {
     catch_unwind(AssertUnwindSafe(decoder))
         .unwrap_or_else(|panic| Err(CodecError::new(Error::Panic(panic_text(&*panic)))))
-        .map_err(|error| CodecError::new(format!("cannot decode the {part}: {error}")).into())
+        .map_err(|error| {
+            let reason = format!("cannot decode the {part}: {error}");
+            if error.is_fatal() { CodecError::fatal(reason) } else { CodecError::new(reason) }
+        })
+        .map_err(BoxError::from)
+}
+
+/// Whether a codec has failed through no fault of the record, which must then not be skipped.
+pub(super) fn is_fatal(cause: &BoxError) -> bool {
+    match cause.downcast_ref() {
+        Some(Error::Encode(error)) => error.is_fatal(),
+        _ => cause.downcast_ref().is_some_and(CodecError::is_fatal),
+    }
 }
 
 impl<K, V> ottla_codec::TypedTopic<K, V> for Topic<K, V> {

@@ -29,6 +29,7 @@ impl RecordHandler<i32, i32> for Counter {
         record: TypedRecord<i32, i32>,
         output: &mut Output,
     ) -> HandlerResult {
+        tokio::task::yield_now().await;
         let count = self.counts.entry(record.key).or_default();
         *count += 1;
         output.send(self.table.topic(), record.key, *count)?;
@@ -40,21 +41,27 @@ impl RecordHandler<i32, i32> for Counter {
 pub(super) async fn counts_are_exact_through_panics_and_rebalances(
     client: Client,
 ) -> HandlerResult {
-    count(client, "classic").await
+    count(client, "classic", 1).await
 }
 
 pub(super) async fn counts_are_exact_with_member_epochs(client: Client) -> HandlerResult {
-    count(client, "consumer").await
+    count(client, "consumer", 1).await
 }
 
-async fn count(client: Client, protocol: &str) -> HandlerResult {
-    let input = client.topic::<i32, i32>(&format!("app.events.{protocol}")).create(4).await?;
-    let counts = client.topic::<i32, i32>(&format!("app.counts.{protocol}")).create(2).await?;
+pub(super) async fn counts_are_exact_with_concurrent_handlers(client: Client) -> HandlerResult {
+    count(client, "classic", 4).await
+}
+
+async fn count(client: Client, protocol: &str, handlers: usize) -> HandlerResult {
+    let input =
+        client.topic::<i32, i32>(&format!("app.events.{protocol}.{handlers}")).create(4).await?;
+    let counts =
+        client.topic::<i32, i32>(&format!("app.counts.{protocol}.{handlers}")).create(2).await?;
     let table = counts.table().await?;
     let counter = Counter { table, counts: BTreeMap::new(), panicked: Arc::default() };
     let start = |counter: Counter| {
         let builder = input.consume(input.name()).set("group.protocol", protocol);
-        builder.exactly_once().start(move || counter.clone())
+        builder.concurrency(handlers).exactly_once().start(move || counter.clone())
     };
     let send = |from| input.send_all((from..from + 300).map(|n| (n % 10, n)));
     send(0).await?;

@@ -40,8 +40,10 @@ pub(crate) async fn suite(client: Client) {
         topics::send_and_send_all_route_alike_after_partitions_are_added,
         topics::a_recreated_topic_is_read_from_its_beginning,
         topics::a_table_restores_and_follows_committed_records,
+        topics::a_table_has_the_latest_value_of_a_key_in_several_partitions,
         topics::a_table_reports_an_undecodable_record,
         consumers::counts_are_exact_through_panics_and_rebalances,
+        consumers::counts_are_exact_with_concurrent_handlers,
         consumers::concurrent_handlers_keep_the_order_of_each_key,
         consumers::a_start_at_the_end_is_committed_before_any_record,
         consumers::an_assignor_exchanges_user_data,
@@ -162,4 +164,21 @@ async fn an_absent_broker_is_named_as_the_cause() {
     ] {
         assert_eq!(error.to_string(), format!("cannot connect to {address}: connection refused"));
     }
+}
+
+#[actix::test]
+async fn a_start_does_not_wait_for_a_member_that_does_not_rejoin() {
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let topic = engine.client().topic::<i32, i32>("t").create(1).await.unwrap();
+    // Like a killed member, this one learns of no rebalance.
+    let silent = topic.consume("g").set("session.timeout.ms", 900_000);
+    let silent = silent.set("heartbeat.interval.ms", 300_000).for_each(async |_, _| Ok(()));
+    let silent = silent.await.unwrap();
+    let start = topic.consume("g").for_each(async |_, _| Ok(()));
+    let next = timeout(engine.client().config().api_timeout / 2, start).await.unwrap().unwrap();
+    assert_eq!(next.status().state, TaskState::Starting);
+    silent.stop().await.unwrap();
+    topic.send(1, 1).await.unwrap();
+    next.caught_up().await.unwrap();
+    engine.stop().await;
 }

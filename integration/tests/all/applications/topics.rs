@@ -109,3 +109,29 @@ pub(super) async fn a_recreated_topic_is_read_from_its_beginning(client: Client)
     assert_eq!([seen.recv().await, seen.recv().await], [Some(0), Some(1)]);
     Ok(consumer.stop().await?)
 }
+
+pub(super) async fn a_table_has_the_latest_value_of_a_key_in_several_partitions(
+    client: Client,
+) -> HandlerResult {
+    const SPREAD: TopicSpec<i32, Option<i32>> = TopicSpec::new("app.spread");
+    let topic = client.topic_of(&SPREAD).create_compacted(3).await?;
+    // The producer's clock is ahead, which must not undo the table's own writes.
+    let time = ottla_runtime::now().wall_ms + 600_000;
+    for key in 0..6 {
+        for (step, value) in [(0, Some(1)), (1, (key < 3).then_some(2))] {
+            let partition = Some((key + step) % 3);
+            let timestamp = Some(time + i64::from(step));
+            client.send(NewRecord { partition, timestamp, ..topic.record(key, value)? }).await?;
+        }
+    }
+    let table = topic.table().await?;
+    assert_eq!(table.entries()?, [0, 1, 2].map(|key| (key, Some(2))));
+    for key in 1..6 {
+        table.put(key, Some(3)).await?;
+    }
+    table.delete(0).await?;
+    for table in [table, topic.table().await?] {
+        assert_eq!(table.entries()?, [1, 2, 3, 4, 5].map(|key| (key, Some(3))));
+    }
+    Ok(())
+}

@@ -39,6 +39,8 @@ pub(super) struct Options {
     pub(super) policy: Option<ErrorPolicy>,
     pub(super) is_queue: bool,
     pub(super) concurrency: usize,
+    /// Whether all records of a key go to the same handler.
+    pub(super) has_key_affinity: bool,
     pub(super) is_exactly_once: bool,
     pub(super) transactional_id: Option<String>,
     pub(super) commit_interval: Option<Duration>,
@@ -118,6 +120,7 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
             policy: None,
             is_queue: false,
             concurrency: 1,
+            has_key_affinity: true,
             is_exactly_once: false,
             transactional_id: None,
             commit_interval: None,
@@ -178,8 +181,9 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
     }
 
     /// Runs up to this many handlers at once, all on the consumer's thread. Records with the same
-    /// key are handled in order, though not by the same handler. Records without a key have no
-    /// order, nor have those of a [queue](Self::queue) unless its settings say so.
+    /// key are handled in order and by the same handler, except that [`for_each`](Self::for_each)
+    /// and a [queue](Self::queue) use any idle one. Records without a key have no order, nor have
+    /// those of a queue unless its settings say so.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.options.concurrency = handlers;
         self
@@ -218,7 +222,8 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
     }
 
     /// Starts the consumer on a thread of its own, with handlers from `factory`. Returns once it
-    /// has joined its group, or is still trying after `default.api.timeout.ms`.
+    /// has joined its group, or is still trying after `default.api.timeout.ms`. With
+    /// `auto.offset.reset=earliest`, it does not wait for the session of a killed member to expire.
     ///
     /// # Errors
     /// An option is invalid, the topic does not exist, no broker can be reached, or the group or
@@ -231,14 +236,16 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
         ConsumerHandle::start(options, Box::new(move || worker::factory(factory))).await
     }
 
-    /// Like [`start`](Self::start), where each handler is a clone of an async closure.
+    /// Like [`start`](Self::start), where each handler is a clone of an async closure. Write it
+    /// as `async move |record, output| { … }`: the compiler infers no types for a plain closure.
     ///
     /// # Errors
     /// As [`start`](Self::start).
-    pub async fn for_each<F>(self, handler: F) -> Result<ConsumerHandle, Error>
+    pub async fn for_each<F>(mut self, handler: F) -> Result<ConsumerHandle, Error>
     where
         F: AsyncFnMut(Record<K, V>, &mut Output) -> HandlerResult + Clone + Send + 'static,
     {
+        self.options.has_key_affinity = false;
         self.start(move || Closure(handler.clone())).await
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::builder::Options;
 use super::status::Status;
@@ -13,10 +13,13 @@ use super::worker::WorkerFactory;
 use super::{ConsumerStatus, session};
 use crate::admin::{NewTopic, OffsetSpec};
 use crate::task::{self, TaskHandle};
-use crate::{Error, ErrorPolicy};
+use crate::{Error, ErrorPolicy, ResetPolicy};
 
 /// How often [`ConsumerHandle::caught_up`] looks for the commits of other members.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a start waits for the other members to rejoin: two default heartbeat intervals.
+const REJOIN_WAIT: Duration = Duration::from_secs(2);
 
 /// A running consumer. When the last clone is dropped, the consumer commits and leaves its group.
 #[derive(Clone)]
@@ -58,6 +61,7 @@ impl ConsumerHandle {
         tokio::select! {
             biased;
             _ = timeout(client.config().api_timeout, handle.status.joined.notified()) => {}
+            () = rebalance_stalled(&handle.status.options) => {}
             result = handle.stopped() => return Err(result.err().unwrap_or(Error::Closed)),
         }
         Ok(handle)
@@ -114,6 +118,24 @@ impl ConsumerHandle {
     pub async fn stopped(&self) -> Result<(), Error> {
         self.task.finished().await;
         self.status.outcome.borrow().clone().unwrap_or(Err(Error::Closed))
+    }
+}
+
+/// Returns once the group's rebalance waits for another member, as it does for the whole session
+/// timeout after a kill. Never returns if the first position depends on the time of the join.
+async fn rebalance_stalled(options: &Options) {
+    if options.is_queue || options.settings.consumer.fetching.reset != ResetPolicy::Earliest {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(REJOIN_WAIT).await;
+        if let Ok(admin) = options.client.admin().await
+            && let Ok(group) = admin.describe_group(&options.group).await
+            && group.group_state.as_str() == "PreparingRebalance"
+            && group.members.len() > 1
+        {
+            return;
+        }
     }
 }
 

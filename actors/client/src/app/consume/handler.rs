@@ -21,8 +21,8 @@ pub type HandlerResult<T = ()> = Result<T, BoxError>;
 /// commit. A handler that returns an error is kept, so it should change its state last.
 #[expect(async_fn_in_trait, reason = "a handler never changes its thread")]
 pub trait RecordHandler<K, V>: 'static {
-    /// Called before this handler's first record, to load state or open connections. Without
-    /// concurrency, the output of all earlier records is committed by then.
+    /// Called before this handler's first record, to load state or open connections. The output of
+    /// all earlier records with this handler's keys is committed by then.
     ///
     /// # Errors
     /// The consumer reports the error and tries again with a new handler, without limit.

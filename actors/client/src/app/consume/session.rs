@@ -377,7 +377,8 @@ impl<'a> Session<'a> {
     /// Discards everything uncommitted, to read it again.
     fn rewind(&mut self) -> Result<(), Error> {
         assert!(self.running.is_empty() && self.commit.is_none(), "work is in flight");
-        self.work.window.replace(Window::new(self.status.options.concurrency));
+        let options = &self.status.options;
+        self.work.window.replace(Window::new(options.concurrency, options.has_key_affinity));
         self.committed.clear();
         self.topic_tag = None;
         Ok(self.consumer.seek_to_committed()?)

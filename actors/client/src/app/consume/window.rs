@@ -18,12 +18,20 @@ const MAX_BYTES: usize = 32 << 20;
 const LOOKAHEAD: usize = 64;
 const MIN_CAPACITY: usize = 1024;
 
-/// A partition and the hash of a key. A collision only costs concurrency.
-type Key = (i32, u32);
+/// What the records that must be handled in order have in common.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Key {
+    /// A partition and the hash of a key. A collision only costs concurrency.
+    Hashed(i32, u32),
+    /// The index of a handler.
+    Handler(usize),
+}
 
 /// A record that a worker has taken.
 pub(super) struct Job {
     number: u64,
+    /// The handler that must be used. No other job has it at the same time.
+    pub(super) handler: Option<usize>,
     pub(super) record: ConsumerRecord,
 }
 
@@ -60,6 +68,9 @@ pub(super) struct Finished {
 #[derive(Default)]
 pub(super) struct Window {
     concurrency: usize,
+    has_key_affinity: bool,
+    /// The handler of each key, by a hash that is short enough to bound the map.
+    handlers: HashMap<u16, usize>,
     pub(super) admission: Admission,
     /// The records that have no slot yet.
     queued: VecDeque<ConsumerRecord>,
@@ -76,8 +87,8 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(concurrency: usize) -> Self {
-        Self { concurrency, ..Self::default() }
+    pub(super) fn new(concurrency: usize, has_key_affinity: bool) -> Self {
+        Self { concurrency, has_key_affinity, ..Self::default() }
     }
 
     /// How many more records to fetch; 0 until a batch is worthwhile.
@@ -132,27 +143,59 @@ impl Window {
             self.unblocked.pop();
             self.last_started = self.last_started.max(number);
             let record = *self.slot(number).blocked.take().expect("it is unblocked once");
-            return Some(Job { number, record });
+            return Some(self.job(number, record));
         }
         if is_full || self.admission != Admission::All {
             return None;
         }
         loop {
+            let key = match self.concurrency {
+                1 => None,
+                _ if self.has_key_affinity => Some(Key::Handler(self.next_handler()?)),
+                _ => {
+                    let next = self.queued.front()?;
+                    next.key.as_ref().map(|key| Key::Hashed(next.partition, murmur2(key)))
+                }
+            };
             let record = self.queued.pop_front()?;
             let number = self.first + self.slots.len() as u64;
             let partition = record.partition;
-            let key = record.key.as_ref().filter(|_| self.concurrency > 1);
-            let key = key.map(|key| (partition, murmur2(key)));
             let after = Position { offset: record.offset.plus(1), epoch: record.leader_epoch };
             let slot = Slot { partition, after, key, blocked: None, successor: None, output: None };
             self.slots.push_back(slot);
             let Some(previous) = key.and_then(|key| self.last_of_key.insert(key, number)) else {
                 self.last_started = number;
-                return Some(Job { number, record });
+                return Some(self.job(number, record));
             };
             self.slot(previous).successor = Some(number);
             self.slot(number).blocked = Some(Box::new(record));
         }
+    }
+
+    /// Chooses the handler of the next queued record. New keys go round robin, and a record without
+    /// a key waits for an idle handler.
+    fn next_handler(&mut self) -> Option<usize> {
+        let Some(key) = &self.queued.front()?.key else {
+            let number = self.first as usize + self.slots.len();
+            let mut handlers = (0..self.concurrency).map(|it| (number + it) % self.concurrency);
+            return handlers.find(|it| !self.last_of_key.contains_key(&Key::Handler(*it)));
+        };
+        let next = self.handlers.len() % self.concurrency;
+        Some(*self.handlers.entry((murmur2(key) >> 16) as u16).or_insert(next))
+    }
+
+    fn job(&mut self, number: u64, record: ConsumerRecord) -> Job {
+        let handler = match self.slot(number).key {
+            Some(Key::Handler(handler)) => Some(handler),
+            _ => None,
+        };
+        Job { number, handler, record }
+    }
+
+    /// Whether output of a handler waits behind an unfinished record.
+    pub(super) fn holds_output_of(&self, handler: usize) -> bool {
+        let mut slots = self.slots.iter().filter(|slot| slot.key == Some(Key::Handler(handler)));
+        slots.any(|slot| slot.output.as_ref().is_some_and(|output| !output.is_empty()))
     }
 
     /// Completes a job. One that is dropped instead holds back every later offset.

@@ -27,7 +27,8 @@ fn keys_keep_their_order_and_commits_cover_exactly_the_finished_prefix() {
         let (concurrency, keys) = (rng.usize(1..9), rng.u8(1..20));
         let value = if rng.bool() { large.clone() } else { Bytes::new() };
         let records: Vec<_> = (0..100).map(|offset| record(offset, rng.u8(..keys))).collect();
-        let mut window = Window::new(concurrency);
+        let mut window = Window::new(concurrency, seed % 2 == 0);
+        let mut handlers = BTreeMap::new();
         window.push(records.clone());
         let (mut running, mut done, mut written) = (Vec::new(), [false; 100], Vec::new());
         while written.len() < 100 {
@@ -36,6 +37,11 @@ fn keys_keep_their_order_and_commits_cover_exactly_the_finished_prefix() {
             {
                 let mut earlier = records.iter().zip(done).take(job.number as usize);
                 assert!(earlier.all(|(it, is_done)| is_done || it.key != job.record.key));
+                assert_eq!(job.handler.is_some(), seed % 2 == 0 && concurrency > 1);
+                if let Some(handler) = job.handler {
+                    assert_eq!(*handlers.entry(job.record.key.clone()).or_insert(handler), handler);
+                    assert!(running.iter().all(|other: &Job| other.handler != job.handler));
+                }
                 running.push(job);
             }
             if running.is_empty() || rng.u8(..20) == 0 {
@@ -60,7 +66,7 @@ fn keys_keep_their_order_and_commits_cover_exactly_the_finished_prefix() {
 
 #[test]
 fn an_unfinished_record_causes_backpressure() {
-    let mut window = Window::new(2);
+    let mut window = Window::new(2, true);
     window.push((0..MIN_CAPACITY as i64).map(|at| record(at, u8::from(at > 0))).collect());
     let slow = window.take().unwrap();
     while let Some(job) = window.take() {
@@ -73,7 +79,7 @@ fn an_unfinished_record_causes_backpressure() {
 
 #[test]
 fn draining_starts_only_the_records_before_a_started_one() {
-    let mut window = Window::new(3);
+    let mut window = Window::new(3, false);
     window.push((0..).zip([1, 1, 2, 1]).map(|(offset, key)| record(offset, key)).collect());
     let mut running: Vec<_> = std::iter::from_fn(|| window.take()).collect();
     window.admission = Admission::Gaps;

@@ -1,21 +1,23 @@
-//! A worker owns one handler. It takes records from the window, retries them, applies the error
-//! policy, and rebuilds the handler after a panic.
+//! A worker runs one handler at a time. It takes records from the window, retries them, applies the
+//! error policy, and rebuilds the handler after a panic.
 
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::LocalBoxFuture;
 use ottla_runtime::monotonic_ms;
+use ottla_wire::base::HashMap;
 use tokio::sync::Notify;
 
 use super::actor::ActorEnded;
 use super::status::{Activity, Status};
 use super::window::{Admission, Job, Window};
 use super::{BoxError, Output, Permanent, Record, RecordHandler};
+use crate::app::topic::is_fatal;
 use crate::task::{catch_panic, dead_letter};
 use crate::{
     AcknowledgeType, Codec, ConsumerRecord, Error, ErrorPolicy, NewRecord, ProduceError,
@@ -60,17 +62,35 @@ pub(super) fn factory<K: Codec, V: Codec, H: RecordHandler<K, V>>(
     handlers: impl Fn() -> H + 'static,
 ) -> WorkerFactory {
     let handlers: Rc<dyn Fn() -> H> = Rc::new(handlers);
+    // The reference is weak, so that the handlers end with the last worker, as at a rebalance.
+    let shared = RefCell::new(Weak::new());
     Rc::new(move |work, index| {
+        let idle_handlers: Rc<IdleHandlers<H>> = shared.borrow().upgrade().unwrap_or_default();
+        shared.replace(Rc::downgrade(&idle_handlers));
         let factory = Rc::clone(&handlers);
-        Box::new(TypedWorker { work, index, factory, handler: None, types: PhantomData::<(K, V)> })
+        Box::new(TypedWorker {
+            work,
+            index,
+            factory,
+            handler: None,
+            idle_handlers,
+            resumed: None,
+            types: PhantomData::<(K, V)>,
+        })
     })
 }
+
+/// The handlers that own keys and have no record now, by index; `None` for a discarded one.
+type IdleHandlers<H> = RefCell<HashMap<usize, Option<H>>>;
 
 struct TypedWorker<K, V, H> {
     work: Rc<Work>,
     index: usize,
     factory: Rc<dyn Fn() -> H>,
     handler: Option<H>,
+    idle_handlers: Rc<IdleHandlers<H>>,
+    /// The index of the current handler, if it has had records before.
+    resumed: Option<usize>,
     types: PhantomData<(K, V)>,
 }
 
@@ -78,7 +98,16 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H>
     fn run(mut self: Box<Self>, mut job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>> {
         Box::pin(async move {
             let (until, mut handled) = (monotonic_ms() + TIME_SLICE_MS, 0_u32);
-            while let Some((_, output)) = self.process(&job.record, 1).await {
+            loop {
+                if let Some(index) = job.handler {
+                    let known = self.idle_handlers.borrow_mut().remove(&index);
+                    self.resumed = known.is_some().then_some(index);
+                    self.handler = known.flatten();
+                }
+                let Some((_, output)) = self.process(&job.record, 1).await else { break };
+                if let Some(index) = job.handler {
+                    self.idle_handlers.borrow_mut().insert(index, self.handler.take());
+                }
                 self.activity().is_retrying.store(false, Relaxed);
                 let mut window = self.work.window.borrow_mut();
                 window.finish(&job, output);
@@ -132,6 +161,7 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
             let Err(cause) = result else { return Some((AcknowledgeType::Accept, output.0)) };
             match cause.downcast::<Permanent>() {
                 Ok(permanent) => return self.work.give_up(raw, permanent.0, attempts),
+                Err(cause) if is_fatal(&cause) => return self.work.give_up(raw, cause, attempts),
                 Err(cause) if cause.is::<ActorEnded>() => {
                     self.discard_handler();
                     attempts -= 1;
@@ -153,8 +183,8 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
 
     /// Builds a handler. A failure is not the record's fault, so the error policy does not apply.
     async fn start_handler(&self, next: &ConsumerRecord) -> Option<H> {
-        if self.work.status.options.concurrency == 1 {
-            self.work.output_committed().await?;
+        if self.work.status.options.concurrency == 1 || self.resumed.is_some() {
+            self.work.output_committed(self.resumed).await?;
         }
         let mut failures = 0_u32;
         loop {
@@ -217,7 +247,10 @@ impl<K, V, H> Drop for TypedWorker<K, V, H> {
 impl Work {
     pub(super) fn new(status: Arc<Status>) -> Rc<Self> {
         Rc::new(Self {
-            window: RefCell::new(Window::new(status.options.concurrency)),
+            window: RefCell::new(Window::new(
+                status.options.concurrency,
+                status.options.has_key_affinity,
+            )),
             status,
             failure: RefCell::new(None),
             is_writing: Cell::new(false),
@@ -230,9 +263,12 @@ impl Work {
         self.window.borrow().admission != Admission::All
     }
 
-    /// Waits until all output is committed. Returns `None` if the session begins to drain.
-    async fn output_committed(&self) -> Option<()> {
-        while self.is_writing.get() || !self.window.borrow().finished().output.is_empty() {
+    /// Waits until a handler's output is committed. Returns `None` if the session begins to drain.
+    async fn output_committed(&self, handler: Option<usize>) -> Option<()> {
+        while self.is_writing.get()
+            || !self.window.borrow().finished().output.is_empty()
+            || handler.is_some_and(|handler| self.window.borrow().holds_output_of(handler))
+        {
             if self.is_draining() {
                 return None;
             }
@@ -260,6 +296,7 @@ impl Work {
     ) -> Option<Verdict> {
         let options = &self.status.options;
         let passed = match &options.policy {
+            _ if is_fatal(&cause) => None,
             None if options.is_queue => Some((Vec::new(), "rejecting a record")),
             None | Some(ErrorPolicy::Stop) => None,
             Some(ErrorPolicy::Skip) => Some((Vec::new(), "skipping a record")),
