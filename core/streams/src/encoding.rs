@@ -14,7 +14,7 @@ pub(crate) fn append<T: Codec>(out: &mut Vec<u8>, value: &T) -> Flow<bool> {
     if value.is_null() {
         return Ok(false);
     }
-    value.encode(out).map_err(|error| Fault::record("cannot encode a result", error))?;
+    value.encode(out).map_err(|error| Fault::codec("cannot encode a result", error))?;
     Ok(true)
 }
 
@@ -25,18 +25,21 @@ pub(crate) fn encoded<T: Codec>(value: &T) -> Flow<Option<Vec<u8>>> {
 
 #[inline]
 pub(crate) fn input_key<K: Codec>(bytes: Option<&[u8]>) -> Flow<K> {
-    K::decode_nullable(bytes).map_err(|error| Fault::record("cannot decode the key", error))
+    K::decode_nullable(bytes).map_err(|error| Fault::codec("cannot decode the key", error))
 }
 
 #[inline]
 pub(crate) fn input_value<V: Codec>(bytes: Option<&[u8]>) -> Flow<V> {
-    V::decode_nullable(bytes).map_err(|error| Fault::record("cannot decode the value", error))
+    V::decode_nullable(bytes).map_err(|error| Fault::codec("cannot decode the value", error))
 }
 
 /// Decodes state. A failure is fatal: skipping would discard every further record of the key.
 #[inline]
 pub(crate) fn state<T: Codec>(bytes: Option<&[u8]>) -> Flow<T> {
     T::decode_nullable(bytes).map_err(|error| {
+        if error.is_fatal() {
+            return Fault::fatal(error);
+        }
         Fault::fatal(format_args!(
             "stored state does not decode as {}: {error}; use the earlier type, or give the step \
              a new name and retire the old one",
@@ -48,8 +51,13 @@ pub(crate) fn state<T: Codec>(bytes: Option<&[u8]>) -> Flow<T> {
 /// Names the encoding of a type in a store's definition. The application's own types are all
 /// `other`, so that they can be renamed and extended.
 pub(crate) fn format_of<T>() -> &'static str {
+    format_within::<T>(&["Option"])
+}
+
+/// Like `format_of`, for the outermost type that is not one of `wrappers`.
+pub(crate) fn format_within<T>(wrappers: &[&str]) -> &'static str {
     let names = std::any::type_name::<T>().split(['<', '>']).filter_map(|it| it.rsplit(':').next());
-    let outermost = { names }.find(|name| *name != "Option");
+    let outermost = { names }.find(|name| !wrappers.contains(name));
     let mut known = "String Json bool i16 i32 i64 u16 u32 u64 f32 f64".split(' ');
     known.find(|name| Some(*name) == outermost).unwrap_or("other")
 }

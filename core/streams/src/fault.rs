@@ -3,6 +3,7 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use ottla_codec::CodecError;
 use ottla_wire::record::Header;
 
 /// The result of an operator. The error is boxed, so that success fits a register.
@@ -23,6 +24,11 @@ impl Fault {
     #[cold]
     pub(crate) fn record(what: &str, error: impl fmt::Display) -> Box<Self> {
         Box::new(Self::Record(format!("{what}: {error}")))
+    }
+
+    #[cold]
+    pub(crate) fn codec(what: &str, error: CodecError) -> Box<Self> {
+        if error.is_fatal() { Self::fatal(error) } else { Self::record(what, error) }
     }
 
     #[cold]

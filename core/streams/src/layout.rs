@@ -65,7 +65,9 @@ impl Layout {
                 return Err(format!(
                     "the topology no longer uses {topic}, which has data of the step {step}; \
                      restore that step, or stop using its name and call retire({step:?}) to \
-                     delete the data"
+                     delete the data, or run: ottla streams-application-reset --application-id {} \
+                     --retire {step}",
+                    plan.application
                 ));
             }
         }
@@ -85,10 +87,12 @@ fn task_counts(plan: &Plan, existing: &Existing) -> Result<Vec<i32>, String> {
         {
             return Err(format!(
                 "{a} and {b} are not co-partitioned: they have {few} and {many} partitions; give \
-                 them the same count, or call repartition on one of the streams"
+                 them the same count, or call repartition_inputs() on the topology"
             ));
         }
-        let created = || plan.inputs(index).filter_map(|it| count(&it.topic)).max();
+        let changelogs = subtopology.stores.iter().map(|store| &plan.stores[*store].topic);
+        let created =
+            || plan.inputs(index).map(|it| &it.topic).chain(changelogs).filter_map(count).max();
         // The first step of a sub-topology follows a step of an earlier one.
         let upstream = || {
             let writers = plan.inputs(index).filter_map(|it| plan.nodes[it.node].remote);
@@ -103,10 +107,13 @@ fn task_counts(plan: &Plan, existing: &Existing) -> Result<Vec<i32>, String> {
 fn check_unchanged(plan: &Plan, topic: &InternalTopic, existing: &Existing) -> Result<(), String> {
     let InternalTopic { name, partitions, definition, .. } = topic;
     let conflict = match (existing.partitions.get(name), existing.definitions.get(name)) {
-        (Some(count), _) if count != partitions => format!(
-            "the partition count has changed: {name} has {count}, but its step now reads \
-             {partitions}, so keys would miss their state"
-        ),
+        (Some(count), _) if count != partitions => {
+            return Err(format!(
+                "the partition count has changed: {name} has {count}, but its step now reads \
+                 {partitions}, so keys would miss their state; call repartition_inputs() on the \
+                 topology"
+            ));
+        }
         (_, Some(recorded)) if recorded != definition => {
             format!("the definition of {name} has changed from \"{recorded}\" to \"{definition}\"")
         }

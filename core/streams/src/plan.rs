@@ -74,8 +74,6 @@ pub struct Subtopology {
     pub sources: Vec<usize>,
     /// Indexes into the plan's stores.
     pub stores: Vec<usize>,
-    /// Whether it has a join by key.
-    pub has_join: bool,
     pub(crate) nodes: Vec<usize>,
 }
 
@@ -94,6 +92,8 @@ pub struct Plan {
     pub subtopologies: Vec<Subtopology>,
     /// The steps whose state may be deleted.
     pub retired: BTreeSet<String>,
+    /// Where the contents of the internal topics come from.
+    pub origins: crate::origin::Origins,
     pub(crate) nodes: Vec<Node>,
     /// The concurrency of each async step.
     pub(crate) async_steps: Vec<usize>,
@@ -141,8 +141,7 @@ impl Plan {
             sources.sort_by_key(|it| !self.sources[*it].is_table);
             let stores = select(self.stores.len(), &|it| self.stores[it].node);
             let nodes = select(self.nodes.len(), &|it| it);
-            let has_join = nodes.iter().any(|it| self.nodes[*it].is_join);
-            Subtopology { sources, stores, has_join, nodes }
+            Subtopology { sources, stores, nodes }
         };
         self.subtopologies = roots.map(subtopology).collect();
     }

@@ -6,8 +6,9 @@ use ottla_codec::{Codec, Encode};
 
 use crate::dsl::window::state::Shape;
 use crate::dsl::{Windowed, WindowedTable};
-use crate::encoding::{Stamped, encoded, state};
+use crate::encoding::{Stamped, state};
 use crate::fault::{Fault, Flow};
+use crate::key_order::KeyRange;
 use crate::plan::Plan;
 use crate::store::{Pair, Store, View, keys};
 
@@ -39,7 +40,7 @@ pub struct Query(Kind);
 #[derive(Clone, Debug)]
 enum Kind {
     Row(Vec<u8>),
-    Rows([Vec<u8>; 2], usize),
+    Rows(KeyRange, usize),
     Windows(Shape, Vec<u8>, RangeInclusive<i64>),
     AllWindows(Shape, RangeInclusive<i64>, usize),
 }
@@ -53,7 +54,15 @@ impl Query {
 
     /// The first rows in a range of keys.
     pub fn rows<K: Codec>(keys: &impl RangeBounds<K>, limit: usize) -> Flow<Self> {
-        Ok(Self(Kind::Rows(row_bounds(keys)?, limit)))
+        Ok(Self(Kind::Rows(KeyRange::new(keys)?, limit)))
+    }
+
+    /// Orders the answers of several tasks.
+    pub fn sort(&self, entries: &mut [Pair]) {
+        match &self.0 {
+            Kind::Rows(range, _) => range.order.sort(entries),
+            _ => entries.sort(),
+        }
     }
 
     /// Reads the committed entries.
@@ -62,29 +71,11 @@ impl Query {
             Kind::Row(key) => {
                 Ok(Vec::from_iter(store.get_committed(key)?.map(|value| (key[..].into(), value))))
             }
-            Kind::Rows([from, to], limit) => store.scan(View::Committed, from, to, *limit),
+            Kind::Rows(range, limit) => range.scan(store, View::Committed, *limit),
             Kind::Windows(shape, key, starts) => shape.find(store, key, starts),
             Kind::AllWindows(shape, starts, limit) => shape.find_all(store, starts, *limit),
         }
     }
-}
-
-pub(crate) fn row_bounds<K: Codec>(range: &impl RangeBounds<K>) -> Flow<[Vec<u8>; 2]> {
-    // A key followed by a zero is the next possible key.
-    let at = |key: &K, suffix: &[u8]| -> Flow<Vec<u8>> {
-        Ok([&keys::row(&encoded(key)?.unwrap_or_default()), suffix].concat())
-    };
-    let from = match range.start_bound() {
-        Bound::Included(key) => at(key, &[])?,
-        Bound::Excluded(key) => at(key, &[0])?,
-        Bound::Unbounded => vec![keys::ROW],
-    };
-    let to = match range.end_bound() {
-        Bound::Included(key) => at(key, &[0])?,
-        Bound::Excluded(key) => at(key, &[])?,
-        Bound::Unbounded => vec![keys::ROW + 1],
-    };
-    Ok([from, to])
 }
 
 /// Decodes the answer to a query for rows.

@@ -183,6 +183,8 @@ pub(crate) struct Mark {
     pub(crate) offsets: Vec<Option<i64>>,
     /// A time before which the store has missed no tombstone, by the wall clock.
     pub(crate) current_ms: i64,
+    /// No changelog record before `offsets` has a later timestamp. Older checkpoints lack it.
+    pub(crate) max_timestamp: Option<i64>,
 }
 
 impl Disk {

@@ -8,7 +8,7 @@ async fn open(root: &Path) -> Result<DiskStore, Failure> {
 }
 
 async fn write(store: &DiskStore) -> Result<(), Failure> {
-    let mark = Mark { offsets: vec![Some(1)], current_ms: 0 };
+    let mark = Mark { offsets: vec![Some(1)], current_ms: 0, max_timestamp: None };
     store.checkpoint(vec![(b"key".into(), Some(b"value".into()))], &mark).await
 }
 
@@ -74,4 +74,10 @@ async fn a_failed_compaction_is_reported_with_its_cause() {
     };
     let failure = format!("{:?}", fill.await);
     assert!(failure.contains("AlreadyExists"), "{failure}");
+}
+
+#[test]
+fn the_checkpoint_of_an_earlier_release_is_read() {
+    let mark: Mark = serde_json::from_str(r#"{"offsets":[7],"current_ms":5}"#).unwrap();
+    assert_eq!(mark, Mark { offsets: vec![Some(7)], current_ms: 5, max_timestamp: None });
 }

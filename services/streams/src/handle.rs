@@ -17,8 +17,7 @@ use crate::setup::Setup;
 use crate::task::Unit;
 use crate::topology::Config;
 use crate::{
-    Owner, Queryable, StreamsError, TableView, TaskStatus, WindowView, WindowedTable, placement,
-    worker,
+    Owner, Queryable, StreamsError, TableView, TaskStatus, WindowView, WindowedTable, worker,
 };
 
 /// A running worker that has not finished a round for this long is stuck.
@@ -43,7 +42,6 @@ impl Streams {
             None => None,
         };
         let setup = Arc::new(Setup::run(client, &plan, &config).await?);
-        placement::check(client, &plan, &setup).await?;
         let workers = (0..config.threads).map(|_| WorkerView::default()).collect();
         let board =
             Board { setup, workers, owners: BTreeMap::new(), last_error: None, fatal: None };

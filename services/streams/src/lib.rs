@@ -8,6 +8,7 @@
 //! Streams (the handle) ◄─────────┴─ Instance ─── queries ────┘
 //! ```
 
+mod definitions;
 mod disk;
 mod error;
 mod group;
@@ -15,6 +16,7 @@ mod handle;
 mod instance;
 mod placement;
 mod queries;
+mod sample;
 mod setup;
 mod task;
 mod topology;

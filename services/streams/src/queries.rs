@@ -14,11 +14,15 @@ use ottla_streams_core::query::{self, Query, WindowQueries};
 use ottla_streams_core::store::Pair;
 
 use crate::instance::Instance;
+use crate::placement::KeyCheck;
 use crate::task::{ReadStore, TaskActor, Unit};
 use crate::{Owner, StreamsError, TaskId, TaskPhase, Windowed, WindowedTable};
 
 /// How long a query waits for a task that is being assigned or restored.
 const PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long a query waits to learn the partitioner. Queries also work without a broker.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn checked<T>(result: Flow<T>) -> Result<T, StreamsError> {
     result.map_err(|fault| StreamsError::Query(fault.to_string()))
@@ -49,9 +53,35 @@ impl Router {
         Ok((store, partitions.map(|it| Unit::Task(TaskId::new(part, it))).collect()))
     }
 
+    fn key_check(&self, store: usize) -> Option<Arc<KeyCheck>> {
+        self.instance.board.lock().setup.placement.of_store(&self.instance.plan, store)
+    }
+
+    /// Who holds a key, by the partitioner that the input has shown.
+    fn unit_of(&self, key: &[u8], store: usize, units: &[Unit]) -> Result<Unit, StreamsError> {
+        let partition = match self.key_check(store) {
+            Some(check) => check.monitor.lock().partition_of(key),
+            None => Some(partition_for_key(key, units.len() as i32)),
+        };
+        partition.and_then(|it| units.get(it as usize).copied()).ok_or_else(|| {
+            let reason = "the input has a custom partitioner, so any instance may have the key; \
+                          ask each of them, or call repartition_inputs() on the topology";
+            StreamsError::Query(reason.to_owned())
+        })
+    }
+
+    fn is_remote(&self, unit: Unit) -> bool {
+        matches!(self.actor(unit), Err(StreamsError::NotLocal(_)))
+    }
+
     fn owner(&self, key: &[u8]) -> Result<Option<Owner>, StreamsError> {
         let Instance { id, config, board, .. } = &*self.instance;
-        Ok(match unit_of(key, &self.units()?.1) {
+        let (store, units) = self.units()?;
+        let unit = match self.unit_of(key, store, &units) {
+            Err(_) if board.lock().owners.values().all(|owner| owner.is_local) => units[0],
+            unit => unit?,
+        };
+        Ok(match unit {
             Unit::Task(task) => board.lock().owners.get(&task).cloned(),
             Unit::Global(_) => Some(Owner {
                 instance: id.clone(),
@@ -99,15 +129,38 @@ impl Router {
 
     async fn read_key(&self, key: &[u8], query: &Query) -> Result<Vec<Pair>, StreamsError> {
         let (store, units) = self.units()?;
-        let expected = unit_of(key, &units);
-        let mut found = self.read(expected, store, query).await?;
-        // A producer with another partitioner, or a processor, may have put the key elsewhere.
+        let expected = self.unit_of(key, store, &units);
+        let mut answer = match &expected {
+            Ok(unit) => self.read(*unit, store, query).await,
+            Err(error) => Err(error.clone()),
+        };
+        if answer.as_ref().is_ok_and(|found| !found.is_empty()) {
+            return answer;
+        }
+        // An instance that has seen few keys may not know the partitioner yet.
+        let Instance { client, plan, .. } = &*self.instance;
+        let has_remote_tasks = units.iter().any(|unit| self.is_remote(*unit));
+        if let Some(check) = self.key_check(store)
+            && has_remote_tasks
+            && check.monitor.lock().is_ambiguous()
+        {
+            _ = tokio::time::timeout(SAMPLE_TIMEOUT, check.sample(client, plan, &|_| true)).await;
+            answer = self.read(self.unit_of(key, store, &units)?, store, query).await;
+        }
+        // A custom partitioner, or a processor, may have put the key elsewhere.
         for unit in units {
-            if found.is_empty() && unit != expected && matches!(self.actor(unit), Ok(Some(_))) {
-                found = self.read(unit, store, query).await?;
+            let is_candidate = match &expected {
+                Ok(expected) => unit != *expected && matches!(self.actor(unit), Ok(Some(_))),
+                Err(_) => !self.is_remote(unit),
+            };
+            if is_candidate {
+                let found = self.read(unit, store, query).await?;
+                if !found.is_empty() {
+                    return Ok(found);
+                }
             }
         }
-        Ok(found)
+        if expected.is_err() && !has_remote_tasks { Ok(Vec::new()) } else { answer }
     }
 
     async fn read_all(&self, query: &Query, limit: usize) -> Result<Vec<Pair>, StreamsError> {
@@ -117,15 +170,11 @@ impl Router {
                 Err(StreamsError::NotLocal(_)) => {}
                 found => all.extend(found?),
             }
-            all.sort();
+            query.sort(&mut all);
             all.truncate(limit);
         }
         Ok(all)
     }
-}
-
-fn unit_of(key: &[u8], units: &[Unit]) -> Unit {
-    units[partition_for_key(key, units.len() as i32) as usize]
 }
 
 /// Reads the committed rows of a table on this instance. A query waits up to 15 s for a task that
@@ -161,7 +210,8 @@ impl<K: Codec, V: Codec> TableView<K, V> {
         Ok(checked(query::rows::<K, V>(&found))?.pop().map(|(_, value)| value))
     }
 
-    /// Reads the first `limit` rows that this instance has in a range, ordered by encoded key.
+    /// Reads the first `limit` rows that this instance has in a range. Numbers are ordered by
+    /// value, and other keys by their encoding.
     ///
     /// # Errors
     /// One of its tasks is unavailable.
@@ -174,10 +224,10 @@ impl<K: Codec, V: Codec> TableView<K, V> {
         checked(query::rows(&self.0.read_all(&query, limit).await?))
     }
 
-    /// The instance that has a key, by Java's partitioner; `None` during a rebalance.
+    /// The instance that has a key; `None` during a rebalance.
     ///
     /// # Errors
-    /// The key is null, or the table has no store.
+    /// The key is null, the table has no store, or a custom partitioner has placed the key.
     pub fn owner(&self, key: impl Encode<K>) -> Result<Option<Owner>, StreamsError> {
         self.0.owner(&checked(query::key(&key))?)
     }

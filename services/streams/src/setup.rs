@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{ConfigEntry, NewTopic, OffsetSpec, ResourceKind};
+use ottla_client::task::definitions;
 use ottla_client::{Client, ClientError, Error, ErrorPolicy, TopicPartition};
 use ottla_streams_core::layout::{Existing, InternalTopic, Layout};
 use ottla_streams_core::plan::Plan;
 use ottla_streams_core::task::{Settings, TopicLimits};
 
+use crate::definitions::Definitions;
+use crate::placement::Placement;
 use crate::topology::Config;
 use crate::{StreamsError, TaskId};
 
@@ -33,6 +36,7 @@ pub(crate) struct Setup {
     /// The number of tasks of each sub-topology.
     pub(crate) tasks: Vec<i32>,
     pub(crate) topics: BTreeMap<String, TopicIdentity>,
+    pub(crate) placement: Placement,
     pub(crate) settings: Arc<Settings>,
     /// The `delete.retention.ms` of each store's topic.
     pub(crate) tombstone_retention_ms: Vec<i64>,
@@ -56,7 +60,8 @@ impl Setup {
                 existing.partitions.insert(topic.clone(), user_topic(client, plan, topic).await?);
             }
         }
-        let layout = prepare_internal(client, plan, config, &internal, existing).await?;
+        let (layout, placement) =
+            prepare_internal(client, plan, config, &internal, existing).await?;
         if let ErrorPolicy::DeadLetter(topic) = &config.on_error {
             let mut new = NewTopic::new(topic, -1);
             new.configs.insert("max.message.bytes".to_owned(), MAX_MESSAGE_BYTES.to_string());
@@ -86,6 +91,7 @@ impl Setup {
             tasks: layout.tasks,
             tombstone_retention_ms: retention.collect(),
             topics,
+            placement,
             settings,
         })
     }
@@ -128,12 +134,13 @@ async fn prepare_internal(
     config: &Config,
     internal: &[String],
     mut existing: Existing,
-) -> Result<Layout, StreamsError> {
+) -> Result<(Layout, Placement), StreamsError> {
     let name = plan.definitions_topic();
     if internal.is_empty() {
         match client.describe(&name, false).await {
             Err(Error::UnknownTopic(_) | Error::Topic { .. }) => {
-                return Layout::new(plan, &existing).map_err(StreamsError::Conflict);
+                let layout = Layout::new(plan, &existing).map_err(StreamsError::Conflict)?;
+                return Ok((layout, Placement::default()));
             }
             result => _ = result?,
         }
@@ -148,11 +155,12 @@ async fn prepare_internal(
     let ends = client.offsets(&partitions, OffsetSpec::Latest).await?;
     existing.written =
         ends.iter().filter(|it| it.1.0 > 0).map(|it| it.0.topic.to_string()).collect();
-    let definitions = client.topic::<String, String>(&name);
     let topic =
         InternalTopic { name, partitions: 1, is_changelog: true, definition: String::new() };
     create(client, config, &topic).await?;
-    existing.definitions = definitions.table().await?.entries()?.into_iter().collect();
+    let recorded = definitions::read(client, &topic.name).await?;
+    existing.definitions =
+        recorded.iter().map(|(name, it)| (name.clone(), it.text.clone())).collect();
     for topic in internal {
         if existing.definitions.contains_key(topic) && !existing.partitions.contains_key(topic) {
             match client.partition_count(topic).await {
@@ -162,12 +170,18 @@ async fn prepare_internal(
         }
     }
     let layout = Layout::new(plan, &existing).map_err(StreamsError::Conflict)?;
+    let placement = Placement::new(plan, config, &layout.tasks);
+    placement.check(client, plan, &|topic| existing.written.contains(topic)).await?;
     for topic in &layout.internal {
         if !existing.definitions.contains_key(&topic.name) {
             create(client, config, topic).await?;
-            definitions.send(&topic.name, &topic.definition).await?;
         }
     }
+    let named =
+        BTreeSet::from_iter(internal.iter().chain(plan.origins.table_inputs.values()).cloned());
+    let topics = identify_all(client, &Vec::from_iter(named)).await?;
+    let definitions = Definitions { client, plan, recorded, topics, written: existing.written };
+    definitions.update(&layout.internal).await?;
     for topic in &layout.retired {
         let mut results =
             client.admin().await?.delete_topics(&[topic]).await.map_err(Error::from)?;
@@ -176,10 +190,10 @@ async fn prepare_internal(
         {
             return Err(StreamsError::Conflict(format!("cannot delete {topic}: {cause}")));
         }
-        definitions.delete(topic).await?;
+        client.topic::<String, ()>(&plan.definitions_topic()).delete(topic).await?;
         tracing::info!(topic, "deleted the topic of a retired step");
     }
-    Ok(layout)
+    Ok((layout, placement))
 }
 
 async fn create(client: &Client, config: &Config, topic: &InternalTopic) -> Result<(), Error> {
@@ -207,7 +221,7 @@ async fn create(client: &Client, config: &Config, topic: &InternalTopic) -> Resu
 }
 
 /// Describes those of the topics that exist.
-async fn identify(
+pub(crate) async fn identify(
     client: &Client,
     topics: &[String],
 ) -> Result<BTreeMap<String, TopicIdentity>, Error> {

@@ -29,6 +29,7 @@ pub(crate) struct Config {
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) max_clock_skew: Duration,
     pub(crate) replication_factor: i16,
+    pub(crate) trusts_partitioning: bool,
 }
 
 /// How one thread's part of the memory budget is divided, in bytes. The rest is left for copies
@@ -90,6 +91,7 @@ impl Topology {
             idle_timeout: None,
             max_clock_skew: Duration::from_secs(60),
             replication_factor: -1,
+            trusts_partitioning: false,
         };
         Self { graph: Graph::new(application_id), config }
     }
@@ -99,7 +101,7 @@ impl Topology {
         &self,
         topic: &(impl TypedTopic<K, V> + ?Sized),
     ) -> Stream<K, V> {
-        self.graph.stream(topic.topic_name())
+        self.graph.input_stream(topic.topic_name())
     }
 
     /// Reads a topic as a table: the last value of each key, which a tombstone deletes.
@@ -108,7 +110,7 @@ impl Topology {
         name: &str,
         topic: &(impl TypedTopic<K, V> + ?Sized),
     ) -> Table<K, V> {
-        self.graph.table(name, topic.topic_name())
+        self.graph.input_table(name, topic.topic_name())
     }
 
     /// Reads all partitions of a topic into a table on every instance.
@@ -129,6 +131,21 @@ impl Topology {
     /// this, a missing step stops the start.
     pub fn retire(self, name: &str) -> Self {
         self.graph.retire(name);
+        self
+    }
+
+    /// Places all input by key before it reaches state, whatever partitioners and partition counts
+    /// it was written with. Call it before the first stream or table. Each stateful step that reads
+    /// an input then gets a repartition topic.
+    pub fn repartition_inputs(self) -> Self {
+        self.graph.repartition_inputs();
+        self
+    }
+
+    /// Warns instead of stopping when a key is not in the partition of its state, as is intended
+    /// for partial aggregates by partition.
+    pub fn trust_partitioning(mut self) -> Self {
+        self.config.trusts_partitioning = true;
         self
     }
 

@@ -1,6 +1,7 @@
 //! The task runtime: what consumers, tables, streams and connectors share. A task runs application
 //! code on a thread of its own, is restarted after a failure, and stops with its client.
 
+pub mod definitions;
 mod policy;
 mod supervision;
 mod table_reader;

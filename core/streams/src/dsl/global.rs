@@ -27,7 +27,7 @@ impl<K, V> Queryable<K, V> for GlobalTable<K, V> {
 
 impl Graph {
     /// Reads a topic as a global table.
-    pub fn global_table<K, V>(&self, name: &str, topic: &str) -> GlobalTable<K, V> {
+    pub fn global_table<K: Codec, V>(&self, name: &str, topic: &str) -> GlobalTable<K, V> {
         let step = self.step(&format!("global table {name} from {topic}"), Vec::new());
         let store = step.store::<K, V>(name, "global table");
         let spec = &mut self.edit().stores[store];
@@ -73,7 +73,7 @@ impl<K: 'static, V: 'static> Stream<K, V> {
                 let global = cx.globals[store].as_ref().expect("tasks have all global stores");
                 if let Some(bytes) = global.borrow_mut().get(&cx.key)? {
                     let decoded = T::decode_nullable(Stamped::parse(bytes)?.bytes);
-                    row = Some(decoded.map_err(|error| Fault::record(&undecodable, error))?);
+                    row = Some(decoded.map_err(|error| Fault::codec(&undecodable, error))?);
                 }
             }
             join(value, row.as_ref()).map_or(Ok(()), |result| out.emit(cx, key, &result, time))

@@ -4,6 +4,7 @@
 mod async_map;
 mod global;
 mod group;
+mod inputs;
 mod join;
 mod port;
 mod processor;
@@ -183,13 +184,14 @@ impl Step {
     }
 
     /// Gives this step a store, and returns its index.
-    fn store<K, V>(&self, name: &str, kind: &str) -> usize {
+    fn store<K: Codec, V>(&self, name: &str, kind: &str) -> usize {
         let definition = format!("{kind}, key={}, value={}", format_of::<K>(), format_of::<V>());
         if self.graph.edit().stores.iter().any(|store| store.name == name) {
             self.refuse_duplicate(name);
         }
         let mut plan = self.graph.edit();
         let (topic, name, node) = (plan.changelog(name), name.to_owned(), self.node);
+        plan.origins.key_schemas.insert(topic.clone(), K::registered_schema_id);
         plan.stores.push(StoreSpec {
             name,
             topic,

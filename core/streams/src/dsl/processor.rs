@@ -10,6 +10,7 @@ use super::port::StreamPort;
 use super::{Graph, Stream};
 use crate::encoding::{Stamped, encoded, state};
 use crate::fault::{Fault, Flow, ProcessError};
+use crate::key_order::KeyRange;
 use crate::plan::Timed;
 use crate::query::{self, Queryable};
 use crate::store::{Queue, Register, Store, View};
@@ -101,7 +102,7 @@ impl<K, V> Queryable<K, V> for KeyValueStore<K, V> {
 
 impl Graph {
     /// Adds a store for processors.
-    pub fn store<K, V>(&self, name: &str) -> KeyValueStore<K, V> {
+    pub fn store<K: Codec, V>(&self, name: &str) -> KeyValueStore<K, V> {
         let id =
             StoreId(self.step(&format!("store {name}"), Vec::new()).store::<K, V>(name, "store"));
         KeyValueStore { id, name: name.into(), types: PhantomData }
@@ -157,7 +158,7 @@ impl<K: Codec, O> ProcessorContext<'_, K, O> {
         self.attempt(|it| Ok(it.cx.row(it.index(store)?, key)?.0))
     }
 
-    /// Reads up to `limit` entries, in the order of their encoded keys.
+    /// Reads up to `limit` entries, in key order: numbers by value, others by their encoding.
     pub fn range<S: Codec, T: Codec>(
         &mut self,
         store: &KeyValueStore<S, T>,
@@ -165,8 +166,9 @@ impl<K: Codec, O> ProcessorContext<'_, K, O> {
         limit: usize,
     ) -> Result<Vec<(S, T)>, ProcessError> {
         self.attempt(|it| {
-            let (store, [from, to]) = (it.index(store)?, query::row_bounds(&keys)?);
-            query::rows(&it.cx.stores[store].scan(View::Current, &from, &to, limit)?)
+            let store = it.index(store)?;
+            let range = KeyRange::new(&keys)?;
+            query::rows(&range.scan(&mut it.cx.stores[store], View::Current, limit)?)
         })
     }
 

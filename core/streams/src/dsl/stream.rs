@@ -175,6 +175,7 @@ impl<K: Codec, V: Codec> Stream<K, V> {
     pub fn repartition(&self, name: &str) -> Self {
         let graph = &self.step.graph;
         let topic = graph.edit().repartition_topic(name);
+        graph.edit().origins.add_repartition::<K, V>(&topic);
         if graph.edit().sinks.contains(&topic) {
             self.step.refuse_duplicate(name);
         }

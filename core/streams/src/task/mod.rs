@@ -83,6 +83,8 @@ pub struct Counters {
     pub future_timestamps: u64,
     /// Records that the error policy was applied to.
     pub failed: u64,
+    /// Input offsets that retention deleted before they were read.
+    pub expired: u64,
 }
 
 /// A batch for a sink or a changelog.

@@ -76,3 +76,12 @@ fn an_edit_keeps_its_state_or_is_refused() {
     existing.partitions.remove(&topic);
     assert_refused(layout(&existing, |_, it| count(it, "n", 10)), "has been deleted");
 }
+
+#[test]
+fn a_query_orders_signed_keys_by_value() {
+    let graph = Graph::new("app");
+    let counts = graph.stream::<i64, ()>("numbers").count("counts");
+    let mut driver = drive(&graph);
+    (-3..4).for_each(|key| driver.send::<i64, ()>("numbers", key, (), 0).unwrap());
+    assert_eq!(driver.range(&counts, -1..2).unwrap(), [(-1, 1), (0, 1), (1, 1)]);
+}

@@ -118,3 +118,66 @@ async fn a_stream_writes_to_a_validated_topic_in_transactions() {
     assert_eq!(trips.get(1).unwrap(), Some(of(5)));
     engine.stop().await;
 }
+
+#[actix::test]
+async fn two_engines_share_a_binding_unless_their_schemas_differ() {
+    type Trip = BTreeMap<String, u32>;
+    let value = Trip::from([("km".to_owned(), 3)]);
+    let mut engines = Vec::new();
+    for (added, is_ambiguous) in [("fare", false), ("stops", true)] {
+        let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+        let registry = engine.registry();
+        registry.bind::<Trip>("trips-value", &trip(&["km"])).await.unwrap();
+        let trips = engine.client().topic::<i32, Registered<Trip>>("trips");
+        trips.send(1, Registered(&value)).await.unwrap();
+        assert_eq!(trips.table().await.unwrap().get(1).unwrap().as_deref(), Some(&value));
+        let id = registry.register("trips-value", &trip(&[added, "km"])).await.unwrap();
+        let bytes = registry.encode(id, &json!({"km": 3}), JsonStyle::Plain).await.unwrap();
+        engine.client().topic::<i32, Vec<u8>>("trips").send(2, bytes).await.unwrap();
+        assert_eq!(trips.table().await.is_err(), is_ambiguous);
+        engines.push(engine);
+    }
+    for engine in engines {
+        engine.stop().await;
+    }
+}
+
+#[actix::test]
+async fn a_forgotten_binding_skips_no_record() {
+    use ottla::client::ErrorPolicy::Skip;
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let client = engine.client();
+    client.topic::<i32, i32>("trips").send(1, 1).await.unwrap();
+    let trips = client.topic::<i32, Registered<char>>("trips");
+    let consumer = trips.consume("g").on_error(Skip).for_each(async |_, _| Ok(()));
+    let app = ottla::streams::Topology::new("fleet").on_error(Skip);
+    app.stream(&trips);
+    for error in [
+        trips.table().skip_undecodable().await.unwrap_err().to_string(),
+        async { consumer.await?.caught_up().await }.await.unwrap_err().to_string(),
+        app.start(&client).await.unwrap().caught_up().await.unwrap_err().to_string(),
+    ] {
+        assert!(error.contains("Registry::bind"), "{error}");
+    }
+    engine.stop().await;
+}
+
+#[actix::test]
+async fn state_is_not_read_with_another_key_schema() {
+    type Old = BTreeMap<String, u16>;
+    type New = BTreeMap<String, i16>;
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let client = engine.client();
+    engine.registry().bind::<Old>("trips-key", &trip(&["km"])).await.unwrap();
+    engine.registry().bind::<New>("trips-key", &trip(&["km", "stops"])).await.unwrap();
+    let trips = client.topic::<Registered<Old>, ()>("trips");
+    trips.send(Registered(Old::from([("km".to_owned(), 3)])), ()).await.unwrap();
+    let app = ottla::streams::Topology::new("fleet");
+    app.stream(&trips).count("counts");
+    app.start(&client).await.unwrap().caught_up().await.unwrap();
+    let app = ottla::streams::Topology::new("fleet");
+    app.stream::<Registered<New>, ()>("trips").count("counts");
+    let error = app.start(&client).await.unwrap_err().to_string();
+    assert!(error.contains("bind_id(1)"), "{error}");
+    engine.stop().await;
+}

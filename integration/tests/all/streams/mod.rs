@@ -1,6 +1,8 @@
 //! `ottla::streams` against real brokers.
 
 mod kills;
+mod origins;
+mod partitioning;
 mod processing;
 mod state;
 
@@ -51,6 +53,30 @@ async fn catch_up(running: &Streams) {
         running.last_error(),
         running.tasks()
     );
+}
+
+async fn assert_refused(app: Topology, client: &Client, words: &str) {
+    let error = app.start(client).await.unwrap_err().to_string();
+    assert!(error.contains(words), "{error}");
+}
+
+async fn assert_stops(running: &Streams, words: &str) {
+    let error = tokio::time::timeout(TIMEOUT, running.stopped()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains(words), "{error}");
+}
+
+/// Starts an application, lets it catch up, and stops it.
+async fn process_all(app: Topology, client: &Client) {
+    let running = app.start(client).await.unwrap();
+    catch_up(&running).await;
+    running.stop().await.unwrap();
+}
+
+/// Runs `streams-application-reset` for the application `app`.
+fn reset(broker: &OttlaProcess, options: &[&str]) -> std::process::Output {
+    let mut command = std::process::Command::new(ottla_integration::binary::ottla());
+    command.args(["streams-application-reset", "--application-id", "app"]);
+    command.args(["--bootstrap-server", &broker.bootstrap()]).args(options).output().unwrap()
 }
 
 /// Starts an application that counts the keys of `input`, and lets it catch up.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{NewRecord, Offset, TransactionConfig};
@@ -116,11 +115,6 @@ async fn input_that_ends_before_its_committed_offset_is_not_counted_again() {
     assert_eq!(records(&client, "app-counts-changelog").await.len(), 1);
 }
 
-async fn assert_refused(app: Topology, client: &Client, words: &str) {
-    let error = app.start(client).await.unwrap_err().to_string();
-    assert!(error.contains(words), "{error}");
-}
-
 #[actix::test]
 async fn a_start_that_would_lose_or_mix_up_state_is_refused() {
     let ((_broker, client, input), dir) = (broker().await, tempfile::tempdir().unwrap());
@@ -157,10 +151,7 @@ async fn a_start_that_would_lose_or_mix_up_state_is_refused() {
 async fn a_reset_application_starts_over_and_its_neighbour_does_not() {
     let ((broker, client, input), dir) = (broker().await, tempfile::tempdir().unwrap());
     let reset = |options: &[&str]| {
-        let mut command = Command::new(ottla_integration::binary::ottla());
-        command.args(["streams-application-reset", "--application-id", "app", "--input-topics"]);
-        command.args(["input", "--bootstrap-server", &broker.bootstrap()]).args(options);
-        command.output().unwrap().status.success()
+        reset(&broker, &[&["--input-topics", "input"], options].concat()).status.success()
     };
     input.send_all([("a", ""); 3]).await.unwrap();
     for (id, options, count) in [

@@ -52,6 +52,7 @@ impl Worker {
         let Some(writer) = self.writer.as_mut().filter(|_| is_member && !ready.is_empty()) else {
             return Ok(());
         };
+        super::validation::check_inputs(&self.instance, &self.setup).await?;
         let _committing = self.instance.committing.read().await;
         let mut offsets = GroupOffsets::new(&self.instance.plan.application, Default::default());
         offsets.member = self.identity.clone();

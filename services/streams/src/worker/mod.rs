@@ -12,6 +12,7 @@ mod slots;
 mod supervision;
 mod timing;
 mod upkeep;
+mod validation;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

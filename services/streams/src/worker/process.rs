@@ -52,13 +52,20 @@ impl InputSlot {
         is_stateful: bool,
     ) -> Result<FetchedBatches, Failure> {
         let Some(fetched) = consumer.take_batches(&self.partition, max_bytes)? else {
-            return Ok(FetchedBatches { batches: Vec::new(), position: self.fetched, lag: None });
+            return Ok(FetchedBatches {
+                batches: Vec::new(),
+                position: self.fetched,
+                lag: None,
+                expired: 0,
+            });
         };
         if is_stateful && fetched.position < self.fetched {
             let is_committed = fetched.position < self.committed;
             return Err(if is_committed { truncated(self) } else { Failure::TopicsChanged });
         }
         self.fetched = fetched.position;
+        self.expired += fetched.expired;
+        self.keys.iter().for_each(|check| check.observe(&self.partition, &fetched.batches));
         Ok(fetched)
     }
 }

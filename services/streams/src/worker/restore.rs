@@ -91,6 +91,10 @@ impl Slot {
                 if !fetched.batches.is_empty() {
                     self.unsaved_bytes +=
                         fetched.batches.iter().map(RecordCursor::size).sum::<usize>();
+                    // All records in a batch of a changelog have the same timestamp.
+                    let times =
+                        fetched.batches.iter().filter_map(|it| Some(it.peek().ok()?.timestamp));
+                    store.max_timestamp = store.max_timestamp.max(times.max());
                     let batches = RestoreBatches { store: store.index, batches: fetched.batches };
                     self.progress.memory = ask(&self.actor, batches).await??;
                     (has_read, store.has_history) = (true, true);

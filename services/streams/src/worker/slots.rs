@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use actix::Addr;
 use ottla_client::{Offset, TopicPartition};
@@ -13,6 +14,7 @@ use ottla_streams_core::task::Task;
 use super::{Lookup, Worker};
 use crate::disk::{DiskStore, Mark};
 use crate::error::Failure;
+use crate::placement::KeyCheck;
 use crate::task::{EndTransaction, Machine, Progress, TaskActor, Unit};
 use crate::{TaskId, TaskPhase, TaskStatus};
 
@@ -32,16 +34,21 @@ pub(super) struct StoreSlot {
     pub(super) disk: Option<DiskStore>,
     /// As in `Mark`.
     pub(super) current_ms: i64,
+    /// The highest timestamp of the changelog records that it was loaded from.
+    pub(super) max_timestamp: Option<i64>,
     /// Whether it was loaded from a checkpoint or from records.
     pub(super) has_history: bool,
 }
 
 pub(super) struct InputSlot {
     pub(super) source: usize,
+    pub(super) keys: Option<Arc<KeyCheck>>,
     pub(super) partition: TopicPartition,
     pub(super) committed: Offset,
     /// The position after the batches that the task has been given.
     pub(super) fetched: Offset,
+    /// As in `Counters`.
+    pub(super) expired: u64,
     pub(super) is_paused: bool,
     /// When the task last had room for records, in monotonic milliseconds.
     pub(super) wanted_ms: u64,
@@ -93,7 +100,8 @@ impl Slot {
     pub(super) fn status(&self) -> TaskStatus {
         let restore_lag =
             if self.is_processing() { Some(0) } else { self.logs().map(|it| it.lag).sum() };
-        let Progress { counters: records, lag, memory, .. } = self.progress;
+        let Progress { counters: mut records, lag, memory, .. } = self.progress;
+        records.expired = self.inputs.iter().map(|input| input.expired).sum();
         let Self { id, phase, restored, .. } = *self;
         TaskStatus { id, phase, records, lag, restored, restore_lag, memory }
     }
@@ -183,9 +191,11 @@ impl Worker {
             inputs.extend(setup.inputs(&plan, id).into_iter().map(|(source, partition)| {
                 InputSlot {
                     source,
+                    keys: setup.placement.of_source(source),
                     partition,
                     committed: Offset::NONE,
                     fetched: Offset::NONE,
+                    expired: 0,
                     is_paused: true,
                     wanted_ms: 0,
                 }
@@ -220,14 +230,15 @@ impl Worker {
         let spec = &self.instance.plan.stores[index];
         let mut partitions = self.setup.partitions(&spec.topic);
         partitions.retain(|it| spec.is_global || it.partition == task.partition);
-        let (mut disk, mut mark) = (None, Mark { offsets: Vec::new(), current_ms: now().wall_ms });
+        let (mut disk, mut mark) =
+            (None, Mark { offsets: Vec::new(), current_ms: now().wall_ms, max_timestamp: None });
         if let Some(database) = &self.disk {
             let name = self.disk_name(index, task);
             let (mut store, mut found) = database.store(&name).await?;
             if let Some(old) = &found
-                && self.may_lack_tombstones(index, old, &partitions).await?
+                && let Some(reason) = self.why_stale(index, &store, old, &partitions).await?
             {
-                tracing::info!(%task, name, "local state is older than delete.retention.ms");
+                tracing::info!(%task, name, "rebuilding local state: {reason}");
                 database.delete(&name).await?;
                 (store, found) = database.store(&name).await?;
             }
@@ -246,25 +257,10 @@ impl Worker {
                 logs,
                 disk,
                 current_ms: mark.current_ms,
+                max_timestamp: mark.max_timestamp,
                 has_history: !mark.offsets.is_empty(),
             },
         ))
-    }
-
-    /// Whether compaction may have removed a deletion that came after a checkpoint.
-    async fn may_lack_tombstones(
-        &self,
-        store: usize,
-        mark: &Mark,
-        partitions: &[TopicPartition],
-    ) -> Result<bool, Failure> {
-        if now().wall_ms - mark.current_ms < self.setup.tombstone_retention_ms[store] {
-            return Ok(false);
-        }
-        // A changelog's last record is followed by its commit marker.
-        let marker = i64::from(!self.instance.plan.stores[store].is_global);
-        let ends = self.changelogs.high_watermarks(partitions).await?;
-        Ok(ends.values().zip(&mark.offsets).any(|(end, at)| end.0 > at.unwrap_or(0) + marker))
     }
 
     /// Has the topic's id, so that state from before a reset is never used.

@@ -110,7 +110,10 @@ impl Worker {
             // Changes that cancel out leave no writes, but still move the offsets.
             if !writes.is_empty() || slot.unsaved_bytes > 0 {
                 let offsets = store.logs.iter().map(|log| log.position.map(|it| it.0)).collect();
-                disk.checkpoint(writes, &Mark { offsets, current_ms: store.current_ms }).await?;
+                // The records that this worker has written have the time of their commit.
+                let max_timestamp = store.max_timestamp.max(Some(store.current_ms));
+                let mark = Mark { offsets, current_ms: store.current_ms, max_timestamp };
+                disk.checkpoint(writes, &mark).await?;
             }
             slot.progress.memory =
                 ask(&slot.actor, EndCheckpoint { store: store.index, evict }).await?;

@@ -8,7 +8,8 @@ use kafka_protocol::messages::LeaveGroupRequest;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{GroupMember, OffsetSpec};
-use ottla_client::{Admin, ClientError, Route};
+use ottla_client::task::definitions::{self, TABLE_INPUT};
+use ottla_client::{Admin, Client, ClientError, Route};
 use ottla_wire::base::TopicPartition;
 
 use super::ActionError;
@@ -22,6 +23,9 @@ const INTERNAL_SUFFIXES: [&str; 4] = [
     "-subscription-registration-topic",
     "-subscription-response-topic",
 ];
+
+/// Ends the name of the topic that only applications of `ottla::streams` have.
+const DEFINITIONS_SUFFIX: &str = "-definitions-changelog";
 
 /// The definition of `ottla streams-application-reset`.
 pub const TOOL: Tool = Tool {
@@ -42,7 +46,8 @@ fn spec() -> Spec {
         .required()
         .value("input-topics", Kind::Text, "a,b", "Topics to rewind, by default to their start.")
         .value("intermediate-topics", Kind::Text, "a,b", "Topics to skip to their end.")
-        .value("internal-topics", Kind::Text, "a,b", "Delete only these internal topics.");
+        .value("internal-topics", Kind::Text, "a,b", "Delete only these internal topics.")
+        .value("retire", Kind::Text, "a,b", "Only delete these steps of an ottla::streams job.");
     target_options(spec)
         .flag("dry-run", "Show the changes without making them.")
         .flag("force", "Remove members that are still in the group.")
@@ -53,6 +58,13 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["application-id"])?;
     if SCENARIOS.iter().filter(|it| given.has(it)).count() > 1 {
         return Err(given.usage(&format!("give only one of {}", dashed(&SCENARIOS))));
+    }
+    let mut others =
+        SCENARIOS.iter().chain(&["input-topics", "intermediate-topics", "internal-topics"]);
+    if given.has("retire")
+        && let Some(other) = others.find(|it| given.has(it))
+    {
+        return Err(given.usage(&format!("--retire cannot be combined with --{other}")));
     }
     block_on(reset(given, out)).map_err(|error| match error {
         ActionError::Usage(message) => given.usage(&message),
@@ -66,7 +78,10 @@ fn list<'a>(given: &'a ParsedArgs, option: &str) -> BTreeSet<&'a str> {
 }
 
 async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
-    let (admin, numbers) = (&given.admin()?, &Numbers::read(given)?);
+    let config = given.client()?;
+    let admin = &Admin::start(config.clone()).map_err(Stop::from)?;
+    let client = &Client::from_config(config);
+    let numbers = &Numbers::read(given)?;
     let group = given.value("application-id")?.unwrap_or_default();
     let members = members(admin, group).await?;
     if !members.is_empty() && !given.has("force") {
@@ -74,6 +89,9 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
         return Err(ActionError::Failed(format!(
             "{group} still has {members}: stop all instances, or add --force if they were killed"
         )));
+    }
+    if given.has("retire") {
+        return retire(given, out, admin, client, members).await;
     }
     let topics = admin.list_topics().await.map_err(Stop::from)?;
     let topics = topics.iter().filter_map(|it| Some((it.name.as_ref()?.as_str(), &it.partitions)));
@@ -94,7 +112,10 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
         true => planner.offsets(inputs, out).await?,
         false => planner.all_at(&inputs, OffsetSpec::Earliest).await?,
     };
-    if offsets.is_empty() {
+    if internal.contains(format!("{group}{DEFINITIONS_SUFFIX}").as_str()) {
+        let tables = unnamed_table_inputs(given, admin, client, &internal).await?;
+        offsets.extend(planner.all_at(&tables, OffsetSpec::Earliest).await?);
+    } else if offsets.is_empty() {
         eprintln!("WARN without --input-topics, no input is read again and all tables start empty");
     }
     offsets.extend(planner.all_at(&skipped, OffsetSpec::Latest).await?);
@@ -110,12 +131,81 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     remove(admin, group, members).await?;
     commit(admin, group, &offsets).await?;
     for topic in internal {
-        if let Some((_, Err(refusal))) =
-            admin.delete_topics(&[topic]).await.map_err(Stop::from)?.pop()
-        {
+        delete(admin, topic).await?;
+    }
+    Ok(out.line("Done.")?)
+}
+
+async fn delete(admin: &Admin, topic: &str) -> Result<(), ActionError> {
+    match admin.delete_topics(&[topic]).await.map_err(Stop::from)?.pop() {
+        Some((_, Err(refusal))) if refusal.error != ResponseError::UnknownTopicOrPartition => {
             let why = format!("cannot delete {topic}: {refusal}; repeat the reset before a start");
-            return Err(ActionError::Failed(why));
+            Err(ActionError::Failed(why))
         }
+        _ => Ok(()),
+    }
+}
+
+fn failed(error: ottla_client::Error) -> ActionError {
+    ActionError::Failed(error.to_string())
+}
+
+/// Returns the partitions of tables that no option names, which would otherwise start empty. Other
+/// inputs only get a warning: one that the application also writes must not be read again.
+async fn unnamed_table_inputs(
+    given: &ParsedArgs,
+    admin: &Admin,
+    client: &Client,
+    internal: &BTreeSet<&str>,
+) -> Result<Vec<TopicPartition>, ActionError> {
+    let group = given.value("application-id")?.unwrap_or_default();
+    let recorded = definitions::read(client, &format!("{group}{DEFINITIONS_SUFFIX}")).await;
+    let recorded = recorded.map_err(failed)?;
+    let tables = recorded.values().filter_map(|it| it.properties.get(TABLE_INPUT));
+    let tables = BTreeSet::from_iter(tables.map(String::as_str));
+    let named = &list(given, "input-topics") | &list(given, "intermediate-topics");
+    let read = admin.group_offsets(group).await.map_err(Stop::from)?.into_keys();
+    let unnamed = read.filter(|it| !named.contains(&*it.topic) && !internal.contains(&*it.topic));
+    let (rewound, kept): (Vec<_>, Vec<_>) = unnamed.partition(|it| tables.contains(&*it.topic));
+    for topic in BTreeSet::from_iter(kept.iter().map(|it| &it.topic)) {
+        eprintln!("WARN the input {topic} is not read again unless --input-topics names it");
+    }
+    Ok(rewound)
+}
+
+/// Deletes the topics and the definitions of some steps, as `Topology::retire` does.
+async fn retire(
+    given: &ParsedArgs,
+    out: &mut Out,
+    admin: &Admin,
+    client: &Client,
+    members: Vec<GroupMember>,
+) -> Result<(), ActionError> {
+    let group = given.value("application-id")?.unwrap_or_default();
+    let topic = client.topic::<String, String>(&format!("{group}{DEFINITIONS_SUFFIX}"));
+    topic
+        .partitions()
+        .await
+        .map_err(|error| Stop::error(format!("cannot find the steps of {group}: {error}")))?;
+    let recorded = definitions::read(client, topic.name()).await.map_err(failed)?;
+    let mut retired = Vec::new();
+    for step in list(given, "retire") {
+        let mut topics = INTERNAL_SUFFIXES.map(|suffix| format!("{group}-{step}{suffix}")).to_vec();
+        topics.retain(|topic| recorded.contains_key(topic));
+        if topics.is_empty() {
+            return Err(ActionError::Failed(format!("{group} has no step named {step}")));
+        }
+        retired.extend(topics);
+    }
+    retired.iter().try_for_each(|topic| out.line(format!("Internal topic to delete: {topic}")))?;
+    if given.has("dry-run") {
+        return Ok(out.line("Dry run: nothing was changed.")?);
+    }
+    given.confirm(admin, &format!("Delete the state of these steps of {group}")).await?;
+    remove(admin, group, members).await?;
+    for name in &retired {
+        delete(admin, name).await?;
+        topic.delete(name).await.map_err(failed)?;
     }
     Ok(out.line("Done.")?)
 }
@@ -142,7 +232,7 @@ async fn internal_topics<'a>(
         return Ok(named);
     }
     let groups = admin.list_groups().await?;
-    let ids = all.iter().filter_map(|topic| topic.strip_suffix("-definitions-changelog"));
+    let ids = all.iter().filter_map(|topic| topic.strip_suffix(DEFINITIONS_SUFFIX));
     for id in
         ids.chain(groups.iter().map(|it| it.group_id.as_str())).filter(|it| it.len() > group.len())
     {

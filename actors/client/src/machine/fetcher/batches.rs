@@ -14,6 +14,8 @@ pub struct FetchedBatches {
     pub position: Offset,
     /// The number of offsets after `position`, once a fetch has told.
     pub lag: Option<i64>,
+    /// The offsets before the batches that were deleted before they could be read.
+    pub expired: u64,
 }
 
 impl Fetcher {
@@ -65,7 +67,13 @@ impl Fetcher {
                 self.fetched.remove(index);
             }
         }
+        let expired = state.valid_position().map_or(0, |_| std::mem::take(&mut state.expired));
         let (position, lag) = (self.position(partition), self.lag(partition));
-        Ok(position.map(|position| FetchedBatches { batches, position: position.offset, lag }))
+        Ok(position.map(|position| FetchedBatches {
+            batches,
+            position: position.offset,
+            lag,
+            expired,
+        }))
     }
 }

@@ -232,8 +232,20 @@ impl Fetcher {
                 if found.offset < 0 {
                     // No record has a timestamp at or after the requested one, so start at the end
                     // of the log.
+                    let out_of_range = state.out_of_range;
                     state.reset(Phase::Seek(SeekTo::End), version);
+                    state.out_of_range = out_of_range;
                     continue;
+                }
+                if let Some(Offset(from)) = state.out_of_range {
+                    let to = found.offset;
+                    if to > from {
+                        state.expired += to.abs_diff(from);
+                        let message = "skipping offsets, because unread records were deleted";
+                        tracing::warn!(%partition, from, to, "{message}");
+                    } else {
+                        tracing::warn!(%partition, from, to, "the position was beyond the log end");
+                    }
                 }
                 let epoch = LeaderEpoch(found.leader_epoch);
                 let leader = state.leader_epoch.max(epoch);

@@ -120,6 +120,10 @@ pub(super) struct Partition {
     pub(super) high_watermark: Offset,
     pub(super) last_stable: Offset,
     pub(super) log_start: Offset,
+    /// The position that was out of range, until the reset policy has replaced it.
+    pub(super) out_of_range: Option<Offset>,
+    /// The offsets that such resets have skipped since batches were last taken.
+    pub(super) expired: u64,
 }
 
 impl Partition {
@@ -143,6 +147,8 @@ impl Partition {
             high_watermark: Offset::NONE,
             last_stable: Offset::NONE,
             log_start: Offset::NONE,
+            out_of_range: None,
+            expired: 0,
         }
     }
 
@@ -155,6 +161,7 @@ impl Partition {
         self.not_before = 0;
         self.broken = None;
         self.halted = false;
+        self.out_of_range = None;
         if !matches!(phase, Phase::Ready | Phase::Validate) {
             self.processed = None;
         }

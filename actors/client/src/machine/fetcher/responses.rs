@@ -129,7 +129,9 @@ impl Fetcher {
                 }
                 let may_reset = SeekTo::by(self.config.reset, now).is_some();
                 state.reset(if may_reset { Phase::Policy } else { Phase::NoPosition }, version);
-                if !may_reset {
+                if may_reset {
+                    state.out_of_range = Some(from);
+                } else {
                     let (partition, offset) = (partition.clone(), from);
                     self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset });
                 }

@@ -111,6 +111,10 @@ impl<K: Codec> Codec for Windowed<K> {
         let (end, start) = times.split_at(8);
         Ok(Self::new(K::decode(key)?, i64::decode(start)?, i64::decode(end)?))
     }
+
+    fn registered_schema_id() -> Option<i32> {
+        K::registered_schema_id()
+    }
 }
 
 /// An aggregate `A` of the values `V` for each key and window. It can be queried.

@@ -1,0 +1,311 @@
+//! Checks that all records of a key reach the same task, wherever state is kept by key.
+//!
+//! Any partitioner will do, as long as it is the only one. While all keys follow one of the common
+//! partitioners, none can be in two partitions, so nothing needs to be remembered. Otherwise the
+//! partition of each recent key is kept, together with a sample of the keys that have state.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+
+use foldhash::quality::FixedState;
+use ottla_wire::record::RecordCursor;
+
+use crate::plan::Plan;
+
+/// Maps a key and a partition count to a partition.
+pub type Partitioner = fn(&[u8], i32) -> i32;
+
+/// A set of indexes into `Monitor::partitioners`.
+type Partitioners = u8;
+const JAVA: Partitioners = 0b001;
+const ALL: Partitioners = 0b111;
+
+/// This many different keys do not follow a partitioner by chance.
+const CONCLUSIVE: u32 = 32;
+/// The size of the cache of keys, at 8 bytes each. It must exceed any partition count.
+const CACHED_KEYS: usize = 1 << 18;
+/// The offsets per partition that show which partitioner a topic has.
+const SMALL_SAMPLE: i64 = 200;
+
+/// The default of librdkafka.
+fn crc32(key: &[u8], partitions: i32) -> i32 {
+    (crc_fast::crc32_iso_hdlc(key) % partitions.cast_unsigned()).cast_signed()
+}
+
+/// The default of Sarama.
+fn fnv1a(key: &[u8], partitions: i32) -> i32 {
+    let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    (key.iter().fold(0x811c_9dc5, add).cast_signed() % partitions).abs()
+}
+
+/// Topics that must have each key in the same partition (Kafka Streams' co-partition group).
+#[derive(Clone, Debug, Default)]
+pub struct CopartitionGroup {
+    /// Indexes into the plan's sources.
+    pub sources: BTreeSet<usize>,
+    /// Indexes into the plan's stores that are kept by the keys of these sources. It is empty if
+    /// only processors read them.
+    pub stores: BTreeSet<usize>,
+    has_join: bool,
+}
+
+impl CopartitionGroup {
+    /// The groups of a sub-topology. A stateful step after a key change reads a repartition topic,
+    /// so each one sees the keys of all sources before it in its task.
+    #[must_use]
+    pub fn all(plan: &Plan, subtopology: usize) -> Vec<Self> {
+        let mut groups: Vec<Self> = Vec::new();
+        for &node in &plan.subtopologies[subtopology].nodes {
+            let store = plan.stores.iter().position(|store| store.node == node);
+            let has_join = plan.nodes[node].is_join;
+            let sources = sources_before(plan, node);
+            if sources.is_empty() || store.is_none() && !has_join {
+                continue;
+            }
+            let stores =
+                BTreeSet::from_iter(store.filter(|it| plan.stores[*it].is_keyed_by_input()));
+            let mut group = Self { sources: sources.clone(), stores, has_join };
+            for other in groups.extract_if(.., |other| !other.sources.is_disjoint(&sources)) {
+                group.sources.extend(other.sources);
+                group.stores.extend(other.stores);
+                group.has_join |= other.has_join;
+            }
+            groups.push(group);
+        }
+        groups
+    }
+}
+
+fn sources_before(plan: &Plan, node: usize) -> BTreeSet<usize> {
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![node];
+    while let Some(node) = pending.pop() {
+        pending.extend(plan.nodes[node].parents.iter().filter(|parent| reached.insert(**parent)));
+    }
+    (0..plan.sources.len()).filter(|it| reached.contains(&plan.sources[*it].node)).collect()
+}
+
+/// A lower bound of the number of different keys.
+#[derive(Clone, Copy, Default)]
+struct DistinctKeys(u64);
+
+impl DistinctKeys {
+    /// Adds the hash of a key, and returns whether the number is conclusive.
+    fn add(&mut self, hash: u64) -> bool {
+        self.0 |= 1 << (hash >> 58);
+        self.0.count_ones() >= CONCLUSIVE
+    }
+}
+
+/// What the keys of an input or a changelog have shown.
+struct Evidence {
+    topic: String,
+    is_input: bool,
+    /// The partitioners that all keys have followed.
+    followed: Partitioners,
+    /// Those that a conclusive number of keys followed, even if later keys did not.
+    established: Partitioners,
+    keys: DistinctKeys,
+}
+
+/// Why the keys of a group are not, or may not be, where their state is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// Results would be wrong.
+    Conflict(String),
+    /// Results are right only if the producers write different keys.
+    Doubt(String),
+}
+
+/// Watches the keys of one group.
+pub struct Monitor {
+    partitioners: [Partitioner; 3],
+    partitions: i32,
+    is_join: bool,
+    /// A repartition topic of the group, which has Java's partitioner.
+    repartition: Option<String>,
+    topics: Vec<Evidence>,
+    /// The partitioners that all topics have followed.
+    common: Partitioners,
+    /// A direct-mapped cache, allocated once `common` is empty. The low bits of a key's hash are
+    /// the index, and the entry has the partition in their place.
+    cache: Vec<u64>,
+    split_key: Option<String>,
+    /// The records of tasks that were checked against the cache.
+    checked: u64,
+    /// `common` and `checked` at the last sample.
+    sampled: Option<(Partitioners, u64)>,
+}
+
+impl Monitor {
+    /// Starts without evidence.
+    #[must_use]
+    pub fn new(plan: &Plan, group: &CopartitionGroup, partitions: i32, java: Partitioner) -> Self {
+        let sources = group.sources.iter().map(|source| &plan.sources[*source]);
+        let (inputs, internal): (Vec<_>, Vec<_>) = sources.partition(|it| it.repartition.is_none());
+        let inputs = inputs.into_iter().map(|source| (source.topic.clone(), true));
+        let changelogs = group.stores.iter().map(|it| (plan.stores[*it].topic.clone(), false));
+        let topics = inputs.chain(changelogs).map(|(topic, is_input)| Evidence {
+            topic,
+            is_input,
+            followed: ALL,
+            established: 0,
+            keys: DistinctKeys(0),
+        });
+        Self {
+            partitioners: [java, crc32, fnv1a],
+            partitions,
+            is_join: group.has_join && group.sources.len() > 1,
+            repartition: internal.first().map(|source| source.topic.clone()),
+            topics: topics.collect(),
+            common: if internal.is_empty() { ALL } else { JAVA },
+            cache: Vec::new(),
+            split_key: None,
+            checked: 0,
+            sampled: None,
+        }
+    }
+
+    /// Notes the keys of a batch that a task is given. A batch has one producer, so it is read only
+    /// until it has shown the common partitioner.
+    pub fn on_batch(&mut self, topic: &str, partition: i32, mut batch: RecordCursor) {
+        let Some(topic) = self.topics.iter().position(|it| it.topic == topic) else { return };
+        let mut keys = DistinctKeys::default();
+        // The task reports a malformed record.
+        while !batch.is_empty()
+            && let Ok(record) = batch.peek()
+        {
+            let hash = self.note(topic, partition, record.key.unwrap_or_default());
+            if self.common == 0 {
+                self.checked += 1;
+            } else if hash.is_some_and(|hash| keys.add(hash)) {
+                break;
+            }
+            batch.advance(record.size);
+        }
+    }
+
+    /// Notes a key of a sample.
+    pub fn on_key(&mut self, topic: &str, partition: i32, key: &[u8]) {
+        if let Some(topic) = self.topics.iter().position(|it| it.topic == topic) {
+            self.note(topic, partition, key);
+        }
+    }
+
+    /// Returns the key's hash. An empty key is ignored, because librdkafka takes it for none.
+    #[inline]
+    fn note(&mut self, topic: usize, partition: i32, key: &[u8]) -> Option<u64> {
+        if key.is_empty() {
+            return None;
+        }
+        let hash = FixedState::default().hash_one(key);
+        let evidence = &mut self.topics[topic];
+        for (index, place) in self.partitioners.iter().enumerate() {
+            if evidence.followed & (1 << index) != 0 && place(key, self.partitions) != partition {
+                evidence.followed &= !(1 << index);
+            }
+        }
+        if evidence.followed != 0 && evidence.keys.add(hash) {
+            evidence.established = evidence.followed;
+        }
+        self.common &= evidence.followed;
+        if self.common == 0 {
+            self.remember(topic, partition, hash);
+        }
+        Some(hash)
+    }
+
+    fn remember(&mut self, topic: usize, partition: i32, hash: u64) {
+        if let Some(other) = self.cached_partition(hash).filter(|other| *other != partition) {
+            let topic = &self.topics[topic].topic;
+            self.split_key.get_or_insert_with(|| {
+                format!(
+                    "a key of {topic}-{partition} also has records or state in partition {other}"
+                )
+            });
+        }
+        let index = hash % CACHED_KEYS as u64;
+        self.cache.resize(CACHED_KEYS, 0);
+        self.cache[index as usize] = (hash - index) | partition as u64;
+    }
+
+    fn cached_partition(&self, hash: u64) -> Option<i32> {
+        let size = CACHED_KEYS as u64;
+        let entry = *self.cache.get((hash % size) as usize)?;
+        (entry / size == hash / size).then_some((entry % size) as i32)
+    }
+
+    /// Whether to sample the topics, which shows the keys of earlier runs and of other instances.
+    /// That is due when a partitioner is ruled out, and ever more rarely once all are.
+    #[must_use]
+    pub fn needs_sample(&self) -> bool {
+        let is_outdated =
+            |(common, checked): (_, u64)| common != self.common || self.checked > checked * 8;
+        self.split_key.is_none() && self.sampled.is_none_or(is_outdated)
+    }
+
+    /// The number of offsets to sample in each partition.
+    #[must_use]
+    pub fn sample_size(&self) -> i64 {
+        let share = CACHED_KEYS as i64 / 2 / i64::from(self.partitions);
+        if self.common == 0 { SMALL_SAMPLE + share } else { SMALL_SAMPLE }
+    }
+
+    /// Notes that a sample of this size is complete. It may have shown that a larger one is needed.
+    pub fn on_sampled(&mut self, size: i64) {
+        if size == self.sample_size() {
+            self.sampled = Some((self.common, self.checked));
+        }
+    }
+
+    /// What the keys so far have shown.
+    #[must_use]
+    pub fn finding(&self) -> Option<Finding> {
+        if let Some(internal) = &self.repartition {
+            let topic = &self.topics.iter().find(|it| it.followed & JAVA == 0)?.topic;
+            return Some(Finding::Conflict(format!(
+                "the keys of {topic} are not placed by Java's partitioner, unlike those of \
+                 {internal}"
+            )));
+        }
+        if let Some(split) = &self.split_key {
+            return Some(Finding::Conflict(split.clone()));
+        }
+        let mut doubt = None;
+        for known in self.topics.iter().filter(|it| it.established != 0) {
+            let mut inputs = self.topics.iter().filter(|it| it.is_input);
+            let Some(input) = inputs.find(|it| it.followed & known.established == 0) else {
+                continue;
+            };
+            let reason = format!(
+                "a key of {} does not follow the partitioner of {}",
+                input.topic, known.topic
+            );
+            if self.is_join && known.followed != 0 {
+                return Some(Finding::Conflict(reason));
+            }
+            doubt = Some(Finding::Doubt(reason));
+        }
+        doubt
+    }
+
+    /// Whether the keys so far fit several partitioners.
+    #[must_use]
+    pub fn is_ambiguous(&self) -> bool {
+        self.common.count_ones() > 1
+    }
+
+    /// The partition of a key; `None` if the partitioner is unknown and the key is not cached.
+    #[must_use]
+    pub fn partition_of(&self, key: &[u8]) -> Option<i32> {
+        self.cached_partition(FixedState::default().hash_one(key)).or_else(|| {
+            let established = self.topics.iter().map(|it| it.established);
+            let known = [self.common].into_iter().chain(established).find(|it| *it != 0)?;
+            Some(self.partitioners[known.trailing_zeros() as usize](key, self.partitions))
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "placement_tests.rs"]
+mod tests;

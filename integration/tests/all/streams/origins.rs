@@ -1,0 +1,115 @@
+//! State whose input, codecs or changelog are no longer those that it was built from.
+
+use std::process::Command;
+
+use super::*;
+
+#[actix::test]
+async fn a_table_is_loaded_again_after_a_reset_and_after_its_topic_was_recreated() {
+    let (broker, client, input) = broker().await;
+    let rows = client.topic::<String, String>("rows").create(2).await.unwrap();
+    let app = Topology::new("app");
+    app.stream(&input).join("join", &app.table("table", &rows), |_, row| row.clone()).to("out");
+    rows.send_all([("a", "old"), ("b", "old")]).await.unwrap();
+    input.send("a", "").await.unwrap();
+    process_all(app.clone(), &client).await;
+    let warnings = String::from_utf8(reset(&broker, &["--dry-run"]).stderr).unwrap();
+    assert!(warnings.contains("the input input is not read again"), "{warnings}");
+    assert!(reset(&broker, &["--input-topics", "input"]).status.success());
+    process_all(app.clone(), &client).await;
+    assert_eq!(values::<String>(&client, "out").await, ["old", "old"]);
+
+    client.admin().await.unwrap().delete_topics(&["rows"]).await.unwrap();
+    rows.create(2).await.unwrap().send("a", "new").await.unwrap();
+    input.send_all([("a", ""), ("b", "")]).await.unwrap();
+    assert_refused(app.clone(), &client, "--retire table").await;
+    assert!(reset(&broker, &["--retire", "table"]).status.success());
+    process_all(app, &client).await;
+    assert_eq!(values::<String>(&client, "out").await, ["old", "old", "new"]);
+}
+
+#[actix::test]
+async fn a_deployment_is_rolled_back_by_retiring_its_new_step() {
+    let (broker, client, input) = broker().await;
+    input.send("a", "").await.unwrap();
+    let newer = Topology::new("app");
+    newer.stream(&input).group_by(|_, value| value.clone()).count("added");
+    counting(newer, &client).await.0.stop().await.unwrap();
+    assert!(!reset(&broker, &["--retire", "added,typo"]).status.success());
+    assert!(!reset(&broker, &["--retire", "added", "--to-earliest"]).status.success());
+    assert!(reset(&broker, &["--retire", "added", "--dry-run"]).status.success());
+    let older = Topology::new("app");
+    older.stream(&input).count("counts");
+    assert_refused(older, &client, "--retire added").await;
+    assert!(reset(&broker, &["--retire", "added"]).status.success());
+    let (running, counts) = counting(Topology::new("app"), &client).await;
+    assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(1));
+    running.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn a_repartitioned_type_changes_only_while_no_record_waits() {
+    fn passing<V: Codec + Default>(fails: bool) -> Topology {
+        let app = Topology::new("app");
+        let values = app.stream::<String, String>("input").map_values(|_| V::default());
+        values.repartition("moved").peek(move |_, _| assert!(!fails, "planted"));
+        app
+    }
+    let (_broker, client, input) = broker().await;
+    input.send("a", "").await.unwrap();
+    assert_stops(&passing::<i64>(true).start(&client).await.unwrap(), "planted").await;
+    assert_refused(passing::<f64>(false), &client, "unread records").await;
+    let running = passing::<i64>(false).start(&client).await.unwrap();
+    catch_up(&running).await;
+    assert_refused(passing::<f64>(false), &client, "stop all its instances").await;
+    running.stop().await.unwrap();
+    process_all(passing::<f64>(false), &client).await;
+}
+
+#[actix::test]
+async fn local_state_from_before_a_restored_backup_is_rebuilt() {
+    let (mut broker, _, _) = broker().await;
+    let dir = tempfile::tempdir().unwrap();
+    let count = async |broker: &OttlaProcess, instance: &str, keys: &[&str]| {
+        let client = Client::connect(&broker.bootstrap()).await.unwrap();
+        let app = Topology::new("app").state_dir(dir.path().join(instance));
+        let (running, counts) = counting(app, &client).await;
+        for key in keys {
+            client.topic::<String, String>("input").send(*key, "").await.unwrap();
+            catch_up(&running).await;
+        }
+        let rows = running.table(&counts).range(.., usize::MAX).await.unwrap();
+        client.close().await;
+        rows
+    };
+    count(&broker, "first", &["a"]).await;
+    broker.stop();
+    let backup = broker.data_dir().with_extension("backup");
+    let copied = Command::new("cp").arg("-a").arg(broker.data_dir()).arg(&backup).status();
+    assert!(copied.unwrap().success());
+    broker.start_again();
+    count(&broker, "first", &["a"]).await;
+    broker.stop();
+    std::fs::remove_dir_all(broker.data_dir()).unwrap();
+    std::fs::rename(backup, broker.data_dir()).unwrap();
+    broker.start_again();
+    // These keys are in the partition of the lost record, so they take its offset.
+    let expected = count(&broker, "second", &["b", "c"]).await;
+    assert_eq!(count(&broker, "first", &[]).await, expected);
+}
+
+#[actix::test]
+async fn input_that_is_deleted_unread_is_counted() {
+    let (_broker, client, input) = broker().await;
+    input.send("a", "").await.unwrap();
+    counting(Topology::new("app"), &client).await.0.stop().await.unwrap();
+    input.send_all([("a", ""); 3]).await.unwrap();
+    let kept = input.send("a", "").await.unwrap();
+    let starts = [(kept.partition, kept.offset)].into();
+    client.admin().await.unwrap().delete_records_of(&starts).await.unwrap();
+    let (running, counts) = counting(Topology::new("app"), &client).await;
+    let expired = || running.tasks().iter().map(|task| task.records.expired).sum::<u64>();
+    until("the status shows them", async || expired() == 3).await;
+    assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(2));
+    running.stop().await.unwrap();
+}
