@@ -7,6 +7,7 @@
 //! Streams (the handle) ◄─────────┴─ Instance ─── queries ────┘
 //! ```
 
+mod definitions;
 mod disk;
 mod error;
 mod group;
@@ -14,6 +15,7 @@ mod handle;
 mod instance;
 mod placement;
 mod queries;
+mod sample;
 mod setup;
 mod snapshot;
 mod task;

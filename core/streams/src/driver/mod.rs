@@ -256,7 +256,7 @@ impl TestDriver {
             for slot in &mut self.cluster.slots {
                 found.extend(query.run(slot.task.store(store))?);
             }
-            found.sort();
+            query.sort(&mut found);
             Ok(found)
         });
         found.map_err(ProcessError)

@@ -14,6 +14,7 @@ mod snapshots;
 mod supervision;
 mod timing;
 mod upkeep;
+mod validation;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
