@@ -181,13 +181,18 @@ fn nodes_that_crashed_in_their_first_metadata_write_form_a_cluster() {
     assert_eq!(result, Ok(Ok(())));
 }
 
-async fn connect(cluster: &Cluster, id: HostId) -> Connection {
+pub(crate) async fn connect(cluster: &Cluster, id: HostId) -> Connection {
     let (net, host) = (cluster.env.net.at(CLIENTS), names::address(id).to_string());
     Connection::connect(&net, &host, CLIENT_PORT, "test", LIMIT).await.expect("it listens")
 }
 
 /// Commits an offset for the first partition, at whichever of `brokers` accepts it.
-async fn commit(cluster: &Cluster, brokers: &[HostId], group: &'static str, offset: i64) -> HostId {
+pub(crate) async fn commit(
+    cluster: &Cluster,
+    brokers: &[HostId],
+    group: &'static str,
+    offset: i64,
+) -> HostId {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default()
         .with_name(StrBytes::from(topics::TOPIC).into())
@@ -204,7 +209,7 @@ async fn commit(cluster: &Cluster, brokers: &[HostId], group: &'static str, offs
     panic!("no coordinator among {brokers:?}");
 }
 
-fn stable_read(group: &'static str) -> OffsetFetchRequest {
+pub(crate) fn stable_read(group: &'static str) -> OffsetFetchRequest {
     OffsetFetchRequest::default()
         .with_group_id(StrBytes::from(group).into())
         .with_topics(None)

@@ -47,6 +47,7 @@ mod zookeeper;
 
 use std::time::Duration;
 
+use check::history::Logs;
 use cluster::Cluster;
 pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
@@ -170,6 +171,13 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     let env = &cluster.env;
     let logs = phases::run(&cluster, options.length, plan).await;
     let logs = logs.map_err(|error| env.add_violation(error)).ok();
+    conclude(&cluster, plan, logs).await
+}
+
+/// Ends a run, and judges what it has recorded against the final `logs`, if it got to read them.
+async fn conclude(cluster: &Cluster, plan: &[Event], logs: Option<Logs>) -> Outcome {
+    let env = &cluster.env;
+    let seed = env.seed;
     cluster.kill().await;
     let history = env.history.take();
     let ledger = env.ledger.borrow();
@@ -202,6 +210,8 @@ mod directed_tests;
 // Only builds with debug assertions can plant bugs.
 #[cfg(all(test, debug_assertions))]
 mod planted_tests;
+#[cfg(test)]
+mod scenarios;
 #[cfg(test)]
 mod streams_tests;
 #[cfg(test)]

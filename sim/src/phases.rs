@@ -130,7 +130,7 @@ async fn wait_for_memory(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
-async fn verify(cluster: &Cluster) -> Result<Logs, String> {
+pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     let env = &cluster.env;
     let logs = read_logs(cluster, "after the faults").await?;
     if env.is_undisturbed() {

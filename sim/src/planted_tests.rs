@@ -1,52 +1,65 @@
 //! Checks that the simulator finds bugs deliberately injected into the broker.
 //!
-//! `OTTLA_SIM_PLANTED=all` searches with all faults and workloads, as a user would. Otherwise each
-//! bug is searched for only with those that trigger it, which is faster. `OTTLA_SIM_BUG=NAME`
-//! searches for that bug alone.
+//! A bug that random faults rarely expose has a scenario. Each of the others is searched for with
+//! the faults and workloads that trigger it. `OTTLA_SIM_PLANTED=all` instead searches for every bug
+//! with all faults and workloads, as a user would. `OTTLA_SIM_BUG=NAME` selects one bug.
 
 use ottla_wire::base::{Bug, plant};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::check::losses::Loss;
 use crate::fault::Scope;
+use crate::machine::Shutdown;
 use crate::run_config::RunConfig;
+use crate::scenarios::losses::{Damage, election_by_log_ends, last_leader_loses, lost_pages};
+use crate::scenarios::{Scenario, compaction, failover, first_seed, queues, single, transactions};
 
-/// The number of seeds within which each bug must be found.
+/// The number of seeds within which random faults must expose a bug.
 const SEEDS: u64 = 2_000;
+/// The longest run with only the faults and workloads that trigger a bug.
+const SHORT_RUN: Duration = Duration::from_secs(20);
 
-/// The seed at which the search for `bug` starts: one that is known to expose it. A stale entry
-/// only costs time, because the search goes on through all seeds; the test prints the current ones.
-fn first_seed(bug: Bug) -> u64 {
-    match bug {
-        Bug::PowerLossIgnored => 11,
-        Bug::FollowerSkipsProducerState => 31,
-        Bug::RecreatedLogLeads => 5,
-        Bug::BootIdTrusted => 1,
-        Bug::EmptyDiskLeader => 13,
-        Bug::StaleLatestOffset => 96,
-        Bug::TruncateToHighWatermark => 16,
-        Bug::GapEndsLog => 6,
-        Bug::ProducerStateLost => 10,
-        Bug::ReadTruncatesLog => 29,
-        Bug::CancelledTimer => 1,
-        Bug::PartialOffsetCommit => 11,
-        Bug::RetainTooLittle => 44,
-        Bug::KeepsDivergentRecords => 23,
-        Bug::StaleSync => 64,
-        Bug::AckBeforeFsync => 2,
-        Bug::MarkerCountedAtAppend => 1_175,
-        Bug::AddedPartitionsNotSynced => 245,
-        Bug::CommitMarkerNotSynced => 1,
-        Bug::MarkerBeforeCommit => 182,
-        Bug::ZombieCoordinator => 33,
-        Bug::MissingSegmentIgnored => 2,
-        Bug::PowerLossTakenForRestore => 1,
-        Bug::ShareAckNotStored => 2,
-        Bug::HoleStaysInLog => 3,
-        Bug::LogsNotMerged => 6,
-        Bug::ResumesBelowExpired => 5,
-        _ => 0,
-    }
+/// The scenario that exposes `bug`, and a part of the violation that it must cause there.
+fn scenario(bug: Bug) -> Option<(Scenario, &'static str)> {
+    const LOST: &str = "is lost";
+    const INCOMPLETE: &str = "is in the ISR or ELR, but";
+    const DUPLICATED: &str = "is duplicated";
+    const REGRESSED: &str = "committed offset regressed";
+    Some(match bug {
+        Bug::ReadTruncatesLog => (single::read_of_corrupt_segment(), LOST),
+        Bug::GapEndsLog => (single::recovery_with_missing_segment(), LOST),
+        Bug::AckBeforeFsync | Bug::StaleSync => (single::writes_during_fsync(), LOST),
+        Bug::PartialOffsetCommit => (single::commit_of_several_partitions(), REGRESSED),
+        Bug::RetainTooLittle => (single::log_slightly_over_retention(), "retention kept at most"),
+        Bug::ProducerStateLost => (failover::lost_acknowledgement(1, Shutdown::Clean), DUPLICATED),
+        Bug::FollowerSkipsProducerState => {
+            (failover::lost_acknowledgement(3, Shutdown::Kill), DUPLICATED)
+        }
+        Bug::AckBeforeCommit => (failover::unreplicated_record(), INCOMPLETE),
+        Bug::KeepsDivergentRecords => (failover::unreplicated_record(), "differs from the leader"),
+        Bug::StaleLatestOffset => (failover::lagging_high_watermark(), "the latest offset fell"),
+        Bug::TruncateToHighWatermark => (failover::lagging_high_watermark(), INCOMPLETE),
+        Bug::ZombieCoordinator => (failover::isolated_coordinator(), REGRESSED),
+        Bug::PowerLossIgnored => (last_leader_loses(Damage::Unsynced(Loss::Power)), INCOMPLETE),
+        Bug::BootIdTrusted => (last_leader_loses(Damage::Unsynced(Loss::Tail)), INCOMPLETE),
+        Bug::EmptyDiskLeader | Bug::RecreatedLogLeads => {
+            (last_leader_loses(Damage::PartitionDir), INCOMPLETE)
+        }
+        Bug::LaggardLeads => (election_by_log_ends(), INCOMPLETE),
+        // a cluster would repair the hole
+        Bug::HoleStaysInLog => (lost_pages(1), "cannot read the logs"),
+        Bug::LogsNotMerged => (lost_pages(3), LOST),
+        Bug::ResumesBelowExpired => (compaction::missed_tombstone(), "which was deleted by"),
+        Bug::MarkerBeforeCommit => (transactions::stalled_decision(), "before its decision"),
+        Bug::MarkerCountedAtAppend => (transactions::stalled_marker(), "before its marker"),
+        Bug::AddedPartitionsNotSynced => {
+            (transactions::power_loss_after_decision(), "is visible, but")
+        }
+        Bug::CommitMarkerNotSynced => (transactions::power_loss_after_marker(), "misses x-0"),
+        Bug::ShareAckNotStored => (queues::power_loss_after_acknowledgement(), "job 0 returned"),
+        _ => return None,
+    })
 }
 
 /// The runs in which a bug is searched for.
@@ -106,14 +119,34 @@ fn options(bug: Bug) -> Options {
     Options { length, faults: faults.to_vec(), machines, workloads, zookeeper }
 }
 
+/// Runs `scenario` until `bug` causes the `expected` violation, and asserts that the same seed
+/// violates nothing without the bug.
+fn expose(bug: Bug, scenario: &Scenario, expected: &str) -> Option<(u64, String)> {
+    scenario.seeds().find_map(|seed| {
+        let Outcome { violations, actions, .. } =
+            scenario.run_after(move || plant(Some(bug)), seed)?;
+        let Some(violation) = violations.iter().find(|it| it.contains(expected)) else {
+            println!("{bug:?}: not exposed by seed {seed}: {violations:?} after {actions:?}");
+            return None;
+        };
+        let control = scenario.run_after(|| {}, seed)?;
+        assert!(control.violations.is_empty(), "without {bug:?}: {control:#?}");
+        Some((seed, violation.clone()))
+    })
+}
+
 fn search(bug: Bug) -> Option<(u64, String)> {
+    let uses_all = std::env::var("OTTLA_SIM_PLANTED").is_ok_and(|value| value == "all");
+    if let Some((scenario, expected)) = scenario(bug).filter(|_| !uses_all) {
+        return expose(bug, &scenario, expected);
+    }
     let mut options = options(bug);
     // `CancelledTimer` shows as evicted group members, which faults could also cause legitimately
-    if std::env::var("OTTLA_SIM_PLANTED").is_ok_and(|value| value == "all")
-        && bug != Bug::CancelledTimer
-    {
+    if uses_all && bug != Bug::CancelledTimer {
         options.faults = FAULTS.map(|(_, fault)| fault).to_vec();
         options.workloads = WORKLOADS.map(|(_, workload)| workload).to_vec();
+    } else if bug != Bug::CancelledTimer {
+        options.length = options.length.min(SHORT_RUN);
     }
     let can_show = |seed: &u64| {
         let config = RunConfig::draw(*seed, &[], &options);
@@ -123,7 +156,7 @@ fn search(bug: Bug) -> Option<(u64, String)> {
             _ => true,
         }
     };
-    (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).filter(can_show).find_map(|seed| {
+    (first_seed()..first_seed() + SEEDS).filter(can_show).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
         Some((seed, outcome.violations.into_iter().next()?))
     })
@@ -148,7 +181,7 @@ fn assert_found(is_selected: fn(&Options) -> bool) {
         work();
     });
     let missed = missed.into_inner();
-    assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
+    assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
 fn has_operator(options: &Options) -> bool {

@@ -19,7 +19,7 @@ pub(crate) struct RunConfig {
     /// The minimum bytes retained per partition, if size-based retention is enabled.
     pub(crate) retention: Option<u64>,
     /// The interval between recovery point checkpoints.
-    checkpoint_ms: u64,
+    pub(crate) checkpoint_ms: u64,
     /// Whether records are fsynced before they are acknowledged.
     pub(crate) syncs: bool,
     /// The number of replica fetchers per leader.

@@ -1,6 +1,7 @@
 //! Simulation tests, with a few seeds for each scenario.
 
 use super::*;
+use crate::scenarios::{compaction, failover, losses, single, startup};
 
 const ALL: &[Workload] = &[Workload::Records, Workload::Compaction, Workload::Transactions];
 const RECORDS: &[Workload] = &[Workload::Records];
@@ -59,40 +60,36 @@ fn three_brokers_hold_whatever_happens_to_them() {
     }
 }
 
-/// Runs the seed as `ottla sim --minutes 0.35` does.
-fn assert_seed_holds(seed: u64, machines: u8, faults: &[Fault]) {
-    let length = Duration::from_secs(21);
-    assert_no_violations(seed, &Options { length, machines, ..options(faults, ALL) });
+#[test]
+fn five_brokers_hold_whatever_happens_to_them() {
+    let all = options(&FAULTS.map(|(_, fault)| fault), ALL);
+    assert_no_violations(330, &Options { length: Duration::from_secs(21), machines: 5, ..all });
 }
 
 #[test]
 fn a_replica_that_returns_to_an_unregistered_broker_keeps_its_directory() {
-    assert_seed_holds(330, 5, &FAULTS.map(|(_, fault)| fault));
+    startup::reassignments_before_registration().assert_holds();
 }
 
 #[test]
 fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
-    assert_seed_holds(379, 5, &FAULTS.map(|(_, fault)| fault));
+    compaction::unclean_election_after_compaction().assert_holds();
 }
 
 #[test]
 fn a_log_that_lost_a_page_before_its_start_offset_is_merged() {
-    use Fault::{Cut, Kill, Pause, Power, PowerAll, Reassign, Restart, StopAll};
-    assert_seed_holds(615, 3, &[PowerAll, Restart, Kill, Power, StopAll, Cut, Reassign, Pause]);
+    losses::lost_pages_before_log_start().assert_holds();
 }
 
 #[test]
 fn a_single_broker_keeps_what_follows_a_lost_page_and_moves_a_log_with_a_lost_tail() {
-    use Fault::{Dirs, Kill, Power, Restart, SlowDisk};
-    for seed in [7, 139] {
-        assert_seed_holds(seed, 1, &[Kill, Power, Restart, SlowDisk, Dirs]);
-    }
+    losses::lost_pages(1).assert_holds();
+    single::move_of_log_with_lost_tail().assert_holds();
 }
 
 #[test]
 fn consumers_reach_the_end_of_a_single_brokers_log_that_has_lost_its_tail() {
-    let all = options(&[Fault::Kill, Fault::Power], &WORKLOADS.map(|(_, workload)| workload));
-    assert_no_violations(61, &Options { length: Duration::from_secs(21), machines: 1, ..all });
+    single::lost_tail().assert_holds();
 }
 
 #[test]
@@ -155,25 +152,27 @@ fn full_disks_lose_nothing() {
 
 #[test]
 fn a_coordinator_with_a_failed_metadata_disk_serves_no_stale_offsets() {
-    let mut faults = FAULTS.map(|(_, fault)| fault).to_vec();
-    faults.retain(|fault| fault.scope() == fault::Scope::Machine);
-    assert_no_violations(
-        40_373,
-        &Options { length: Duration::from_secs(30), machines: 3, ..options(&faults, RECORDS) },
-    );
+    failover::coordinator_with_failed_metadata_disk().assert_holds();
 }
 
-/// In these runs a broker was fenced while it started, a node kept only its metadata directory, a
-/// replaced voter was no longer reached, and a restored voter kept the others from electing.
 #[test]
-fn runs_that_once_left_a_node_stuck_recover() {
-    let faults = FAULTS.map(|(_, fault)| fault);
-    let options =
-        Options { length: Duration::from_secs(21), machines: 3, ..options(&faults, RECORDS) };
-    for seed in [502, 279, 333, 392] {
-        let outcome = run(seed, &options);
-        assert!(outcome.violations.is_empty(), "{outcome:#?}");
-    }
+fn a_broker_that_is_fenced_while_it_starts_registers_again() {
+    startup::fencing_during_start().assert_holds();
+}
+
+#[test]
+fn a_node_that_kept_only_its_metadata_directory_rejoins() {
+    startup::only_metadata_left().assert_holds();
+}
+
+#[test]
+fn a_voter_that_a_duplicate_has_replaced_rejoins() {
+    startup::replaced_voter().assert_holds();
+}
+
+#[test]
+fn a_restored_voter_lets_the_others_elect_a_leader() {
+    startup::election_with_restored_voter().assert_holds();
 }
 
 /// Twelve seconds with ZooKeeper and the given faults.

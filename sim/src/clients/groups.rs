@@ -13,7 +13,7 @@ use super::{Clients, text};
 use crate::check::history::Partition;
 use crate::topics::TOPIC;
 
-pub(super) const GROUP: &str = "g";
+pub(crate) const GROUP: &str = "g";
 
 impl Clients {
     /// Consumes as a group member and commits the consumed offsets until the run ends.

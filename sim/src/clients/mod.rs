@@ -10,10 +10,10 @@
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
 mod committed;
-mod groups;
+pub(crate) mod groups;
 mod keys;
 mod members;
-mod queue;
+pub(crate) mod queue;
 mod records;
 mod transactions;
 

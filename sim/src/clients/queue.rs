@@ -19,7 +19,7 @@ use crate::check::jobs::JobId;
 use crate::net::ClientProcess;
 use crate::topics::{DEAD_LETTERS, LOCK_MS, QUEUE, QUEUE_PARTITIONS, partitions_of};
 
-const GROUP: &str = "workers";
+pub(crate) const GROUP: &str = "workers";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the workers have for the remaining records once the producer has finished.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);

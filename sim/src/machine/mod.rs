@@ -46,7 +46,7 @@ pub(crate) enum Shutdown {
 pub(crate) struct Machine {
     pub(crate) host_id: HostId,
     env: Rc<Environment>,
-    clock: Clock,
+    pub(crate) clock: Clock,
     disk: SimDisk,
     net: Socket,
     settings: Vec<(&'static str, String)>,

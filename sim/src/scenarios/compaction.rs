@@ -1,0 +1,88 @@
+//! Replicas that miss what the others compact.
+
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
+use super::{Scenario, Step, require};
+use crate::Workload;
+use crate::check::ledger::{Content, Sender};
+use crate::check::replica;
+use crate::machine::Shutdown;
+use crate::net::HostId;
+use crate::topics::COMPACTED;
+
+const KEY: i32 = 0;
+const OTHER_KEY: i32 = 1;
+
+fn partition() -> TopicPartition {
+    TopicPartition::new(COMPACTED, 0)
+}
+
+/// Produces a record, enters it in the ledger and returns its offset.
+async fn write(driver: &Driver<'_>, content: Content) -> Step<i64> {
+    let sender = Sender { producer: 0, transaction: None };
+    let (id, record) =
+        driver.env.ledger.borrow_mut().send(sender, partition(), content, monotonic_ms());
+    let offset = driver.produce(record).await?;
+    driver.env.ledger.borrow_mut().acknowledge(id, (offset >= 0).then_some(offset));
+    Ok(offset)
+}
+
+/// Keeps segments rolling until the cleaner of `node` has removed the batch at `offset`.
+async fn await_removal(driver: &Driver<'_>, node: HostId, offset: i64) -> Step {
+    let deadline = Instant::now() + TIMEOUT;
+    while driver.has_batch(node, &partition(), offset) {
+        require("the cleaner removes the record", Instant::now() < deadline)?;
+        write(driver, Content::Value(OTHER_KEY)).await?;
+        sleep(MOMENT * 4).await;
+    }
+    Ok(())
+}
+
+/// A follower is restored from a backup that has a key whose tombstone has since expired.
+pub(crate) fn missed_tombstone() -> Scenario {
+    Scenario::new(3, async |driver| {
+        write(driver, Content::Value(KEY)).await?;
+        let [leader, _, follower] = driver.replicas(&partition());
+        let backup = driver.disk(follower).backup();
+        let tombstone = write(driver, Content::Tombstone(KEY)).await?;
+        await_removal(driver, leader, tombstone).await?;
+        driver.fence(follower, Shutdown::Clean).await?;
+        driver.restore(follower, &backup).await?;
+        driver.boot(&[follower]).await?;
+        // the final checks would first wait long for the cleaners to agree
+        driver.finish().await?;
+        replica::scan_all(driver.env);
+        let violation = driver.env.ledger.borrow().check().into_iter().next();
+        violation.map_or(Ok(()), |violation| Err(violation.into()))
+    })
+    .with_workload(Workload::Compaction)
+}
+
+/// Two replicas remove a value in favour of a later one, which an unclean election then discards.
+pub(crate) fn unclean_election_after_compaction() -> Scenario {
+    Scenario::new(3, async |driver| {
+        let first = write(driver, Content::Value(KEY)).await?;
+        let [leader, follower, laggard] = driver.replicas(&partition());
+        driver.fence(laggard, Shutdown::Clean).await?;
+        let second = write(driver, Content::Value(KEY)).await?;
+        await_removal(driver, leader, first).await?;
+        await_removal(driver, follower, first).await?;
+        driver.fence(follower, Shutdown::Clean).await?;
+        driver.fence(leader, Shutdown::Clean).await?;
+
+        driver.boot(&[laggard]).await?;
+        sleep(MOMENT).await;
+        driver.env.ledger.borrow_mut().excuse(&partition(), second..i64::MAX, monotonic_ms());
+        driver.cluster.admin()?.elect_leaders(Some(&[partition()]), true).await.map_err(text)?;
+        until("the laggard leads", || driver.leader(&partition()) == Some(laggard)).await?;
+        driver.boot(&[leader, follower]).await?;
+        let has_value = |node| driver.has_batch(node, &partition(), first);
+        until("all replicas have the first value", || has_value(leader) && has_value(follower))
+            .await
+    })
+    .with_workload(Workload::Compaction)
+    .with_separate_quorum()
+}

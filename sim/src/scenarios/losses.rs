@@ -1,0 +1,110 @@
+//! Replicas that lose data.
+
+use ottla_wire::base::Offset;
+use tokio::time::sleep;
+
+use super::driver::{Driver, MOMENT, until};
+use super::{Scenario, Step, require};
+use crate::check::losses::Loss;
+use crate::machine::Shutdown;
+use crate::net::HostId;
+
+/// What a replica loses.
+#[derive(Clone, Copy)]
+pub(crate) enum Damage {
+    /// Its last records, which were not fsynced.
+    Unsynced(Loss),
+    /// The directory of the partition.
+    PartitionDir,
+}
+
+/// The replicas go down one after the other, and the last of them loses acknowledged records. The
+/// only one that has them all returns last.
+pub(crate) fn last_leader_loses(damage: Damage) -> Scenario {
+    Scenario::new(3, async move |driver| {
+        driver.write().await?;
+        let [laggard, leader, complete] = driver.replicas(&driver.partition);
+        driver.fence(laggard, Shutdown::Clean).await?;
+        let offset = driver.write().await?;
+        driver.fence(complete, Shutdown::Clean).await?;
+        inflict(driver, leader, damage, offset).await?;
+        for node in [laggard, leader, complete] {
+            driver.boot(&[node]).await?;
+            sleep(MOMENT).await;
+        }
+        Ok(())
+    })
+    .with_separate_quorum()
+}
+
+/// No replica is known to be complete, so that their logs are compared. The preferred one lags, the
+/// last leader has lost its log, and the third has crashed.
+pub(crate) fn election_by_log_ends() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write().await?;
+        let [laggard, leader, crashed] = driver.replicas(&driver.partition);
+        driver.fence(laggard, Shutdown::Clean).await?;
+        let offset = driver.write().await?;
+        driver.fence(crashed, Shutdown::Kill).await?;
+        inflict(driver, leader, Damage::PartitionDir, offset).await?;
+        driver.boot(&[laggard, crashed]).await?;
+        driver.boot(&[leader]).await
+    })
+    .with_separate_quorum()
+}
+
+/// Takes a node down, and makes it lose at least the records from `offset` on.
+async fn inflict(driver: &Driver<'_>, node: HostId, damage: Damage, offset: i64) -> Step {
+    match damage {
+        Damage::Unsynced(loss) => {
+            driver.fence(node, Shutdown::Kill).await?;
+            let is_lost = driver.lose_unsynced(node, loss, &driver.partition, offset..).await?;
+            require("the last record is not fsynced", is_lost)
+        }
+        Damage::PartitionDir => {
+            driver.fence(node, Shutdown::Clean).await?;
+            let dir = driver.disk(node).log_dirs(&driver.partition).next().expect("a replica");
+            Ok(driver
+                .cluster
+                .hold(node)
+                .await
+                .change_files(Loss::Files, |disk| disk.remove_dir(&dir))?)
+        }
+    }
+}
+
+/// All brokers lose power, and each a different batch from the middle of its log.
+pub(crate) fn lost_pages(brokers: u8) -> Scenario {
+    Scenario::new(brokers, async |driver| {
+        driver.write_batches(8).await?;
+        lose_one_batch_each(driver).await
+    })
+}
+
+/// Like [`lost_pages`], but the lost batches precede the log start offset, so that recovery leaves
+/// every log empty.
+pub(crate) fn lost_pages_before_log_start() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write_batches(8).await?;
+        let admin = driver.cluster.admin()?;
+        driver.cluster.clients.delete_records_before(&admin, &driver.partition, Offset(5)).await;
+        let is_stored = |node| driver.checkpoint(node, "log-start-offset-checkpoint") == Some(5);
+        until("the log start offset is checkpointed", || (1..=3).all(is_stored)).await?;
+        lose_one_batch_each(driver).await
+    })
+}
+
+/// Cuts the power of all brokers. Each loses the batch whose offset is its id.
+async fn lose_one_batch_each(driver: &Driver<'_>) -> Step {
+    let brokers = driver.cluster.brokers();
+    for node in &brokers {
+        driver.shut_down(*node, Shutdown::Kill).await;
+    }
+    for node in &brokers {
+        let offset = i64::from(*node);
+        let is_lost =
+            driver.lose_unsynced(*node, Loss::Power, &driver.partition, offset..=offset).await?;
+        require("the batch is not fsynced", is_lost)?;
+    }
+    driver.boot(&brokers).await
+}

@@ -1,0 +1,160 @@
+//! Nodes that have trouble rejoining their cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::try_join;
+use ottla_client::admin::NewTopic;
+use ottla_wire::base::BrokerId;
+use tokio::time::{Instant, sleep};
+
+use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
+use super::{Scenario, Step, require};
+use crate::Fault;
+use crate::check::losses::Loss;
+use crate::check::observer::TopicState;
+use crate::disk::{ROOT, SimDisk};
+use crate::machine::{Machine, Shutdown};
+use crate::net::HostId;
+use crate::topology::DUPLICATE;
+
+/// The leader of the quorum, and then the other voters.
+async fn voters(driver: &Driver<'_>) -> Step<[HostId; 3]> {
+    let quorum = driver.cluster.admin()?.describe_quorum().await.map_err(text)?;
+    let leader = quorum.topics[0].partitions[0].leader_id.0;
+    let mut voters = [1, 2, 3];
+    voters.sort_by_key(|id| i32::from(*id) != leader);
+    Ok(voters)
+}
+
+async fn reassign(driver: &Driver<'_>, target: Option<&[HostId]>) -> Step {
+    let target = target.map(|target| target.iter().copied().map(i32::from).collect());
+    let targets = [(driver.partition.clone(), target)].into();
+    for (_, result) in driver.cluster.admin()?.reassign(&targets, false).await.map_err(text)? {
+        result.map_err(text)?;
+    }
+    sleep(MOMENT * 3).await;
+    Ok(())
+}
+
+/// A replica is added, removed and added again while its broker receives metadata but cannot
+/// register, because the names of the other nodes do not resolve.
+pub(crate) fn reassignments_before_registration() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write().await?;
+        let all @ [one, other, starting] = voters(driver).await?;
+        let logs = || driver.disk(starting).log_dirs(&driver.partition).collect::<Vec<_>>();
+        reassign(driver, Some(&[one, other])).await?;
+        until("the replica is deleted", || logs().is_empty()).await?;
+        driver.fence(starting, Shutdown::Clean).await?;
+        let publish = |at| [one, other].map(|id| driver.env.net.names.publish(id, at));
+        publish(None);
+        let reassignments = async {
+            reassign(driver, Some(&all)).await?;
+            until("the replica has a log", || !logs().is_empty()).await?;
+            let first = logs();
+            reassign(driver, None).await?;
+            reassign(driver, Some(&all)).await?;
+            require("the broker has not registered", !driver.is_alive(starting))?;
+            publish(Some(Instant::now()));
+            Ok(first)
+        };
+        let ((), first) = try_join(driver.boot(&[starting]), reassignments).await?;
+        assert_eq!(logs(), first);
+        Ok(())
+    })
+    .configured_for(Fault::SwappedNames)
+}
+
+/// A broker is fenced after it has registered, and learns of it before its start is complete.
+pub(crate) fn fencing_during_start() -> Scenario {
+    Scenario::new(3, async |driver| {
+        let [.., node] = voters(driver).await?;
+        driver.fence(node, Shutdown::Clean).await?;
+        let clock = driver.cluster.hold(node).await.clock.clone();
+        // the start ends with writes to the log directories
+        driver.env.world.slow_work(&clock, 20);
+        let pause = async {
+            until("the broker has registered", || driver.is_alive(node)).await?;
+            until("the broker is fenced", || {
+                driver.env.world.pause(&clock, MOMENT * 5);
+                !driver.is_alive(node)
+            })
+            .await
+        };
+        try_join(driver.boot(&[node]), pause).await?;
+        driver.env.world.slow_work(&clock, 1);
+        let image = driver.env.observer.borrow().running[&node].image.load_full();
+        require("the start ends fenced", !image.is_alive(BrokerId(node.into())))
+    })
+}
+
+/// All log directories of a node are emptied, and it keeps only its metadata directory.
+pub(crate) fn only_metadata_left() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write().await?;
+        driver.shut_down(1, Shutdown::Clean).await;
+        let empty = SimDisk::new(driver.env.trace.clone());
+        driver.cluster.hold(1).await.change_files(Loss::Files, |disk| {
+            let mut dirs = disk.subdirs(Path::new(ROOT));
+            dirs.retain(|dir| !disk.has_metadata(dir));
+            assert_eq!(dirs.len(), 2);
+            dirs.iter().try_for_each(|dir| disk.replace_dir(dir, &empty))
+        })?;
+        driver.boot(&[1]).await
+    })
+    .configured_for(Fault::MetadataDir)
+}
+
+/// While a voter is paused, a second process registers under its id and is killed again.
+pub(crate) fn replaced_voter() -> Scenario {
+    Scenario::new(3, async |driver| {
+        let [.., node] = voters(driver).await?;
+        require("all nodes vote", driver.cluster.can_lose_metadata(node).await?)?;
+        let original = driver.cluster.hold(node).await;
+        driver.env.disturb();
+        let resumed = Instant::now() + TIMEOUT / 2;
+        original.pause(TIMEOUT / 2);
+        until("the voter is fenced", || !driver.is_alive(node)).await?;
+        // otherwise the duplicate waits for a response from the original
+        driver.env.net.names.publish(node, None);
+        let mut duplicate = Machine::new(DUPLICATE, node, &driver.cluster.env);
+        let has_started = duplicate.try_start().await?.is_ok();
+        sleep(Duration::from_secs(1)).await;
+        duplicate.discard().await;
+        driver.env.net.names.publish(node, Some(Instant::now()));
+        require("the duplicate replaces the voter", has_started && Instant::now() < resumed)?;
+        let incarnation = driver.env.observer.borrow().running[&node].incarnation_id;
+        until("the voter exits, or takes its id back", || {
+            let image = driver.image();
+            let registered = image.broker(BrokerId(node.into())).map(|it| it.incarnation_id);
+            original.has_failed() || registered == Some(incarnation)
+        })
+        .await
+    })
+    // with a voter list, the leader would never look for the voter at another address
+    .configured_for(Fault::BootstrapServers)
+    .configured_for(Fault::SwappedNames)
+}
+
+/// All voters restart: one from a backup, one with a short log, and last the one with a whole log.
+pub(crate) fn election_with_restored_voter() -> Scenario {
+    Scenario::new(3, async |driver| {
+        let [complete, laggard, restored] = voters(driver).await?;
+        let backup = driver.disk(restored).backup();
+        driver.fence(laggard, Shutdown::Kill).await?;
+        let mut topic = NewTopic::new("missed", 1);
+        topic.replication_factor = 2;
+        driver.cluster.admin()?.create_topics(&[topic], false).await.map_err(text)?;
+        require("the laggard misses a topic", driver.image().topic("missed").is_some())?;
+        driver.env.observer.borrow_mut().topics.insert("missed".to_owned(), TopicState::Created);
+        driver.shut_down(complete, Shutdown::Kill).await;
+        driver.shut_down(restored, Shutdown::Kill).await;
+        driver.restore(restored, &backup).await?;
+        let late_start = async {
+            sleep(Duration::from_secs(2)).await;
+            driver.boot(&[complete]).await
+        };
+        try_join(driver.boot(&[laggard, restored]), late_start).await.map(drop)
+    })
+}
