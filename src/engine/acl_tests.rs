@@ -12,8 +12,8 @@ use ottla_client::{Admin, ClientConfig, Route};
 use ottla_config::AuthorizerSettings;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Offset;
+use ottla_wire::codec::text;
 
-use super::group::text;
 use super::{Batch, Engine, EngineError, NewTopic};
 
 pub(super) async fn grant(engine: &Engine, operation: Operation, resource: Resource<'_>) {

@@ -18,9 +18,9 @@ use ottla_client::Route;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::{ConfigResource, ResourceType};
+use ottla_wire::codec::text;
 
 use super::EngineError;
-use super::group::text;
 use super::shared::Shared;
 
 /// Kafka's codes for operations on a setting.

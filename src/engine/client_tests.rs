@@ -7,10 +7,10 @@ use ottla_client::{Client, Connection, NewRecord, ProduceError, Tcp, TopicPartit
 use ottla_config::AuthorizerSettings;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{BrokerId, Offset};
+use ottla_wire::codec::text;
 
 use super::acl_tests::grant;
 use super::cluster_tests::{TIMEOUT, collector, receive, until};
-use super::group::text;
 use super::*;
 
 async fn send(client: &Client, topic: &str, partition: i32) -> Result<Offset, ProduceError> {

@@ -12,9 +12,9 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupRequest, SyncGroupRequest};
 use ottla_coordinator::group::{Request, Response};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::codec::text;
 use ottla_wire::record::{BatchBuilder, Compression};
 
-use super::super::group::text;
 use super::super::{Batch, Engine, EngineError, Group, NewTopic, Partition, ReadOptions};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -20,6 +20,7 @@ use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Offset;
+use ottla_wire::codec::text;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -305,10 +306,6 @@ pub(super) fn caller(shared: &Shared) -> Caller {
         fresh_id: Uuid::nil(),
         engine: Some(shared.clients.run()),
     }
-}
-
-pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 /// Whether an error code means that the group has no coordinator that can serve it yet.

@@ -12,6 +12,7 @@ use ottla_client::admin::{GroupDescription, GroupMember, Node, Refusal};
 use ottla_client::{Admin, ClientError, Route};
 pub use ottla_coordinator::group::GroupType;
 use ottla_wire::base::TopicPartition;
+use ottla_wire::codec::text;
 use ottla_wire::messages::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     streams_group_describe_response as streams,
@@ -180,10 +181,6 @@ fn partitions(topic: &str, indexes: &[i32]) -> Vec<TopicPartition> {
 
 pub(crate) fn route(group: &str) -> Route {
     Route::Coordinator(group.to_owned())
-}
-
-pub(crate) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
 }
 
 pub(crate) fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {

@@ -13,12 +13,13 @@ use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
 use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::codec::text;
 use ottla_wire::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     describe_share_group_offsets_request as describe,
 };
 
-use crate::groups::{Answer, MISSING, check, route, text};
+use crate::groups::{Answer, MISSING, check, route};
 
 /// A share group's position in one partition.
 #[derive(Clone, Debug, Default)]

@@ -22,10 +22,11 @@ use ottla_client::{
 use ottla_coordinator::group::Request;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{Offset, TopicName, TopicPartition};
+use ottla_wire::codec::text;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::engine::group::{COORDINATOR_TIMEOUT, text};
+use crate::engine::group::COORDINATOR_TIMEOUT;
 use crate::engine::subscribe::{RETRY_BACKOFF, deliver, long_poll, recover};
 use crate::engine::{Delivery, EngineError, Group, SubscriptionEnd, Topic};
 

@@ -10,10 +10,10 @@ use ottla_client::brokers::Brokers;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::FoundOffset;
 use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::codec::text;
 
 use super::{Router, Target, failed_at};
 use crate::engine::EngineError;
-use crate::engine::group::text;
 use crate::engine::read::EARLIEST;
 
 const DELETE_TIMEOUT_MS: i32 = 30_000;

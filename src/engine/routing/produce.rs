@@ -11,13 +11,13 @@ use ottla_client::brokers::{Brokers, RawBatch};
 use ottla_client::{Acks, IsolationLevel};
 use ottla_log::storage::{AppendInfo, OffsetMismatch};
 use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::codec::text;
 use ottla_wire::record::BatchHeader;
 
 use super::append_queue::{Attempt, EpochEnd};
 use super::offsets::list_offset;
 use super::{Router, Target, encode, failed_at};
 use crate::engine::EngineError;
-use crate::engine::group::text;
 use crate::engine::read::LATEST;
 
 /// Asks for the end of an epoch and for the high watermark. Both requests name the current leader

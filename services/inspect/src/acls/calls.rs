@@ -10,9 +10,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, Route};
 use ottla_metadata::acl::{Acl, AclFilter, Operation, Permission, ResourceKind};
+use ottla_wire::codec::text;
 
 use crate::Error;
-use crate::groups::text;
 
 /// The code that matches every value in a filter.
 const ANY: i8 = 1;

@@ -9,10 +9,10 @@ use ottla_client::{Admin, Route};
 use ottla_metadata::ResourceType;
 use ottla_metadata::acl::{Acl, AclFilter, Authorizer, PatternFilter, PatternType, Permission};
 use ottla_wire::base::BrokerId;
+use ottla_wire::codec::text;
 
 use super::calls::describe_if_enabled;
 use crate::Error;
-use crate::groups::text;
 
 /// The setting that lists the principals with all rights.
 pub const SUPER_USERS: &str = "super.users";

@@ -12,9 +12,9 @@ use ottla_client::{
     TransactionCause, TransactionConfig, TransactionError, TransactionalProducer,
 };
 use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::codec::text;
 
 use crate::Error;
-use crate::groups::text;
 
 /// The last version of OffsetCommit in which an offset has a retention of its own.
 const WITH_RETENTION: i16 = 4;

@@ -13,12 +13,12 @@ use ottla_client::{ClientError, Route};
 use ottla_metadata::ResourceType;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::codec::text;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
-use crate::groups::text;
 use crate::lag::{offsets, stable_offsets};
 
 /// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
