@@ -29,6 +29,11 @@ pub(crate) trait Timed: Send + Sync {
         i64::MAX
     }
 
+    /// Whether the watermark causes results, and does not only expire state.
+    fn emits_on_watermark(&self) -> bool {
+        true
+    }
+
     /// How far its results may be behind its watermark.
     fn lag(&self) -> Lag;
 

@@ -9,6 +9,7 @@ use ottla_client::task::{self, TaskHandle};
 use ottla_client::{Client, Codec, Error, TaskState, TopicPartition};
 use ottla_runtime::{monotonic_ms, new_id};
 use ottla_streams_core::plan::Plan;
+use ottla_streams_core::time::DEFAULT_IDLE_TIMEOUT_MS;
 use parking_lot::Mutex;
 
 use crate::disk::StateDir;
@@ -124,21 +125,48 @@ impl Streams {
     }
 
     /// Waits until the application, on all its instances, has committed the results of all input
-    /// that exists now. It does not wait for a partition to become idle.
+    /// that exists now. If a partition without records holds results back, that includes the wait
+    /// until it is idle, unless `idle_timeout` is longer than 10 s.
     ///
     /// # Errors
     /// This instance has stopped, or the cluster cannot be reached.
     pub async fn caught_up(&self) -> Result<(), StreamsError> {
-        let (plan, setup) = (&self.instance.plan, self.instance.board.lock().setup.clone());
+        let setup = self.instance.board.lock().setup.clone();
+        self.await_results(&setup).await?;
+        if self.await_idle_partitions(&setup).await? {
+            self.await_results(&setup).await?;
+        }
+        drop(self.instance.committing.write().await);
+        Ok(())
+    }
+
+    /// Returns whether watermarks may have advanced. Without this wait, a program that stops once
+    /// it has caught up would never close a window while one partition is empty.
+    async fn await_idle_partitions(&self, setup: &Setup) -> Result<bool, StreamsError> {
+        let plan = &self.instance.plan;
+        let is_timeout_long = setup.settings.idle_timeout_ms > Some(DEFAULT_IDLE_TIMEOUT_MS);
+        if !plan.time.needs_snapshots() || is_timeout_long {
+            return Ok(false);
+        }
+        let read = || snapshot::read(&self.instance, setup, BTreeSet::new());
+        let first = read().await?;
+        while read().await?.awaits_idle_partition(plan, &first) {
+            self.instance.check_running()?;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(true)
+    }
+
+    async fn await_results(&self, setup: &Setup) -> Result<(), StreamsError> {
+        let plan = &self.instance.plan;
         let mut topics: Vec<&String> = plan.sources.iter().map(|source| &source.topic).collect();
         // Each pass follows the records through one more of the application's own topics.
         for _ in 0..=topics.iter().filter(|topic| plan.sinks.contains(topic)).count() {
             let partitions = Vec::from_iter(topics.iter().flat_map(|it| setup.partitions(it)));
             self.await_commits(&partitions).await?;
-            self.await_watermarks(&setup).await?;
+            self.await_watermarks(setup).await?;
             topics.retain(|topic| plan.sinks.contains(topic));
         }
-        drop(self.instance.committing.write().await);
         Ok(())
     }
 

@@ -222,6 +222,7 @@ impl Topology {
     }
 
     /// Runs the topology without a broker, on one partition. The clock starts at the current time.
+    /// An input is idle as soon as it is processed, so a record of any input advances event time.
     ///
     /// # Errors
     /// The topology is invalid.
@@ -231,7 +232,8 @@ impl Topology {
     }
 
     /// Like [`test_driver`](Self::test_driver), but every topic has this many partitions, and the
-    /// seed decides in which order the tasks process, commit and learn of each other.
+    /// seed decides in which order the tasks process, commit and learn of each other. As on a
+    /// cluster, a partition holds the watermark back until the clock has passed the idle timeout.
     ///
     /// # Errors
     /// The topology is invalid, or `partitions` is not from 1 to 1,000.

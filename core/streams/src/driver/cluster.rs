@@ -78,6 +78,8 @@ pub(crate) struct Cluster {
     /// Without it, tasks take turns in order.
     pub(super) random: Option<fastrand::Rng>,
     pub(super) crashes: bool,
+    /// Whether an input is idle as soon as all records are processed.
+    pub(super) skips_idle_timeout: bool,
     pub(crate) max_lead_bytes: usize,
     pub(crate) commits: usize,
 }
@@ -112,6 +114,7 @@ impl Cluster {
             wall_ms,
             random: None,
             crashes: false,
+            skips_idle_timeout: false,
             max_lead_bytes: usize::MAX,
             commits: 0,
         };
@@ -184,6 +187,10 @@ impl Cluster {
                 self.slots[slot].task.on_snapshot(snapshot.clone());
                 is_busy |= self.process(slot, 1_000, waker)?;
                 is_busy |= self.commit(slot)?;
+            }
+            if !is_busy && self.skips_idle_timeout {
+                is_busy = self.slots.iter().all(|slot| slot.task.can_commit())
+                    && self.slots.iter_mut().any(|slot| slot.task.skip_idle_timeout());
             }
             if !is_busy {
                 return Ok(());

@@ -43,7 +43,9 @@ pub struct TestDriver {
 /// Creates a driver with one partition. It sets the limits and the timer in `settings` itself.
 #[must_use]
 pub fn start(plan: Arc<Plan>, settings: &Settings, wall_ms: i64) -> TestDriver {
-    start_partitioned(plan, settings, wall_ms, 1, None)
+    let mut driver = start_partitioned(plan, settings, wall_ms, 1, None);
+    driver.cluster.skips_idle_timeout = true;
+    driver
 }
 
 /// Creates a driver whose topics all have this many partitions, at least one.

@@ -158,6 +158,10 @@ impl<K: Codec, V: Codec, T: Codec, R> Timed for Join<K, V, T, R> {
         UNMATCHED.next(store).saturating_add(self.grace + 1)
     }
 
+    fn emits_on_watermark(&self) -> bool {
+        self.sides.iter().any(|side| side.keeps_unmatched)
+    }
+
     fn lag(&self) -> Lag {
         let waits = self.sides.iter().filter(|side| side.keeps_unmatched).map(|side| side.reach);
         Lag { behind: waits.max().unwrap_or(0) + self.grace, multiple: 1, span: self.retention() }

@@ -146,7 +146,8 @@ impl<K: 'static, V: 'static> Stream<K, V> {
     /// Takes the event time from the record's contents, in milliseconds since the Unix epoch.
     ///
     /// Call it before any repartitioning, which mixes the times of partitions. Directly on the
-    /// stream of a topic it also orders the inputs of a task, and may run twice for a record.
+    /// stream of a topic it also orders the inputs of a task, and may run twice for a record. In a
+    /// join with a table it orders them only if the rows have their times from the payload too.
     pub fn with_timestamps(&self, time: impl Fn(&K, &V) -> i64 + Send + Sync + 'static) -> Self {
         let time = Arc::new(time);
         if let Some(decode) = self.decode {

@@ -80,7 +80,8 @@ impl Input {
 
     fn is_at_limit(&self) -> bool {
         // The position may be that of a marker before the next record.
-        self.limit.is_some_and(|limit| self.batches[0].peek().is_ok_and(|it| it.offset >= limit))
+        let limit = self.limit.filter(|limit| *limit < self.fetched);
+        limit.is_some_and(|limit| self.batches[0].peek().is_ok_and(|it| it.offset >= limit))
     }
 
     /// Adds batches, none of them empty, that end before `position`. `lag` offsets follow, if that
@@ -190,8 +191,11 @@ pub(super) fn choose_ready(
     // The others may be waiting for just this input, so whatever precedes it must be processed.
     let has_slow_input = inputs.iter().any(|it| it.is_needed && !it.is_ahead && !it.is_empty());
     let next = choose(inputs, horizon)?;
-    let must_wait = next.is_at_limit() || next.is_ahead && !has_slow_input;
-    oldest(inputs, horizon, |input| !must_wait || input.is_awaited)
+    if next.is_at_limit() || next.is_ahead && !has_slow_input {
+        return oldest(inputs, horizon, |input| input.is_awaited);
+    }
+    let source = next.source;
+    inputs.iter_mut().find(|input| input.source == source)
 }
 
 #[inline]

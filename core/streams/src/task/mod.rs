@@ -199,9 +199,10 @@ impl Task {
     pub fn start(&mut self, wall_ms: i64, mut inputs: Vec<Input>) {
         let Self { plan, cx, .. } = self;
         cx.watermarks = Watermarks::new(plan, cx.id.partition, wall_ms, &inputs, &cx.stores);
+        let by_payload = plan.time.orders_by_payload(plan, cx.id.subtopology);
         for input in &mut inputs {
             let source = input.source;
-            input.extractor = plan.sources[source].extractor.clone();
+            input.extractor = plan.sources[source].extractor.clone().filter(|_| by_payload);
             input.is_needed = cx.watermarks.depends_on(source) || plan.time.is_awaited(source);
         }
         self.barrier = plan.time.barriers[cx.id.subtopology].clone();
@@ -285,7 +286,13 @@ impl Task {
         if let Some(barrier) = &mut self.barrier {
             barrier.on_snapshot(&snapshot, self.cx.id.partition, &mut self.inputs);
         }
-        self.cx.watermarks.on_snapshot(snapshot, self.cx.settings.idle_timeout_ms);
+        let Context { watermarks, settings, wall_ms, .. } = &mut self.cx;
+        watermarks.on_snapshot(snapshot, &self.inputs, *wall_ms, settings.idle_timeout_ms);
+    }
+
+    /// Stops one step from waiting for its slower inputs. Returns whether any was waiting.
+    pub(crate) fn skip_idle_timeout(&mut self) -> bool {
+        self.cx.watermarks.skip_idle_timeout(&mut self.cx.stores)
     }
 
     /// Its watermark, unless no step here or downstream depends on time.

@@ -116,6 +116,9 @@ impl Output {
         task_partition: i32,
         cause: Option<&RecordRef<'_>>,
     ) -> Flow {
+        if self.staged.is_empty() {
+            return Ok(());
+        }
         let headers = cause.filter(|record| record.headers().len() > 0).map(|record| {
             let internal = usize::from(partition_time(record).is_some());
             record.headers().take(record.headers().len() - internal)
@@ -141,8 +144,11 @@ impl Output {
             match (headers.clone(), &header) {
                 (None, None) => batch.push(timestamp, key, value, &[]),
                 (Some(headers), None) => batch.push_at(delta, timestamp, key, value, headers),
-                (headers, Some(added)) => {
-                    let inherited = Vec::from_iter(headers.into_iter().flatten());
+                (None, Some(added)) => {
+                    batch.push_at(delta, timestamp, key, value, std::iter::once(added.parts()))
+                }
+                (Some(headers), Some(added)) => {
+                    let inherited = Vec::from_iter(headers);
                     let all = [&inherited[..], &[added.parts()]].concat();
                     batch.push_at(delta, timestamp, key, value, all.iter().copied())
                 }

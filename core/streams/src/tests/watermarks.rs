@@ -99,7 +99,7 @@ fn a_late_record_of_a_join_goes_to_the_topic() {
     graph.late_records_to("late");
     let right = graph.stream::<String, String>("right");
     left.join_stream("j", &right, JoinWindows::new(ms(5), ms(0)), |a, _| a.clone()).to("out");
-    let mut driver = drive(&graph);
+    let mut driver = drive_partitions(&graph, 1, 1, None);
     for (topic, value, time) in
         [(RIGHT, "", 0), (RIGHT, "", 100), (LEFT, "on time", 1), (LEFT, "", 50), (LEFT, "late", 2)]
     {
@@ -112,14 +112,15 @@ fn a_late_record_of_a_join_goes_to_the_topic() {
 #[test]
 fn timestamps_from_the_payload_order_a_stream_and_a_table() {
     let (graph, input) = app();
-    let rows = graph.table::<String, String>("rows", "right");
+    let rows = graph.stream::<String, String>("right");
+    let rows = rows.with_timestamps(|_, row| if row == "old" { 10 } else { 20 }).to_table("rows");
     let timed = input.with_timestamps(|_, time| time.parse().unwrap());
     let joined = timed.join("j", &rows, |_, row| row.clone());
     joined.map_values_with_key(|key, row| format!("{key} {row}")).to("out");
     let mut driver = drive(&graph);
     driver.pause();
-    driver.send(&RIGHT, "a", "old", 10).unwrap();
-    driver.send(&RIGHT, "a", "new", 20).unwrap();
+    driver.send(&RIGHT, "a", "old", NOW).unwrap();
+    driver.send(&RIGHT, "a", "new", NOW).unwrap();
     ["15", "no time", "25"].iter().for_each(|time| driver.send(&LEFT, "a", *time, NOW).unwrap());
     driver.resume().unwrap();
     assert_eq!(values::<String>(&mut driver, "out"), ["a old", "a new"]);
@@ -144,4 +145,49 @@ fn a_stream_waits_for_the_rows_of_a_repartitioned_table() {
         driver.resume().unwrap();
         assert_eq!(values::<bool>(&mut driver, "out"), [true; 50], "seed {seed}");
     }
+}
+
+#[test]
+fn old_events_meet_the_rows_that_were_written_before_them() {
+    let (graph, input) = app();
+    let rows = graph.table::<String, String>("rows", "right");
+    input.with_timestamps(|_, _| 5).join("j", &rows, |_, row| row.clone()).to("out");
+    let mut driver = drive(&graph);
+    driver.pause();
+    driver.send(&RIGHT, "a", "before", NOW - 2).unwrap();
+    driver.send(&LEFT, "a", "", NOW - 1).unwrap();
+    driver.send(&RIGHT, "a", "after", NOW).unwrap();
+    driver.resume().unwrap();
+    assert_eq!(values::<String>(&mut driver, "out"), ["before"]);
+}
+
+#[test]
+fn in_the_default_driver_one_input_advances_the_time_of_a_join() {
+    for is_repartitioned in [false, true] {
+        let (graph, left) = app();
+        let left = if is_repartitioned { left.repartition("r") } else { left };
+        let right = graph.stream::<String, String>("right");
+        let near = JoinWindows::new(ms(5), ms(0));
+        left.left_join_stream("j", &right, near, |value, _| value.clone()).to("out");
+        let mut driver = drive(&graph);
+        driver.send(&LEFT, "a", "unmatched", 0).unwrap();
+        driver.send(&LEFT, "a", "open", 6).unwrap();
+        assert_eq!(values::<String>(&mut driver, "out"), ["unmatched"]);
+    }
+}
+
+#[test]
+fn a_replay_waits_once_for_partitions_that_end_at_different_times() {
+    let (graph, input) = app();
+    let counts = input.repartition("r").windowed_by(Windows::tumbling(ms(10), ms(0))).count("n");
+    counts.final_results().to("out");
+    let mut driver = drive_partitions(&graph, 4, 1, None);
+    driver.cluster.max_lead_bytes = 1;
+    driver.pause();
+    for partition in 0..4 {
+        send(&mut driver, partition, (0..=20 * i64::from(partition)).map(|it| it * 10));
+    }
+    driver.resume().unwrap();
+    (0..3).for_each(|_| driver.advance_clock(ms(5_000)).unwrap());
+    assert_eq!(values::<i64>(&mut driver, "out").len(), 60);
 }

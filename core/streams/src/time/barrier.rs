@@ -30,7 +30,7 @@ struct Round {
 }
 
 /// The sources from which records reach a step within its task.
-fn sources_of(plan: &Plan, node: usize) -> Vec<usize> {
+pub(super) fn sources_of(plan: &Plan, node: usize) -> Vec<usize> {
     let mut nodes = BTreeSet::from([node]);
     for index in (0..=node).rev() {
         if nodes.contains(&index) {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use ottla_wire::record::crc32c;
 
+use super::barrier::sources_of;
 use super::{NO_TIME, TableBarrier};
 use crate::plan::Plan;
 
@@ -124,6 +125,14 @@ pub(super) struct Channel {
     pub(super) group: Group,
 }
 
+impl Channel {
+    /// Whether its records come from an input topic, through no other gate.
+    pub(super) fn is_at_input(&self, plan: &Plan) -> bool {
+        self.route.origin == Origin::Source(self.source)
+            && plan.sources[self.source].repartition.is_none()
+    }
+}
+
 /// Channels whose watermarks meet, at once or further downstream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
@@ -195,6 +204,15 @@ impl TimeGraph {
     #[must_use]
     pub fn is_awaited(&self, source: usize) -> bool {
         self.barriers.iter().flatten().any(|barrier| barrier.awaits(source))
+    }
+
+    /// Whether a task orders its inputs by the times in their payloads. Those cannot be compared
+    /// with the times at which rows were written: old events would meet an empty table.
+    pub(crate) fn orders_by_payload(&self, plan: &Plan, subtopology: usize) -> bool {
+        let nodes = &plan.subtopologies[subtopology].nodes;
+        let lookups = self.lookups.iter().filter(|it| nodes.contains(&it.stream));
+        let mut tables = lookups.flat_map(|it| sources_of(plan, it.table));
+        tables.all(|source| plan.sources[source].extractor.is_some())
     }
 
     /// Whether records with these routes reach a step in an order that depends on scheduling.
@@ -290,11 +308,7 @@ impl TimeGraph {
         let measuring = self.channels.iter().enumerate().filter(|(_, channel)| {
             channel.upstream == Upstream::Records && channel.group.channels.len() > 1
         });
-        let is_at_input = |channel: &Channel| {
-            channel.route.origin == Origin::Source(channel.source)
-                && plan.sources[channel.source].repartition.is_none()
-        };
-        if self.is_awaited(source) || !measuring.clone().all(|(_, it)| is_at_input(it)) {
+        if self.is_awaited(source) || !measuring.clone().all(|(_, it)| it.is_at_input(plan)) {
             return Vec::new();
         }
         measuring.filter(|(_, it)| it.source == source).map(|(index, _)| index).collect()

@@ -4,17 +4,22 @@
 //! died meanwhile, with input piling up. So the task itself moves the watermark up to that of the
 //! other partitions, each time after it has seen that its own is still empty.
 
+use ottla_wire::base::Offset;
+
 use super::NO_TIME;
 use super::snapshot::Report;
 
 /// How long a partition without records holds others back, unless there is an idle timeout.
-const DEFAULT_TIMEOUT_MS: i64 = 10_000;
+pub const DEFAULT_IDLE_TIMEOUT_MS: i64 = 10_000;
 
 /// The history of one channel and its group. Fields that end in `_ms` are wall-clock times.
 #[derive(Clone, Debug)]
 pub(super) struct Idleness {
     /// When the channel last had a record, or else when its task started.
     pub(super) active_ms: i64,
+    /// The end of its partition, and when that was first seen.
+    end: Option<Offset>,
+    appended_ms: i64,
     /// The watermark when its task started.
     initial: i64,
     /// The highest timestamp in the group.
@@ -31,11 +36,21 @@ impl Idleness {
     pub(super) fn new(wall_ms: i64, watermark: i64) -> Self {
         Self {
             active_ms: wall_ms,
+            end: None,
+            appended_ms: i64::MAX,
             initial: watermark,
             highest: None,
             advanced_ms: wall_ms,
             resuming_until_ms: wall_ms,
             before_pause: NO_TIME,
+        }
+    }
+
+    /// Notes where the partition ends. The timeout runs from its last append, or a replay would
+    /// wait for it anew at the end of each partition.
+    pub(super) fn on_end(&mut self, end: Offset, wall_ms: i64) {
+        if self.end.replace(end) != Some(end) {
+            self.appended_ms = wall_ms;
         }
     }
 
@@ -47,7 +62,7 @@ impl Idleness {
         watermark: i64,
         idle_timeout_ms: Option<i64>,
     ) -> i64 {
-        let timeout = idle_timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS);
+        let timeout = idle_timeout_ms.unwrap_or(DEFAULT_IDLE_TIMEOUT_MS);
         if let Some(before) = self.highest.replace(group.highest).filter(|it| *it < group.highest) {
             if wall_ms - self.advanced_ms.max(self.resuming_until_ms) >= timeout / 2 {
                 self.resuming_until_ms = wall_ms + timeout / 2;
@@ -55,7 +70,7 @@ impl Idleness {
             }
             self.advanced_ms = wall_ms;
         }
-        if wall_ms - self.active_ms < timeout || group.highest == NO_TIME {
+        if wall_ms - self.active_ms.min(self.appended_ms) < timeout || group.highest == NO_TIME {
             return watermark;
         }
         if wall_ms < self.resuming_until_ms {

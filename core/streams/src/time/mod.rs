@@ -22,6 +22,7 @@ mod watermarks;
 pub(crate) use barrier::TableBarrier;
 pub use graph::TimeGraph;
 pub(crate) use graph::{Lag, Lineage, Route, TableLookup, Target};
+pub use idle::DEFAULT_IDLE_TIMEOUT_MS;
 pub use snapshot::{PartitionProgress, Snapshot};
 pub use watermarks::Watermark;
 pub(crate) use watermarks::Watermarks;

@@ -3,7 +3,7 @@
 use ottla_wire::base::{Offset, TopicPartition};
 
 use super::NO_TIME;
-use super::graph::{Group, TimeGraph, Upstream};
+use super::graph::{Group, Target, TimeGraph, Upstream};
 use crate::plan::Plan;
 
 /// What a task publishes about a channel. It is one word of the metadata of an offset:
@@ -90,6 +90,30 @@ impl Snapshot {
             let Upstream::Repartition(writer) = channel.upstream else { return true };
             // A writer takes its watermark back when an idle partition resumes.
             [earlier, self].iter().any(|it| report.watermark >= it.watermark(&plan.time, writer))
+        })
+    }
+
+    /// Whether results of the input in `earlier` wait for a partition to become idle. One that has
+    /// had records since then may never do so, and does not count.
+    #[must_use]
+    pub fn awaits_idle_partition(&self, plan: &Plan, earlier: &Self) -> bool {
+        let emits = |channel: &usize| {
+            let target = plan.time.gates[plan.time.channels[*channel].gate].target;
+            let Target::Store(store) = target else { return false };
+            plan.stores[store].timed.as_ref().is_some_and(|step| step.emits_on_watermark())
+        };
+        plan.time.channels.iter().zip(&self.reports).any(|(channel, reports)| {
+            let holds_back = |(partition, report): (i32, &Report)| {
+                let offset =
+                    |it: &Self| it.partitions[channel.source][partition as usize].committed;
+                let highest = earlier.group(&channel.group, partition).highest;
+                report.watermark < highest
+                    && self.group(&channel.group, partition).due <= highest
+                    && (offset(earlier) == offset(self) || report.highest == NO_TIME)
+            };
+            channel.upstream == Upstream::Records
+                && channel.group.channels.iter().any(emits)
+                && (0..).zip(reports).any(holds_back)
         })
     }
 

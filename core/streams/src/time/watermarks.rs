@@ -178,7 +178,13 @@ impl Watermarks {
         }
     }
 
-    pub(crate) fn on_snapshot(&mut self, snapshot: Arc<Snapshot>, idle_timeout_ms: Option<i64>) {
+    pub(crate) fn on_snapshot(
+        &mut self,
+        snapshot: Arc<Snapshot>,
+        inputs: &[Input],
+        wall_ms: i64,
+        idle_timeout_ms: Option<i64>,
+    ) {
         for (channel, state) in self.plan.time.channels.iter().zip(&mut self.channels) {
             let Some(state) = state else { continue };
             let Some(end) = snapshot.end(channel.source, self.partition) else { continue };
@@ -187,6 +193,11 @@ impl Watermarks {
                 Upstream::Step(_) => continue,
                 Upstream::Repartition(writer) => snapshot.watermark(&self.plan.time, writer),
                 Upstream::Records => {
+                    // The task may have read further while the snapshot was on its way.
+                    let known_end = end.max(inputs[state.input].position());
+                    if channel.is_at_input(&self.plan) {
+                        state.idleness.on_end(known_end, wall_ms.max(snapshot.wall_ms));
+                    }
                     let group = snapshot.group(&channel.group, self.partition);
                     state.idleness.on_snapshot(snapshot.wall_ms, group, current, idle_timeout_ms)
                 }
@@ -233,6 +244,22 @@ impl Watermarks {
             }
         }
         self.may_advance = may_advance;
+        false
+    }
+
+    /// Raises the channels of the first gate whose watermarks differ to the highest of them.
+    /// Returns whether there was one. No record may be on its way to the task.
+    pub(crate) fn skip_idle_timeout(&mut self, stores: &mut [Store]) -> bool {
+        for (index, gate) in self.plan.time.gates.iter().enumerate() {
+            let channels = &mut self.channels[gate.channels.clone()];
+            let highest = channels.iter().flatten().map(|it| it.watermark).fold(NO_TIME, i64::max);
+            if channels.iter().flatten().any(|it| it.watermark < highest) {
+                channels.iter_mut().flatten().for_each(|it| it.watermark = highest);
+                self.update_step(index, stores);
+                self.may_advance = true;
+                return true;
+            }
+        }
         false
     }
 

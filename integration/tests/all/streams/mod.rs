@@ -13,7 +13,9 @@ use ottla_streams::{Streams, Table, Topology};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-const BROKER_SETTINGS: [(&str, &str); 3] = [
+const BROKER_SETTINGS: [(&str, &str); 4] = [
+    // Results have event times in 1970, which retention would delete during a slow test.
+    ("log.retention.ms", "-1"),
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),

@@ -96,3 +96,25 @@ async fn state_and_unread_repartition_records_of_a_release_without_watermarks_ar
     assert_eq!(values::<i64>(&client, "out").await, [15, 27]);
     running.stop().await.unwrap();
 }
+
+/// The events are older than the row that they join, and all are in one of two partitions.
+#[actix::test]
+async fn a_run_that_stops_when_caught_up_has_closed_its_windows() {
+    let (_broker, client, input) = broker().await;
+    let regions = client.topic::<String, String>("regions").create(2).await.unwrap();
+    regions.send_all([("ada", "eu")]).await.unwrap();
+    input.send_all(["1", "2", "3600000"].map(|time| ("ada", time))).await.unwrap();
+    let app = Topology::new("shop").idle_timeout(Duration::from_secs(2));
+    app.stream(&input)
+        .with_timestamps(|_, time| time.parse().unwrap())
+        .join("region", &app.table("regions", &regions), |_, region| region.clone())
+        .group_by(|_, region| region.clone())
+        .windowed_by(Windows::tumbling(Duration::from_secs(3_600), Duration::ZERO))
+        .count("orders")
+        .final_results()
+        .to("out");
+    let running = app.start(&client).await.unwrap();
+    catch_up(&running).await;
+    running.stop().await.unwrap();
+    assert_eq!(values::<i64>(&client, "out").await, [2]);
+}

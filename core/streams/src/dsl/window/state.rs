@@ -259,6 +259,10 @@ impl<K: Codec + Clone, A: Codec> Timed for WindowState<K, A> {
         CLOSING.next(store).min(expiry).saturating_add(self.delay())
     }
 
+    fn emits_on_watermark(&self) -> bool {
+        self.finals.is_used()
+    }
+
     /// A result has the timestamp of its window's last record.
     fn lag(&self) -> Lag {
         let span = self.delay() + self.windows.shape.size().unwrap_or(0);
