@@ -56,7 +56,7 @@ pub struct Schema {
     pub flexible: i16,
     /// The type: a struct.
     pub kind: Kind,
-    /// The names of bytes fields that hold a version and a message, each with that message's schema.
+    /// The names of bytes fields that hold a version and a message, each with its schema.
     pub embedded: &'static [(&'static str, Schema)],
 }
 
