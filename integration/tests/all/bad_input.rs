@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_integration::raw::framed;
 use ottla_integration::records::{create_topic, produce, read_all};
-use ottla_integration::{OttlaOptions, OttlaProcess, RawClient, wait_for};
+use ottla_integration::{OttlaOptions, RawClient, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(20);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::records::produce;
-use ottla_integration::{OttlaOptions, OttlaProcess, RawClient, binary, wait_for};
+use ottla_integration::{OttlaOptions, OttlaProcess, binary, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
