@@ -7,7 +7,8 @@
 /// longer name, such as `LOGGER::x`, resolves only to the entry's first module, with `::x`
 /// appended.
 const LOGGERS: &[(&str, &[&str])] = &[
-    ("ottla::cli", &["ottla_cli", "ottla::cli", "ottla_tools"]),
+    // `tracing` matches a prefix of the text, so `ottla_cli` alone would include `ottla_client`.
+    ("ottla::cli", &["ottla_cli::", "ottla_tools"]),
     ("ottla::audit", &["ottla_broker::changes", "ottla_http::guard"]),
     ("ottla::authorizer", &["ottla_broker::access"]),
     ("ottla::broker", &["ottla_broker::broker", "ottla_broker::lifecycle"]),
@@ -69,8 +70,8 @@ fn resolve_one(directive: &str) -> Vec<String> {
     let found = LOGGERS.iter().find_map(|(logger, modules)| {
         let below = name_of(directive).strip_prefix(logger)?;
         let modules = match below {
-            "" => *modules,
-            _ if below.starts_with("::") => &modules[..1],
+            "" => modules.to_vec(),
+            _ if below.starts_with("::") => vec![modules[0].trim_end_matches(':')],
             _ => return None,
         };
         let rest = &directive[logger.len()..];
@@ -82,6 +83,8 @@ fn resolve_one(directive: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use ottla_runtime::LOGGERS as DOCUMENTED;
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
 
     use super::*;
 
@@ -93,6 +96,13 @@ mod tests {
         assert_eq!(resolve("ottla::cli::server=off"), "ottla_cli::server=off");
         let nested = resolve("ottla_actors::client=trace,ottla_actors=warn");
         assert!(nested.ends_with("ottla_runtime=warn,ottla_client=trace"), "{nested}");
+    }
+
+    #[test]
+    fn the_level_of_the_commands_does_not_apply_to_the_client() {
+        let filter: Targets = resolve("info,ottla::cli=off").parse().unwrap();
+        assert!(!filter.would_enable("ottla_cli::server::start", &Level::WARN));
+        assert!(filter.would_enable("ottla_client::app", &Level::WARN));
     }
 
     #[test]
