@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
 
@@ -27,6 +27,10 @@ impl Body for Whole {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         Poll::Ready(self.0.take().map(Frame::data).map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -80,8 +84,10 @@ impl HttpConnection {
                 driver.spawn_local(connection);
                 (sender, driver)
             };
-            let mut response =
-                sender.send_request(request.map(|it| Whole(Some(it.into())))).await?;
+            // Even an empty body gets a Content-Length, which a GET should lack (RFC 9110, 8.6).
+            let has_body = *request.method() != Method::GET || !request.body().is_empty();
+            let request = request.map(|body| Whole(has_body.then(|| Bytes::from(body))));
+            let mut response = sender.send_request(request).await?;
             let mut bytes = Vec::new();
             let error = read_body(response.body_mut(), &mut bytes, max_bytes).await.err();
             self.idle = error.is_none().then_some((sender, driver));
@@ -102,4 +108,40 @@ async fn read_body(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::Tcp;
+
+    /// Returns what a server receives for a request with an empty body.
+    async fn received(method: Method) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = ottla_runtime::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(char::from(stream.read_u8().await.unwrap()));
+            }
+            stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            head
+        });
+        let request = Request::builder().method(method).body(Vec::new()).unwrap();
+        let mut connection = HttpConnection::new(Arc::new(Tcp), "127.0.0.1", port);
+        connection.send(request, 0).await.unwrap();
+        server.await.unwrap()
+    }
+
+    #[test]
+    fn an_empty_post_has_a_content_length_but_a_get_has_none() {
+        actix_rt::System::new().block_on(async {
+            assert!(received(Method::POST).await.contains("content-length: 0"));
+            assert!(!received(Method::GET).await.contains("content-length"));
+        });
+    }
 }
