@@ -102,7 +102,7 @@ impl Requester {
     }
 
     /// Logs the topics that were created.
-    pub fn created(&self, response: &CreateTopicsResponse) {
+    pub(crate) fn created(&self, response: &CreateTopicsResponse) {
         let Self { principal, client, address } = self;
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
             let (name, partitions) = (topic.name.as_str(), topic.num_partitions);
@@ -122,7 +122,7 @@ impl Requester {
     }
 
     /// Logs the topics that were deleted.
-    pub fn deleted(&self, response: &DeleteTopicsResponse) {
+    pub(crate) fn deleted(&self, response: &DeleteTopicsResponse) {
         let Self { principal, client, address } = self;
         for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
@@ -131,7 +131,7 @@ impl Requester {
     }
 
     /// Logs the topics whose partition count was increased.
-    pub fn added_partitions(
+    pub(crate) fn added_partitions(
         &self,
         requested: &CreatePartitionsRequest,
         response: &CreatePartitionsResponse,
@@ -146,7 +146,7 @@ impl Requester {
     }
 
     /// Logs changed settings of the resource with this type and name; see [`setting`].
-    pub fn altered(&self, kind: i8, name: &str, settings: impl Iterator<Item = String>) {
+    pub(crate) fn altered(&self, kind: i8, name: &str, settings: impl Iterator<Item = String>) {
         let settings = summarize(settings).unwrap_or_else(|| "none".to_owned());
         let Self { principal, client, address } = self;
         let of = match ResourceType::from_code(kind) {
@@ -259,7 +259,7 @@ impl Requester {
 /// Formats one setting change for the log, with secrets hidden. `operation` is Kafka's code: 0 is
 /// SET, 1 DELETE, 2 APPEND, 3 SUBTRACT.
 #[must_use]
-pub fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> String {
+pub(crate) fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> String {
     let is_secret = match ResourceType::from_code(kind) {
         Some(ResourceType::Topic) => lookup(Scope::Topic, key).is_none_or(Definition::sensitive),
         Some(ResourceType::Broker) => definition_of(key).is_none_or(|(_, it)| it.sensitive()),

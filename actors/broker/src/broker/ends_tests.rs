@@ -10,7 +10,7 @@ use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
-use ottla_coordinator::group::{Caller, OFFSETS_TOPIC};
+use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request};
 use ottla_log::storage::{AppendOrigin, RealDisk};
 use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::{ActorName, ReplyPort, new_id, now};
@@ -126,17 +126,18 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
     let created = create(node, &name).await;
     let to_new = append(node, &name).await;
     let to_groups = append(node, OFFSETS_TOPIC).await;
-    let listed = {
+    for index in node.groups.indexes() {
         let (reply, answer) = ReplyPort::<Option<bool>>::oneshot();
         let (client_id, client_host) = ("test".into(), "/127.0.0.1".into());
         let caller =
             Caller { client_id, client_host, version: 4, fresh_id: Uuid::nil(), engine: None };
-        node.groups.list(caller, vec![], vec![], move |all| reply.send(Some(all.is_ok())));
-        in_time("ListGroups", answer).await
-    };
+        let request = Request::list(&[], &[]);
+        node.groups.call_index(index, caller, request, move |_| reply.send(Some(true)));
+        in_time("ListGroups", answer).await;
+    }
     let greeted = greet(broker).await;
-    // These two results are ignored: the group tests check what group clients see.
-    _ = (to_groups, listed);
+    // The coordinators only have to respond: the group tests check what their clients see.
+    _ = to_groups;
     appended == expected && created.is_ok() && to_new.is_ok() && greeted.is_ok()
 }
 

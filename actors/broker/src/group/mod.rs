@@ -17,7 +17,6 @@ use ottla_coordinator::group::{
     Call, Caller, GroupCoordinator, GroupView, Request, Response, TopicChange,
 };
 use ottla_metadata::{ImageDelta, MetadataImage};
-use ottla_runtime::Join;
 use ottla_wire::record::Marker;
 use service::GroupService;
 
@@ -28,7 +27,7 @@ use crate::share_state::Persister;
 const SCAN_PAGE_SIZE: usize = 1_000;
 
 /// The result of listing groups.
-pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
+pub(crate) type ListResult = Result<Vec<ListedGroup>, ResponseError>;
 
 /// The group coordinators of this broker.
 #[derive(Clone)]
@@ -122,24 +121,6 @@ impl GroupsHandle {
                 other => other,
             }));
         });
-    }
-
-    /// Lists the groups of every coordinator, filtered by `states` and `types` if those are not
-    /// empty. Fails if a coordinator is still loading, since the list would be incomplete; a
-    /// coordinator whose partition this broker no longer leads is skipped.
-    pub fn list(
-        &self,
-        caller: Caller,
-        states: Vec<String>,
-        types: Vec<String>,
-        done: impl FnOnce(ListResult) + Send + 'static,
-    ) {
-        let indexes = self.indexes();
-        let ports = Join::ports(indexes.len(), move |responses| done(merge_listings(responses)));
-        for (index, port) in indexes.into_iter().zip(ports) {
-            let what = Request::List { states: states.clone(), types: types.clone() };
-            self.call_index(index, caller.clone(), what, |response| port.send(Some(response)));
-        }
     }
 
     /// Returns every group that is coordinated here, fetched in pages.
