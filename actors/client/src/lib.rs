@@ -69,6 +69,7 @@ pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
 #[doc(hidden)]
 pub use http::{HttpBody, HttpConnection, HttpEndpoint, HttpResponse};
+pub use kafka_protocol::error::ResponseError as ErrorCode;
 pub use kafka_protocol::messages;
 #[doc(hidden)]
 pub use login::Login;
