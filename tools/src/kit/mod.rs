@@ -2,8 +2,8 @@
 //!
 //! A command is a [`Tool`]: a name, a [`Spec`] that mirrors Kafka's option declarations, and a
 //! function. It lives in `tools/src/kafka/NAME.rs` (or a folder) and is registered with one line in
-//! `cli/src/tools.rs`. Both `ottla NAME …` and a link called `kafka-NAME` or `kafka-NAME.sh` run
-//! it. Ottla's own commands (`doctor`, `top`, …) are plain clap commands in `cli/src/lib.rs`.
+//! `tools/cli/src/tools.rs`. Both `ottla NAME …` and a link called `kafka-NAME` or `kafka-NAME.sh`
+//! run it. Ottla's own commands (`doctor`, `top`, …) are clap commands in `tools/cli/src/lib.rs`.
 //!
 //! ```ignore
 //! //! `kafka-log-dirs`: …
