@@ -102,6 +102,30 @@ fn a_paused_node_with_a_reused_id_is_fenced_and_exits() {
     ottla(&["replica-verification", "--once", "--bootstrap-server", &bootstrap]);
 }
 
+/// Records in its response would lie beyond the bound by which elections skip a fenced replica.
+#[test]
+fn a_fetch_is_rejected_if_its_follower_is_fenced_while_it_waits() {
+    let mut cluster = OttlaCluster::start(3, &stall_tolerant(replicated()));
+    let mut probe = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    let fetch = |epoch: i64| {
+        let state = ReplicaState::default().with_replica_id(3.into()).with_replica_epoch(epoch);
+        FetchRequest::default().with_replica_state(state)
+    };
+    let mut is_accepted =
+        |epoch: i64| probe.call(15, &fetch(epoch)).expect("a response").error_code == 0;
+    wait_for("the follower's registration", LIMIT, || (!is_accepted(0)).then_some(()));
+    let epoch = (1..1_000).find(|epoch| is_accepted(*epoch)).expect("the broker epoch");
+
+    client.send(15, &fetch(epoch).with_max_wait_ms(i32::MAX)).expect("it is sent");
+    cluster.node(3).kill();
+    wait_for("the end of its epoch", LIMIT, || (!is_accepted(epoch)).then_some(()));
+    // This ends the wait, as new records would.
+    client.shut_down_writes().expect("the connection is open");
+    let (_, response) = client.receive::<FetchRequest>(15).expect("a response");
+    assert_eq!(response.error_code, ResponseError::StaleBrokerEpoch.code());
+}
+
 #[test]
 fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     // This cluster is started and killed only to obtain the settings for three nodes.

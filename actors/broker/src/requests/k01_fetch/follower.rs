@@ -36,11 +36,7 @@ pub(super) async fn serve(
     replica: BrokerId,
 ) {
     let node = Arc::clone(&request.node);
-    // Reject a stale broker epoch: data fetched by a replaced process does not count for the
-    // replica (KIP-903). Fencing ends an epoch too, so that the replica stays within its log bound.
-    let min_epoch =
-        node.image.load().broker(replica).map(|it| it.epoch.saturating_add(it.fenced.into()));
-    if limits.broker_epoch.zip(min_epoch).is_some_and(|(claimed, min_epoch)| claimed < min_epoch) {
+    if is_stale(&node, replica, limits.broker_epoch) {
         return reject(request, ResponseError::StaleBrokerEpoch);
     }
     let sessions = &node.fetch_sessions.followers;
@@ -95,6 +91,11 @@ pub(super) async fn serve(
             Some(false) | None => {}
         }
     }
+    // The broker may have been fenced while the fetch waited, before these records were appended.
+    if is_stale(&node, replica, limits.broker_epoch) {
+        sessions.release(open);
+        return reject(request, ResponseError::StaleBrokerEpoch);
+    }
     partitions.extend(high_watermark_updates(&node, &mut open));
     let records = partitions.iter().filter_map(|partition| partition.records.as_ref());
     let bytes: u64 = records.map(|slice| u64::from(slice.length)).sum();
@@ -107,6 +108,14 @@ pub(super) async fn serve(
     // arrive before `send` returns.
     sessions.release(open);
     request.reply.send(segments);
+}
+
+/// Whether `broker_epoch` has ended. Data fetched by a replaced process does not count for the
+/// replica (KIP-903). Fencing ends an epoch too, so that the replica stays within its log bound.
+fn is_stale(node: &Node, replica: BrokerId, broker_epoch: Option<i64>) -> bool {
+    let min_epoch =
+        node.image.load().broker(replica).map(|it| it.epoch.saturating_add(it.fenced.into()));
+    broker_epoch.zip(min_epoch).is_some_and(|(claimed, min_epoch)| claimed < min_epoch)
 }
 
 /// Leaves a follower's watcher in the partition's tail, or else with its actor.
