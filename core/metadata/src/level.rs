@@ -42,6 +42,8 @@ impl MetadataLevel {
     pub const LOG_MERGE: Self = Self(5);
     /// Adds the bounds of fenced replicas' logs, which an older active controller would drop.
     pub const LOG_BOUNDS: Self = Self(6);
+    /// Adds the rotation of producer ids, for which an older coordinator fsyncs too little.
+    pub const ID_ROTATION: Self = Self(6);
     /// The highest level that this build reads and writes.
     pub const LATEST: Self = Self::LOG_BOUNDS;
 

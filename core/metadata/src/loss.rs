@@ -168,17 +168,17 @@ pub fn register_with_losses(
     // Under Kafka and 0.1.0 any partition can lose an abort marker, which no commit may then cover.
     let is_new_legacy_loss = names_legacy_loss(&registration.features)
         && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
-    let may_lack_aborts = |partition: PartitionRef<'_>| {
-        is_new_legacy_loss
-            && partition.replicas.contains(&broker)
-            && partition.complete_replicas().all(|id| id == broker)
+    let has_no_complete_peer = |partition: PartitionRef<'_>| {
+        partition.replicas.contains(&broker) && partition.complete_replicas().all(|id| id == broker)
     };
     let possible_loss = |partition: PartitionRef<'_>| {
-        // An only replica leads again, whatever it has lost.
-        let is_only_transaction_log =
-            *partition.topic.name == *TRANSACTION_STATE && partition.replicas == [broker];
-        match is_only_transaction_log.then(|| losses.condition_of(partition)) {
-            _ if may_lack_aborts(partition) => PossibleLoss::Anything,
+        // An only replica leads again, whatever it has lost. Other logs are judged at their
+        // election, unless an earlier release may have written them: by then the level may rise.
+        let is_judged_now = *partition.topic.name == *TRANSACTION_STATE
+            && (partition.replicas == [broker]
+                || !image.rotates_producer_ids() && has_no_complete_peer(partition));
+        match is_judged_now.then(|| losses.condition_of(partition)) {
+            _ if is_new_legacy_loss && has_no_complete_peer(partition) => PossibleLoss::Anything,
             Some(LogCondition::Restored | LogCondition::Lost) => PossibleLoss::Anything,
             Some(LogCondition::Incomplete) => PossibleLoss::Unsynced,
             Some(LogCondition::Intact | LogCondition::Crashed) | None => PossibleLoss::Nothing,

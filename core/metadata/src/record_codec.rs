@@ -48,8 +48,7 @@ const LOG_BOUND_TAG: u32 = 10_004;
 /// extension.
 const RETIRES_TAG: u32 = 10_000;
 
-/// The empty tagged field after [`RETIRES_TAG`] that only rotates the ids. A release that skips it
-/// retires them, as it must, because it fsyncs fewer records.
+/// The empty tagged field after [`RETIRES_TAG`] that only rotates the ids, from level 6 on.
 const ROTATES_TAG: u32 = 10_001;
 
 /// Encodes `records` as consecutive frames.
