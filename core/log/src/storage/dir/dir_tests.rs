@@ -262,6 +262,28 @@ fn no_io_error_makes_a_start_forget_a_loss_under_an_earlier_release() {
 }
 
 #[test]
+fn a_cleared_legacy_loss_does_not_return_with_the_next_power_loss() {
+    for is_recovered in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path();
+        drop(open(path).unwrap());
+        RealDisk.create_dir_all(&path.join("t-0")).unwrap();
+        RealDisk.remove_file(&path.join(names::ABORT_JOURNAL)).unwrap();
+        put(path, ".boot", "an earlier boot");
+        let dir = open(path).unwrap();
+        assert!(dir.has_legacy_loss());
+        if is_recovered {
+            dir.unopened.lock().clear();
+        }
+        dir.clear_legacy_loss().unwrap();
+        drop(dir);
+        put(path, ".boot", "an earlier boot");
+        let is_durable = is_recovered && RealDisk.syncs_file_system();
+        assert_eq!(open(path).unwrap().has_legacy_loss(), !is_durable);
+    }
+}
+
+#[test]
 fn a_failed_sync_is_recovered_like_a_power_loss_without_a_reboot() {
     let disk = CrashDisk::new();
     drop(open_data(&disk));

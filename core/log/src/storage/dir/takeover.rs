@@ -94,7 +94,15 @@ impl LogDir {
 
     /// Records for the next start that no transaction of Kafka or version 0.1.0 remains.
     pub fn clear_legacy_loss(&self) -> Result<(), StorageError> {
-        self.remove_marker(crate::storage::names::LEGACY_LOSS)
+        // The start that found the loss could not begin the abort journals, and without them the
+        // next reboot would count as another loss under Kafka.
+        let disk = &*self.env.disk;
+        let is_recovered = self.unopened.lock().is_empty();
+        if !self.trust.has_abort_journals && is_recovered && disk.syncs_file_system() {
+            self.sync_file_system()?;
+            layout::write_atomically(disk, &self.path.join(names::ABORT_JOURNAL), &[])?;
+        }
+        self.remove_marker(names::LEGACY_LOSS)
     }
 
     fn remove_marker(&self, name: &str) -> Result<(), StorageError> {
