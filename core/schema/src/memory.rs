@@ -35,6 +35,22 @@ pub fn json_memory(json: &[u8]) -> usize {
     memory
 }
 
+/// Estimates the bytes that a copy of `value` takes.
+pub(crate) fn value_memory(value: &Value) -> usize {
+    let own = match value {
+        Value::Object(fields) => OBJECT_BYTES + fields.keys().map(String::len).sum::<usize>(),
+        Value::String(text) => text.len(),
+        _ => 0,
+    };
+    2 * ELEMENT_BYTES + own + children(value).map(value_memory).sum::<usize>()
+}
+
+/// The values of an object, or the elements of an array.
+pub(crate) fn children(json: &Value) -> impl Iterator<Item = &Value> {
+    let values = json.as_object().into_iter().flat_map(|it| it.values());
+    values.chain(json.as_array().into_iter().flatten())
+}
+
 /// Checks an estimate, in bytes.
 ///
 /// # Errors

@@ -348,3 +348,17 @@ fn protobuf_is_limited_by_its_memory_and_not_by_its_size() {
         assert_too_many_elements(schema.decode(&in_header(&payload), JsonStyle::Plain));
     }
 }
+
+#[test]
+fn a_union_does_not_collect_the_errors_of_a_large_value() {
+    let required: Vec<String> = (0..100).map(|number| format!("f{number}")).collect();
+    let list = json!({"type": "array", "items": {"required": required}});
+    let error = |schema: &Value, count: usize| {
+        let value = format!("[{}1]", "{},".repeat(count));
+        parse(Json, schema).validate(&in_header(value.as_bytes())).unwrap_err().to_string()
+    };
+    let nullable = json!({"anyOf": [list, {"type": "null"}]});
+    assert!(error(&list, 2000).contains("required"));
+    assert!(error(&nullable, 2).contains("anyOf"));
+    assert!(error(&nullable, 2000).contains("it does not match the schema"));
+}

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::definition::compact_json;
 use crate::error::{Result, fail};
+use crate::memory::{MAX_PARSED_BYTES, children, value_memory};
 use crate::{Import, SchemaError};
 
 /// How often the explanation of an invalid value may visit one part of it.
@@ -24,6 +25,8 @@ pub(crate) struct JsonSchema {
     document: Document,
     validator: Validator,
     growth: references::Growth,
+    /// How many copies of an invalid value its explanation may hold.
+    explained_copies: usize,
 }
 
 impl JsonSchema {
@@ -33,7 +36,10 @@ impl JsonSchema {
         let options = jsonschema::options().with_draft(document.draft);
         let validator = options.with_retriever(document.imports.clone()).build(&document.json);
         let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
-        Ok(Self { document, validator, growth })
+        let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
+        let explained_copies: usize =
+            if documents().any(has_union) { documents().map(count_constraints).sum() } else { 0 };
+        Ok(Self { document, validator, growth, explained_copies })
     }
 
     pub(crate) fn title(&self) -> Result<&str> {
@@ -51,6 +57,7 @@ impl JsonSchema {
         }
         if recursion > MAX_EXPLAINED_RECURSION
             || self.growth.fan_out.saturating_pow(depth as u32) > MAX_VISITS
+            || self.explained_copies.saturating_mul(value_memory(value)) > MAX_PARSED_BYTES
         {
             return fail("it does not match the schema");
         }
@@ -66,6 +73,17 @@ impl JsonSchema {
             vec![format!("cannot compare the schemas, because {why}: use the level NONE")]
         })
     }
+}
+
+/// The explanation ends at the first error, except that a union collects all errors of all its
+/// branches, each with a copy of the part that it is about.
+fn has_union(schema: &Value) -> bool {
+    schema["anyOf"].is_array() || schema["oneOf"].is_array() || children(schema).any(has_union)
+}
+
+/// Counts the leaves of a schema, each of which may cause an error.
+fn count_constraints(schema: &Value) -> usize {
+    children(schema).map(count_constraints).sum::<usize>().max(1)
 }
 
 fn at(pointer: &str, reason: impl std::fmt::Display) -> SchemaError {

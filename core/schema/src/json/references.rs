@@ -73,8 +73,7 @@ impl<'a> Node<'a> {
 }
 
 fn children(json: &Value) -> impl Iterator<Item = &Value> {
-    let values = json.as_object().into_iter().flat_map(|it| it.values());
-    values.chain(json.as_array().into_iter().flatten()).filter(|it| it.is_object() || it.is_array())
+    crate::memory::children(json).filter(|it| it.is_object() || it.is_array())
 }
 
 /// Checks the limits. Without `$ref`, the size of the schema alone bounds the work.
