@@ -7,6 +7,7 @@ use crate::error::{Result, fail};
 
 /// The most memory that one parsed value may take, in bytes.
 pub const MAX_PARSED_BYTES: usize = 128 << 20;
+const MAX_FULL_NAME_BYTES: usize = MAX_PARSED_BYTES / 2;
 
 /// The first node of the B-tree that holds an object's fields.
 pub(crate) const OBJECT_BYTES: usize = 640;
@@ -43,6 +44,27 @@ pub(crate) fn value_memory(value: &Value) -> usize {
         _ => 0,
     };
     2 * ELEMENT_BYTES + own + children(value).map(value_memory).sum::<usize>()
+}
+
+/// Estimates the total length of the full names in an Avro or JSON schema, which lies in a scope
+/// whose own name has `scope` bytes.
+pub(crate) fn full_name_bytes(schema: &Value, scope: usize) -> usize {
+    let names = ["name", "namespace", "id", "$id"].into_iter();
+    let scope = scope + names.filter_map(|key| schema[key].as_str()).map(str::len).sum::<usize>();
+    let inner: usize = match schema.as_object() {
+        Some(fields) => fields.iter().map(|(key, it)| full_name_bytes(it, scope + key.len())).sum(),
+        None => children(schema).map(|it| full_name_bytes(it, scope)).sum(),
+    };
+    scope + inner
+}
+
+/// Checks the total length of a schema's full names, of which the parsers keep several copies.
+pub(crate) fn check_full_names(bytes: usize) -> Result<()> {
+    if bytes <= MAX_FULL_NAME_BYTES {
+        return Ok(());
+    }
+    let limit = MAX_FULL_NAME_BYTES >> 20;
+    fail(format!("the names are too long: spelled in full, they would take over {limit} MiB"))
 }
 
 /// The values of an object, or the elements of an array.

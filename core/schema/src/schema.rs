@@ -11,7 +11,7 @@ use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
-use crate::memory::{check_memory, json_memory, parse_value};
+use crate::memory::{check_full_names, check_memory, full_name_bytes, json_memory, parse_value};
 use crate::protobuf::{Longs, Protobuf};
 use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
 
@@ -51,7 +51,9 @@ impl Schema {
         let text = &definition.text;
         if definition.format != Format::Protobuf {
             let texts = imports.iter().map(|import| &import.text).chain([text]);
-            check_memory(texts.map(|text| json_memory(text.as_bytes())).sum())?;
+            check_memory(texts.clone().map(|text| json_memory(text.as_bytes())).sum())?;
+            let documents = texts.filter_map(|text| parse_json(text).ok());
+            check_full_names(documents.map(|json| full_name_bytes(&json, 0)).sum())?;
         }
         let parsed = match definition.format {
             Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),

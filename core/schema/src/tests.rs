@@ -362,3 +362,32 @@ fn a_union_does_not_collect_the_errors_of_a_large_value() {
     assert!(error(&nullable, 2).contains("anyOf"));
     assert!(error(&nullable, 2000).contains("it does not match the schema"));
 }
+
+#[test]
+fn a_long_name_is_not_copied_into_everything_in_its_scope() {
+    let schemas = |scope: &str| {
+        let mut avro_fields = Vec::new();
+        let mut proto_fields = String::new();
+        let mut properties = json!({});
+        for number in 1..=400 {
+            let name = format!("f{number}");
+            let fixed = json!({"type": "fixed", "name": name, "size": 1});
+            avro_fields.push(json!({"name": name, "type": fixed}));
+            proto_fields += &format!("optional int32 {name} = {number};");
+            properties[name] = json!({"type": "string"});
+        }
+        let mut avro = record(avro_fields.into());
+        avro["namespace"] = scope.into();
+        [
+            parse_with(Avro, avro, &[]),
+            parse_with(Protobuf, format!("package {scope}; message M {{ {proto_fields} }}"), &[]),
+            parse_with(Json, json!({"properties": {scope: {"properties": properties}}}), &[]),
+        ]
+    };
+    for schema in schemas(&"n".repeat(200)) {
+        schema.unwrap();
+    }
+    for schema in schemas(&"n".repeat(200_000)) {
+        assert!(schema.is_err_and(|error| error.contains("the names are too long")));
+    }
+}

@@ -10,8 +10,10 @@ use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
 use super::builtin;
+use super::memory::full_name_bytes;
 use crate::definition::without_bom;
 use crate::error::{Result, fail};
+use crate::memory::check_full_names;
 use crate::{Import, MAX_SCHEMA_DEPTH};
 
 /// The file name that Confluent's clients give to a schema.
@@ -37,7 +39,9 @@ pub(super) fn compile(text: &str, imports: &[Import]) -> Result<(FileDescriptor,
     // Of two imports with one name, the more direct comes first and wins.
     let texts = imports.iter().rev().map(|it| (&*it.name, &*it.text)).chain([(ROOT, text)]);
     let files = texts.map(|(name, text)| Ok((name.to_owned(), read(name, text)?)));
-    let mut compiler = Compiler::with_file_resolver(Files(files.collect::<Result<_>>()?));
+    let files = Files(files.collect::<Result<_>>()?);
+    check_full_names(files.0.values().map(|it| full_name_bytes(it.file_descriptor_proto())).sum())?;
+    let mut compiler = Compiler::with_file_resolver(files);
     compiler.open_file(ROOT).or_else(explain)?;
     // A set with one file is encoded like a message with one field of bytes.
     let encoded = Vec::<u8>::decode(&*compiler.encode_file_descriptor_set()).or_else(fail)?;

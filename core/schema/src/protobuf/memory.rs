@@ -1,6 +1,7 @@
-//! Estimates the memory of a decoded message from its encoding.
+//! Estimates the memory of a decoded message from its encoding, and that of a schema's names.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use prost_reflect::{Kind, MessageDescriptor};
 
 use super::MAX_MESSAGE_DEPTH;
@@ -81,4 +82,29 @@ fn delimited_memory(field: Option<Kind>, mut bytes: &[u8], depth: usize) -> Resu
 fn take<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8]> {
     let taken = usize::try_from(length).ok().and_then(|length| rest.split_off(..length));
     taken.map_or_else(|| fail("the message ends within a field"), Ok)
+}
+
+/// Estimates the total length of the full names that `file` defines.
+pub(super) fn full_name_bytes(file: &FileDescriptorProto) -> usize {
+    let scope = file.package().len();
+    // Each prefix of the package is a name too.
+    let members = file.package().split('.').count() + file.extension.len();
+    let services = file.service.iter().map(|it| (scope + it.name().len()) * (1 + it.method.len()));
+    scope * members
+        + services.sum::<usize>()
+        + type_name_bytes(&file.message_type, &file.enum_type, scope)
+}
+
+/// Like [`full_name_bytes`], for the types in a scope whose own name has `scope` bytes.
+fn type_name_bytes(
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    scope: usize,
+) -> usize {
+    let messages = messages.iter().map(|it| {
+        let scope = scope + it.name().len();
+        let members = it.field.len() + it.extension.len() + it.oneof_decl.len();
+        scope * (1 + members) + type_name_bytes(&it.nested_type, &it.enum_type, scope)
+    });
+    messages.chain(enums.iter().map(|it| scope * (1 + it.value.len()))).sum()
 }
