@@ -3,6 +3,7 @@
 mod compatibility;
 mod deadline;
 mod document;
+mod patterns;
 mod references;
 
 use document::Document;
@@ -33,10 +34,11 @@ impl JsonSchema {
     pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
         let document = Document::parse(text, imports)?;
         let growth = references::check(&document)?;
+        let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
+        patterns::check(documents(), MAX_PARSED_BYTES)?;
         let options = jsonschema::options().with_draft(document.draft);
         let validator = options.with_retriever(document.imports.clone()).build(&document.json);
         let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
-        let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
         let explained_copies: usize =
             if documents().any(has_union) { documents().map(count_constraints).sum() } else { 0 };
         Ok(Self { document, validator, growth, explained_copies })
