@@ -102,6 +102,9 @@ fn an_export_is_imported_byte_for_byte() {
     let saved = "\u{feff}key;value\r\na;'1,5\r\n";
     http.send("POST", "/api/topics/t/import?format=csv", saved.as_bytes()).ok();
     assert_eq!(texts(search(&http, "t", "key=a")), ["'1,5"]);
+    let import = |csv: String| http.send("POST", "/api/topics/t/import?format=csv", csv.as_bytes());
+    import(format!("value\n{}\n", "v".repeat(5000))).ok();
+    assert_refused(import(",".repeat(5000)), 422, "the first row is too long");
 }
 
 #[test]

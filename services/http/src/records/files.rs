@@ -26,6 +26,8 @@ use crate::{ApiError, ApiResult, Caller};
 /// Without the byte order mark, Excel does not read the file as UTF-8.
 const CSV_HEAD: &str =
     "\u{feff}partition,offset,timestamp,key,value,key_format,value_format,headers\n";
+/// The reader keeps several copies of the header row, with eight bytes for each empty cell.
+const MAX_CSV_HEAD_BYTES: usize = 4096;
 /// A spreadsheet runs a cell that begins with one of these, unless an apostrophe is put before it.
 const ESCAPED: [char; 5] = ['=', '+', '-', '@', '\''];
 
@@ -233,7 +235,9 @@ impl ImportOptions {
                 let mut head = text.lines().next().unwrap_or_default().bytes();
                 let delimiter = head.find(|it| b",;\t".contains(it)).unwrap_or(b',');
                 let mut builder = csv::ReaderBuilder::new();
-                let rows = builder.delimiter(delimiter).trim(csv::Trim::Headers).from_reader(file);
+                builder.delimiter(delimiter).trim(csv::Trim::Headers);
+                check_csv_head(&builder, file)?;
+                let rows = builder.from_reader(file);
                 for (row, number) in rows.into_deserialize().zip(2..) {
                     let input = row.map_err(invalid).and_then(Row::into_input);
                     add(input).map_err(|error| error.at(format!("row {number}")))?;
@@ -242,4 +246,15 @@ impl ImportOptions {
         }
         Ok(records)
     }
+}
+
+/// Fails if the header row is too long, without reading all of it.
+fn check_csv_head(builder: &csv::ReaderBuilder, file: &[u8]) -> ApiResult<()> {
+    let Some(start) = file.get(..MAX_CSV_HEAD_BYTES) else { return Ok(()) };
+    let mut reader = builder.from_reader(start);
+    reader.byte_headers().map_err(invalid)?;
+    if reader.position().byte() < MAX_CSV_HEAD_BYTES as u64 {
+        return Ok(());
+    }
+    Err(invalid("the first row is too long: it must name the columns, such as key and value"))
 }
