@@ -42,6 +42,7 @@ impl StoreSpec {
         let has_fixed_windows =
             || self.definition.contains(" tumbling ") || self.definition.contains(" hopping ");
         match *entry.first()? {
+            _ if self.is_global => Some(entry),
             keys::ROW => entry.get(1..),
             keys::QUEUE if has_fixed_windows() => Some(Queue::parse(entry).ok()?.1),
             kind if kind == keys::SERIES || kind == keys::SERIES + 1 => {

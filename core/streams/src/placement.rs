@@ -3,8 +3,9 @@
 //! Any partitioner will do, as long as it is the only one. While all keys follow one of the common
 //! partitioners, none can be in two partitions, so nothing needs to be remembered. Otherwise the
 //! partition of each recent key is kept, together with a sample of the keys that have state.
+//! An outlier, which does not follow the partitioner of the other keys, is compared with all state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use foldhash::quality::FixedState;
@@ -23,7 +24,11 @@ const ALL: Partitioners = 0b111;
 /// This many different keys do not follow a partitioner by chance.
 const CONCLUSIVE: u32 = 32;
 /// The size of the cache of keys, at 8 bytes each. It must exceed any partition count.
-const CACHED_KEYS: usize = 1 << 18;
+pub const CACHED_KEYS: usize = 1 << 18;
+/// The cache entries that a key may take. This many rarely run out before the cache is half full.
+const PROBES: usize = 32;
+/// The most outliers that are compared with all state. Each may cost a read of the changelogs.
+const MAX_OUTLIERS: usize = 16;
 /// The offsets per partition that show which partitioner a topic has.
 const SMALL_SAMPLE: i64 = 200;
 
@@ -46,10 +51,17 @@ pub struct CopartitionGroup {
     /// Indexes into the plan's stores that are kept by the keys of these sources. It is empty if
     /// only processors read them.
     pub stores: BTreeSet<usize>,
-    has_join: bool,
+    /// The sources whose records a join keeps for its other side.
+    joined: BTreeSet<usize>,
 }
 
 impl CopartitionGroup {
+    /// The group of a global table, which has only its own topic.
+    #[must_use]
+    pub fn of_global(store: usize) -> Self {
+        Self { stores: BTreeSet::from([store]), ..Self::default() }
+    }
+
     /// The groups of a sub-topology. A stateful step after a key change reads a repartition topic,
     /// so each one sees the keys of all sources before it in its task.
     #[must_use]
@@ -64,11 +76,16 @@ impl CopartitionGroup {
             }
             let stores =
                 BTreeSet::from_iter(store.filter(|it| plan.stores[*it].is_keyed_by_input()));
-            let mut group = Self { sources: sources.clone(), stores, has_join };
+            let joined = match plan.nodes[node].parents[..] {
+                _ if !has_join => BTreeSet::new(),
+                [_stream, table] if store.is_none() => sources_before(plan, table),
+                _ => sources.clone(),
+            };
+            let mut group = Self { sources: sources.clone(), stores, joined };
             for other in groups.extract_if(.., |other| !other.sources.is_disjoint(&sources)) {
                 group.sources.extend(other.sources);
                 group.stores.extend(other.stores);
-                group.has_join |= other.has_join;
+                group.joined.extend(other.joined);
             }
             groups.push(group);
         }
@@ -101,6 +118,8 @@ impl DistinctKeys {
 struct Evidence {
     topic: String,
     is_input: bool,
+    /// Whether a join keeps its records. The instance with the other side may never see an outlier.
+    is_joined: bool,
     /// The partitioners that all keys have followed.
     followed: Partitioners,
     /// Those that a conclusive number of keys followed, even if later keys did not.
@@ -117,6 +136,16 @@ pub enum Finding {
     Doubt(String),
 }
 
+/// What a monitor needs to be shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    /// The number of offsets in each partition.
+    pub size: i64,
+    /// Whether the changelogs must be read whole.
+    pub has_all_state: bool,
+    outliers: usize,
+}
+
 /// Watches the keys of one group.
 pub struct Monitor {
     partitioners: [Partitioner; 3],
@@ -127,9 +156,15 @@ pub struct Monitor {
     topics: Vec<Evidence>,
     /// The partitioners that all topics have followed.
     common: Partitioners,
-    /// A direct-mapped cache, allocated once `common` is empty. The low bits of a key's hash are
-    /// the index, and the entry has the partition in their place.
+    /// A hash table, allocated once `common` is empty. The low bits of a key's hash are the first
+    /// index to probe, and the entry has the partition in their place.
     cache: Vec<u64>,
+    /// Whether there were more keys than the cache holds.
+    pub has_overflowed: bool,
+    /// The partition of each outlier by its hash, up to one more than `MAX_OUTLIERS`.
+    outliers: BTreeMap<u64, i32>,
+    /// How many of them have been compared with all state.
+    compared_outliers: usize,
     split_key: Option<String>,
     /// The records of tasks that were checked against the cache.
     checked: u64,
@@ -146,6 +181,7 @@ impl Monitor {
         let inputs = inputs.into_iter().map(|source| (source.topic.clone(), true));
         let changelogs = group.stores.iter().map(|it| (plan.stores[*it].topic.clone(), false));
         let topics = inputs.chain(changelogs).map(|(topic, is_input)| Evidence {
+            is_joined: group.joined.iter().any(|it| plan.sources[*it].topic == topic),
             topic,
             is_input,
             followed: ALL,
@@ -155,11 +191,14 @@ impl Monitor {
         Self {
             partitioners: [java, crc32, fnv1a],
             partitions,
-            is_join: group.has_join && group.sources.len() > 1,
+            is_join: !group.joined.is_empty() && group.sources.len() > 1,
             repartition: internal.first().map(|source| source.topic.clone()),
             topics: topics.collect(),
             common: if internal.is_empty() { ALL } else { JAVA },
             cache: Vec::new(),
+            has_overflowed: false,
+            outliers: BTreeMap::new(),
+            compared_outliers: 0,
             split_key: None,
             checked: 0,
             sampled: None,
@@ -211,6 +250,11 @@ impl Monitor {
         self.common &= evidence.followed;
         if self.common == 0 {
             self.remember(topic, partition, hash);
+            if self.outliers.len() <= MAX_OUTLIERS
+                && self.expected_partition(key).is_some_and(|it| it != partition)
+            {
+                self.outliers.insert(hash, partition);
+            }
         }
         Some(hash)
     }
@@ -224,36 +268,65 @@ impl Monitor {
                 )
             });
         }
-        let index = hash % CACHED_KEYS as u64;
-        self.cache.resize(CACHED_KEYS, 0);
-        self.cache[index as usize] = (hash - index) | partition as u64;
+        self.cache.resize(CACHED_KEYS + PROBES, 0);
+        let first = hash % CACHED_KEYS as u64;
+        let index = self.probe(hash);
+        self.has_overflowed |= index.is_none();
+        self.cache[index.unwrap_or(first as usize)] = (hash - first) | partition as u64;
+    }
+
+    /// The index of a key's entry in the cache, or else of a free one.
+    fn probe(&self, hash: u64) -> Option<usize> {
+        let size = CACHED_KEYS as u64;
+        let first = (hash % size) as usize;
+        let mut entries = self.cache.get(first..first + PROBES)?.iter();
+        Some(first + entries.position(|entry| *entry == 0 || entry / size == hash / size)?)
     }
 
     fn cached_partition(&self, hash: u64) -> Option<i32> {
-        let size = CACHED_KEYS as u64;
-        let entry = *self.cache.get((hash % size) as usize)?;
-        (entry / size == hash / size).then_some((entry % size) as i32)
+        self.outliers.get(&hash).copied().or_else(|| {
+            let entry = self.cache[self.probe(hash)?];
+            (entry != 0).then_some((entry % CACHED_KEYS as u64) as i32)
+        })
+    }
+
+    /// Whether a sample must have this key, however large the state is.
+    #[must_use]
+    pub fn is_outlier(&self, key: &[u8]) -> bool {
+        self.outliers.contains_key(&FixedState::default().hash_one(key))
+    }
+
+    /// Whether a changelog has keys that no single known partitioner has placed.
+    #[must_use]
+    pub fn has_irregular_state(&self) -> bool {
+        self.topics.iter().any(|it| !it.is_input && it.followed == 0)
     }
 
     /// Whether to sample the topics, which shows the keys of earlier runs and of other instances.
-    /// That is due when a partitioner is ruled out, and ever more rarely once all are.
+    /// That is due at a new outlier, when a partitioner is ruled out, and then ever more rarely.
     #[must_use]
     pub fn needs_sample(&self) -> bool {
         let is_outdated =
             |(common, checked): (_, u64)| common != self.common || self.checked > checked * 8;
-        self.split_key.is_none() && self.sampled.is_none_or(is_outdated)
+        !matches!(self.finding(), Some(Finding::Conflict(_)))
+            && (self.sampled.is_none_or(is_outdated) || self.next_sample().has_all_state)
     }
 
-    /// The number of offsets to sample in each partition.
+    /// What to sample.
     #[must_use]
-    pub fn sample_size(&self) -> i64 {
+    pub fn next_sample(&self) -> Sample {
         let share = CACHED_KEYS as i64 / 2 / i64::from(self.partitions);
-        if self.common == 0 { SMALL_SAMPLE + share } else { SMALL_SAMPLE }
+        Sample {
+            size: if self.common == 0 { SMALL_SAMPLE + share } else { SMALL_SAMPLE },
+            has_all_state: self.outliers.len() > self.compared_outliers,
+            outliers: self.outliers.len(),
+        }
     }
 
-    /// Notes that a sample of this size is complete. It may have shown that a larger one is needed.
-    pub fn on_sampled(&mut self, size: i64) {
-        if size == self.sample_size() {
+    /// Notes that a sample is complete. It may have shown that a larger one is needed.
+    pub fn on_sampled(&mut self, sample: Sample) {
+        if sample == self.next_sample() {
+            self.compared_outliers = sample.outliers;
             self.sampled = Some((self.common, self.checked));
         }
     }
@@ -271,18 +344,23 @@ impl Monitor {
         if let Some(split) = &self.split_key {
             return Some(Finding::Conflict(split.clone()));
         }
+        let has_many_outliers = self.outliers.len() > MAX_OUTLIERS;
         let mut doubt = None;
         for known in self.topics.iter().filter(|it| it.established != 0) {
-            let mut inputs = self.topics.iter().filter(|it| it.is_input);
-            let Some(input) = inputs.find(|it| it.followed & known.established == 0) else {
+            let others = self.topics.iter().filter(|it| it.followed & known.established == 0);
+            let others = others.filter(|it| it.is_input || has_many_outliers);
+            let Some(input) = others.max_by_key(|it| (it.is_joined, it.is_input)) else {
                 continue;
             };
             let reason = format!(
                 "a key of {} does not follow the partitioner of {}",
                 input.topic, known.topic
             );
-            if self.is_join && known.followed != 0 {
+            if self.is_join && known.followed != 0 && (input.is_joined || has_many_outliers) {
                 return Some(Finding::Conflict(reason));
+            }
+            if has_many_outliers && self.has_overflowed {
+                return Some(Finding::Conflict(reason + ", and there are too many to compare"));
             }
             doubt = Some(Finding::Doubt(reason));
         }
@@ -298,11 +376,14 @@ impl Monitor {
     /// The partition of a key; `None` if the partitioner is unknown and the key is not cached.
     #[must_use]
     pub fn partition_of(&self, key: &[u8]) -> Option<i32> {
-        self.cached_partition(FixedState::default().hash_one(key)).or_else(|| {
-            let established = self.topics.iter().map(|it| it.established);
-            let known = [self.common].into_iter().chain(established).find(|it| *it != 0)?;
-            Some(self.partitioners[known.trailing_zeros() as usize](key, self.partitions))
-        })
+        self.cached_partition(FixedState::default().hash_one(key))
+            .or_else(|| self.expected_partition(key))
+    }
+
+    fn expected_partition(&self, key: &[u8]) -> Option<i32> {
+        let established = self.topics.iter().map(|it| it.established);
+        let known = [self.common].into_iter().chain(established).find(|it| *it != 0)?;
+        Some(self.partitioners[known.trailing_zeros() as usize](key, self.partitions))
     }
 }
 

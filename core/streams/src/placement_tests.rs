@@ -34,13 +34,13 @@ fn join(graph: &Graph, orders: Stream<String, String>) {
 /// Shows the keys to the monitor as often as it asks for them.
 fn judge(monitor: &mut Monitor, writes: &[(&str, Range<u32>, Partitioner)]) -> Option<Finding> {
     while monitor.needs_sample() {
-        let size = monitor.sample_size();
+        let sample = monitor.next_sample();
         for (topic, keys, place) in writes {
             for key in keys.clone().map(|key| format!("key-{key}").into_bytes()) {
                 monitor.on_key(topic, place(&key, 4), &key);
             }
         }
-        monitor.on_sampled(size);
+        monitor.on_sampled(sample);
     }
     monitor.finding()
 }
@@ -75,10 +75,10 @@ fn any_single_partitioner_is_accepted_and_any_two_are_a_conflict() {
 #[test]
 fn two_partitioners_without_a_common_key_stop_only_a_join() {
     let finding =
-        judge(&mut monitors(count)[0], &[("orders", 0..99, java), ("orders", 99..110, crc32)]);
+        judge(&mut monitors(count)[0], &[("orders", 0..99, java), ("orders", 99..150, crc32)]);
     assert!(matches!(finding, Some(Finding::Doubt(_))), "{finding:?}");
     let finding =
-        judge(&mut monitors(join)[0], &[("regions", 0..99, java), ("orders", 99..110, crc32)]);
+        judge(&mut monitors(join)[0], &[("regions", 0..99, java), ("orders", 99..150, crc32)]);
     assert!(matches!(finding, Some(Finding::Conflict(_))), "{finding:?}");
 }
 
@@ -89,4 +89,32 @@ fn after_a_key_change_only_the_table_must_follow_java() {
     assert_eq!(judge(&mut rekeyed()[0], &[("orders", 0..9, crc32), ("regions", 0..9, java)]), None);
     let finding = judge(&mut rekeyed()[0], &[("regions", 0..9, crc32)]);
     assert!(matches!(finding, Some(Finding::Conflict(_))), "{finding:?}");
+}
+
+fn misplaced(key: &[u8], partitions: i32) -> i32 {
+    (java(key, partitions) + 1) % partitions
+}
+
+#[test]
+fn one_outlier_stops_a_join_only_if_it_can_miss_the_other_side() {
+    for (regular, other, keys, stops) in [
+        ("regions", "orders", 99..100, false),
+        ("regions", "orders", 98..99, true),
+        ("orders", "regions", 99..100, true),
+    ] {
+        let finding =
+            judge(&mut monitors(join)[0], &[(regular, 0..99, java), (other, keys, misplaced)]);
+        assert_eq!(matches!(finding.unwrap(), Finding::Conflict(_)), stops);
+    }
+}
+
+#[test]
+fn beyond_the_cache_few_outliers_are_compared_and_many_are_a_conflict() {
+    for (keys, stops) in [(99..100, false), (98..99, true), (99..150, true)] {
+        let monitor = &mut monitors(count)[0];
+        monitor.cache = vec![u64::MAX; CACHED_KEYS + PROBES];
+        let finding =
+            judge(monitor, &[("app-counts-changelog", 0..99, java), ("orders", keys, misplaced)]);
+        assert_eq!(matches!(finding.unwrap(), Finding::Conflict(_)), stops);
+    }
 }

@@ -11,6 +11,7 @@ use ottla_streams_core::layout::InternalTopic;
 use ottla_streams_core::plan::Plan;
 
 use crate::StreamsError;
+use crate::placement::{PLACEMENT, Placement};
 use crate::setup::TopicIdentity;
 
 const FORMAT: &str = "format";
@@ -24,6 +25,7 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 pub(crate) struct Definitions<'a> {
     pub(crate) client: &'a Client,
     pub(crate) plan: &'a Plan,
+    pub(crate) placement: &'a Placement,
     pub(crate) recorded: BTreeMap<String, Definition>,
     /// The internal topics, and the inputs of tables.
     pub(crate) topics: BTreeMap<String, TopicIdentity>,
@@ -51,11 +53,13 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    fn current(&self, InternalTopic { name, definition, .. }: &InternalTopic) -> Definition {
+    fn current(&self, topic: &InternalTopic) -> Definition {
+        let InternalTopic { name, definition, is_changelog, .. } = topic;
         let origins = &self.plan.origins;
         let input = origins.table_inputs.get(name);
         let schema = origins.key_schemas.get(name).and_then(|schema_id| schema_id());
         let known = [
+            (PLACEMENT, is_changelog.then(|| self.placement.property(self.plan, name).to_owned())),
             (FORMAT, origins.formats.get(name).cloned()),
             (KEY_SCHEMA, schema.map(|id| id.to_string())),
             (TABLE_INPUT, input.cloned()),

@@ -1,14 +1,15 @@
 //! Feeds the monitors of key placement, and stops an application before it commits results of keys
 //! that are not where their state is.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_client::admin::OffsetSpec;
 use ottla_client::machine::partition_for_key;
+use ottla_client::task::definitions::Definition;
 use ottla_client::{Client, Error, TopicPartition};
-use ottla_streams_core::placement::{CopartitionGroup, Finding, Monitor};
+use ottla_streams_core::placement::{CACHED_KEYS, CopartitionGroup, Finding, Monitor, Sample};
 use ottla_streams_core::plan::{Plan, StoreSpec};
 use ottla_wire::record::RecordCursor;
 use parking_lot::Mutex;
@@ -19,18 +20,26 @@ use crate::{StreamsError, sample};
 /// Bounds the bytes of a sample of large records.
 const MIN_OFFSETS_PER_FETCH: i64 = 512;
 
+/// A property of each changelog, which releases without the check did not record.
+pub(crate) const PLACEMENT: &str = "placement";
+const CHECKED: &str = "checked";
+/// Such a release has built the state from misplaced keys, which may be intended.
+const TRUSTED: &str = "trusted";
+
 /// Tells whether a changelog may have records. One that has none may not exist yet.
 type IsWritten<'a> = &'a (dyn Fn(&str) -> bool + Sync);
 
 /// The check of one co-partition group, which all workers of an instance share.
 pub(crate) struct KeyCheck {
-    subtopology: usize,
+    /// `None` for a global table.
+    subtopology: Option<usize>,
     partitions: i32,
     group: CopartitionGroup,
     /// The group's topics that other programs write.
     inputs: Vec<String>,
     pub(crate) monitor: Mutex<Monitor>,
     stops_on_conflict: bool,
+    is_trusted: AtomicBool,
     has_warned: AtomicBool,
 }
 
@@ -50,17 +59,32 @@ impl Placement {
                     continue;
                 }
                 checks.push(Arc::new(KeyCheck {
-                    subtopology,
-                    partitions,
+                    subtopology: Some(subtopology),
                     inputs,
-                    monitor: Mutex::new(Monitor::new(plan, &group, partitions, partition_for_key)),
                     stops_on_conflict: !config.trusts_partitioning && !group.stores.is_empty(),
-                    group,
-                    has_warned: AtomicBool::new(false),
+                    ..KeyCheck::new(plan, group, partitions)
                 }));
             }
         }
         Self(checks)
+    }
+
+    pub(crate) fn add_global(&mut self, plan: &Plan, store: usize, partitions: i32) {
+        self.0.push(Arc::new(KeyCheck::new(plan, CopartitionGroup::of_global(store), partitions)));
+    }
+
+    pub(crate) fn of_global(&self, store: usize) -> Option<Arc<KeyCheck>> {
+        self.0
+            .iter()
+            .find(|it| it.subtopology.is_none() && it.group.stores.contains(&store))
+            .cloned()
+    }
+
+    /// The value of `PLACEMENT` for a changelog.
+    pub(crate) fn property(&self, plan: &Plan, changelog: &str) -> &'static str {
+        let trusted = self.0.iter().filter(|check| check.is_trusted.load(Ordering::Relaxed));
+        let mut stores = trusted.flat_map(|check| &check.group.stores);
+        if stores.any(|it| plan.stores[*it].topic == changelog) { TRUSTED } else { CHECKED }
     }
 
     /// The input topics whose partitions decide where state is.
@@ -74,23 +98,38 @@ impl Placement {
 
     /// A processor's store is taken to have the keys of its task's input.
     pub(crate) fn of_store(&self, plan: &Plan, store: usize) -> Option<Arc<KeyCheck>> {
-        let found = self.0.iter().find(|check| match plan.stores[store].is_keyed_by_input() {
-            true => check.group.stores.contains(&store),
-            false => plan.subtopologies[check.subtopology].stores.contains(&store),
+        let found = self.0.iter().find(|check| match check.subtopology {
+            None => false,
+            Some(_) if plan.stores[store].is_keyed_by_input() => {
+                check.group.stores.contains(&store)
+            }
+            Some(subtopology) => plan.subtopologies[subtopology].stores.contains(&store),
         });
         found.cloned()
     }
 
-    /// Takes the samples that are due, and fails if keys are misplaced.
+    /// Takes the samples that are due, and fails if keys are misplaced. A start passes the
+    /// `recorded` definitions, so that an upgrade stops no application for the state that it has.
     pub(crate) async fn check(
         &self,
         client: &Client,
         plan: &Plan,
         is_written: IsWritten<'_>,
+        recorded: &BTreeMap<String, Definition>,
     ) -> Result<(), StreamsError> {
         for check in &self.0 {
             while check.partitions > 1 && check.monitor.lock().needs_sample() {
                 check.sample(client, plan, is_written).await?;
+            }
+            for old in
+                check.group.stores.iter().filter_map(|it| recorded.get(&plan.stores[*it].topic))
+            {
+                let monitor = check.monitor.lock();
+                let is_trusted = match old.properties.get(PLACEMENT) {
+                    Some(placement) => placement == TRUSTED,
+                    None => monitor.has_irregular_state() && monitor.finding().is_some(),
+                };
+                check.is_trusted.fetch_or(is_trusted, Ordering::Relaxed);
             }
             check.report(plan)?;
         }
@@ -99,6 +138,19 @@ impl Placement {
 }
 
 impl KeyCheck {
+    fn new(plan: &Plan, group: CopartitionGroup, partitions: i32) -> Self {
+        Self {
+            subtopology: None,
+            partitions,
+            inputs: Vec::new(),
+            monitor: Mutex::new(Monitor::new(plan, &group, partitions, partition_for_key)),
+            group,
+            stops_on_conflict: false,
+            is_trusted: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
+        }
+    }
+
     pub(crate) fn observe(&self, input: &TopicPartition, batches: &[RecordCursor]) {
         for batch in batches {
             self.monitor.lock().on_batch(&input.topic, input.partition, batch.clone());
@@ -111,13 +163,25 @@ impl KeyCheck {
         let Some(finding) = self.monitor.lock().finding() else { return Ok(()) };
         let application = &plan.application;
         match finding {
+            Finding::Conflict(reason) | Finding::Doubt(reason) if self.subtopology.is_none() => {
+                if !self.has_warned.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(
+                        application,
+                        "{reason}, so its global table may load an outdated row; write the rows to \
+                         a new topic with one partitioner, or use table() and repartition_inputs()"
+                    );
+                }
+                Ok(())
+            }
             Finding::Conflict(reason) if self.inputs.is_empty() => {
                 Err(StreamsError::Conflict(format!(
                     "{reason}; build the state again with: ottla streams-application-reset \
                      --application-id {application} --input-topics TOPICS"
                 )))
             }
-            Finding::Conflict(reason) if self.stops_on_conflict => {
+            Finding::Conflict(reason)
+                if self.stops_on_conflict && !self.is_trusted.load(Ordering::Relaxed) =>
+            {
                 Err(StreamsError::Conflict(format!(
                     "{reason}, so results would be wrong; {CURE} (if this placement is intended, \
                      call trust_partitioning())"
@@ -145,11 +209,12 @@ impl KeyCheck {
         plan: &Plan,
         is_written: IsWritten<'_>,
     ) -> Result<(), Error> {
-        let size = self.monitor.lock().sample_size();
+        let wanted = self.monitor.lock().next_sample();
+        let size = wanted.size;
         let committed = client.admin().await?.group_offsets(&plan.application).await?;
         for store in &self.group.stores {
             if is_written(&plan.stores[*store].topic) {
-                self.sample_state(client, &plan.stores[*store], size).await?;
+                self.sample_state(client, &plan.stores[*store], wanted).await?;
             }
         }
         let inputs = Vec::from_iter(self.inputs.iter().flat_map(|it| self.partitions_of(it)));
@@ -163,7 +228,7 @@ impl KeyCheck {
             })
             .await?;
         }
-        self.monitor.lock().on_sampled(size);
+        self.monitor.lock().on_sampled(wanted);
         Ok(())
     }
 
@@ -171,14 +236,27 @@ impl KeyCheck {
         &self,
         client: &Client,
         store: &StoreSpec,
-        size: i64,
+        wanted: Sample,
     ) -> Result<(), Error> {
         let changelogs = self.partitions_of(&store.topic);
+        let starts = client.offsets(&changelogs, OffsetSpec::Earliest).await?;
         for (changelog, end) in client.offsets(&changelogs, OffsetSpec::Latest).await? {
             let mut entries = BTreeSet::new();
-            let range = end.plus(-size.min(end.0))..end;
-            sample::read(client, &changelog, range, 1 + size / MIN_OFFSETS_PER_FETCH, |record| {
+            let mut range = starts[&changelog]..end;
+            let mut max_fetches = end.0;
+            if !wanted.has_all_state {
+                range.start = range.start.max(end.plus(-wanted.size));
+                max_fetches = 1 + wanted.size / MIN_OFFSETS_PER_FETCH;
+            }
+            sample::read(client, &changelog, range, max_fetches, |record| {
                 let entry = record.key.unwrap_or_default().to_vec();
+                if record.value.is_some() && entries.len() >= CACHED_KEYS / 2 {
+                    let mut monitor = self.monitor.lock();
+                    monitor.has_overflowed = true;
+                    if !store.input_key(&entry).is_some_and(|key| monitor.is_outlier(key)) {
+                        return;
+                    }
+                }
                 match record.value {
                     Some(_) => entries.insert(entry),
                     None => entries.remove(&entry),

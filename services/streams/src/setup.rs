@@ -60,7 +60,7 @@ impl Setup {
                 existing.partitions.insert(topic.clone(), user_topic(client, plan, topic).await?);
             }
         }
-        let (layout, placement) =
+        let (layout, mut placement) =
             prepare_internal(client, plan, config, &internal, existing).await?;
         if let ErrorPolicy::DeadLetter(topic) = &config.on_error {
             let mut new = NewTopic::new(topic, -1);
@@ -68,6 +68,9 @@ impl Setup {
             client.ensure_topic(new).await?;
         }
         let topics = identify_all(client, &all).await?;
+        for (index, store) in plan.stores.iter().enumerate().filter(|it| it.1.is_global) {
+            placement.add_global(plan, index, topics[&store.topic].partitions);
+        }
         let configs = TopicConfigs::read(client, &all).await?;
         for topic in layout.internal.iter().filter(|topic| topic.is_changelog) {
             if configs.get(&topic.name, "cleanup.policy").is_some_and(|it: String| it != "compact")
@@ -171,7 +174,7 @@ async fn prepare_internal(
     }
     let layout = Layout::new(plan, &existing).map_err(StreamsError::Conflict)?;
     let placement = Placement::new(plan, config, &layout.tasks);
-    placement.check(client, plan, &|topic| existing.written.contains(topic)).await?;
+    placement.check(client, plan, &|topic| existing.written.contains(topic), &recorded).await?;
     for topic in &layout.internal {
         if !existing.definitions.contains_key(&topic.name) {
             create(client, config, topic).await?;
@@ -180,7 +183,14 @@ async fn prepare_internal(
     let named =
         BTreeSet::from_iter(internal.iter().chain(plan.origins.table_inputs.values()).cloned());
     let topics = identify_all(client, &Vec::from_iter(named)).await?;
-    let definitions = Definitions { client, plan, recorded, topics, written: existing.written };
+    let definitions = Definitions {
+        client,
+        plan,
+        placement: &placement,
+        recorded,
+        topics,
+        written: existing.written,
+    };
     definitions.update(&layout.internal).await?;
     for topic in &layout.retired {
         let mut results =

@@ -2,7 +2,7 @@
 
 use ottla_codec::Codec;
 
-use super::{Graph, Stream, Table};
+use super::{Graph, Step, Stream, Table};
 
 impl Graph {
     /// Makes all inputs pass through a repartition topic before they reach state.
@@ -22,8 +22,7 @@ impl Graph {
 
     /// Reads an input topic as a table.
     pub fn input_table<K: Codec, V: Codec>(&self, name: &str, topic: &str) -> Table<K, V> {
-        let changelog = self.edit().changelog(name);
-        self.edit().origins.table_inputs.insert(changelog, topic.to_owned());
+        self.source(topic).note_table_input(name);
         if !self.edit().origins.repartitions_inputs {
             return self.table(name, topic);
         }
@@ -31,5 +30,17 @@ impl Graph {
         self.stream::<Option<K>, Option<Vec<u8>>>(topic).repartition(&step);
         let repartitioned = self.edit().repartition_topic(&step);
         self.table(name, &repartitioned)
+    }
+}
+
+impl Step {
+    /// If this step is the source of an input topic, records that as the origin of a table.
+    pub(super) fn note_table_input(&self, table: &str) {
+        let plan = &mut *self.graph.edit();
+        let mut inputs = plan.sources.iter().filter(|it| it.repartition.is_none());
+        if let Some(input) = inputs.find(|it| it.node == self.node) {
+            let changelog = plan.changelog(table);
+            plan.origins.table_inputs.insert(changelog, input.topic.clone());
+        }
     }
 }

@@ -58,12 +58,19 @@ impl Graph {
     pub fn table<K: Codec, V: Codec>(&self, name: &str, topic: &str) -> Table<K, V> {
         let source = self.source(topic);
         let (table, rows) = Table::stored(source.then(&format!("table {name}")), name, "table");
+        // Repartitioning loses the order of the rows that a key has in different partitions.
+        let orders_by_time = self.edit().origins.repartitions_inputs;
+        let name = Arc::from(name);
         source.read(true, move |cx, record| {
             if record.key.is_none() {
                 return cx.drop_null_key();
             }
             let value: Option<V> = input_value(record.value)?;
-            rows.put(cx, &input_key(record.key)?, &value, record.timestamp)
+            let key: K = input_key(record.key)?;
+            if orders_by_time && rows.has_newer(cx, &key, record.timestamp)? {
+                return cx.on_late(&name, &key, &value, record.timestamp);
+            }
+            rows.put(cx, &key, &value, record.timestamp)
         });
         table
     }

@@ -239,6 +239,7 @@ impl<K: Codec, V: Codec> Stream<K, V> {
     where
         V: Clone,
     {
+        self.step.note_table_input(name);
         let input = self.partitioned(name);
         let (table, rows) = Table::stored(input.step.then(&format!("table {name}")), name, "table");
         input.attach(move |cx, key, value, time| rows.put(cx, key, &Some(value.clone()), time));

@@ -48,6 +48,13 @@ impl<K: Codec, V: Codec> Rows<K, V> {
         self.replace(cx, key, slot, old.as_deref(), new, time)
     }
 
+    /// Whether the row has a later timestamp, and not one in the future.
+    pub(super) fn has_newer(&self, cx: &mut Context, key: &K, time: i64) -> Flow<bool> {
+        let Some((_, Some(row))) = cx.row_slot(self.store, key)? else { return Ok(false) };
+        let stored_time = Stamped::parse(&row)?.timestamp;
+        Ok(stored_time > time && !cx.is_in_future(stored_time))
+    }
+
     /// Computes a row from its previous value. It gets the higher of the two timestamps.
     #[inline]
     pub(super) fn fold(

@@ -85,3 +85,12 @@ fn a_query_orders_signed_keys_by_value() {
     (-3..4).for_each(|key| driver.send::<i64, ()>("numbers", key, (), 0).unwrap());
     assert_eq!(driver.range(&counts, -1..2).unwrap(), [(-1, 1), (0, 1), (1, 1)]);
 }
+
+#[test]
+fn only_a_table_of_a_whole_topic_has_that_as_its_origin() {
+    let (graph, input) = app();
+    input.to_table("whole");
+    input.select_key(|_, value| value.clone()).to_table("derived");
+    let inputs = graph.finish().unwrap().origins.table_inputs.clone();
+    assert_eq!(inputs, [("app-whole-changelog".to_owned(), "left".to_owned())].into());
+}

@@ -191,3 +191,41 @@ fn a_replay_waits_once_for_partitions_that_end_at_different_times() {
     (0..3).for_each(|_| driver.advance_clock(ms(5_000)).unwrap());
     assert_eq!(values::<i64>(&mut driver, "out").len(), 60);
 }
+
+#[test]
+fn a_delayed_input_keeps_its_later_windows_and_holds_no_other_input_back() {
+    let (graph, delayed) = app();
+    let windows = Windows::tumbling(ms(10), ms(0));
+    let counts = delayed.windowed_by(windows).count("own").final_results();
+    counts.to("own");
+    let counts = counts.map(|window, _| (window.key.clone(), String::new()));
+    counts
+        .merge(&graph.stream("right"))
+        .windowed_by(windows)
+        .count("all")
+        .final_results()
+        .to("all");
+    let mut driver = drive_partitions(&graph, 1, 1, None);
+    send(&mut driver, 0, [1]);
+    [500, 1_000].into_iter().for_each(|time| driver.send(&RIGHT, "", "", time).unwrap());
+    (0..3).for_each(|_| driver.advance_clock(ms(10_000)).unwrap());
+    assert_eq!(values::<i64>(&mut driver, "all"), [1, 1]);
+    driver.restart();
+    send(&mut driver, 0, [11, 12, 20]);
+    assert_eq!(values::<i64>(&mut driver, "own"), [1, 2]);
+}
+
+#[test]
+fn a_repartitioned_table_keeps_the_newest_row_of_a_key_in_two_partitions() {
+    for seed in 0..6 {
+        let graph = Graph::new("app");
+        graph.repartition_inputs();
+        graph.input_table::<String, String>("rows", "right").to("out");
+        let mut driver = drive_partitions(&graph, 2, seed, None);
+        driver.pause();
+        driver.send_to(&RIGHT, 1, "a", "old", 1).unwrap();
+        driver.send_to(&RIGHT, 0, "a", "new", 2).unwrap();
+        driver.resume().unwrap();
+        assert_eq!(values::<String>(&mut driver, "out").pop().unwrap(), "new");
+    }
+}

@@ -100,6 +100,9 @@ pub(crate) struct Gate {
     /// Empty for a repartition topic after which no step depends on time.
     pub(super) channels: Range<usize>,
     pub(super) lag: Lag,
+    /// Whether it is a window of one partition that meets others only downstream. While that is
+    /// idle, the step closes the windows that it has, but no later ones: its input may be delayed.
+    pub(super) advances_lazily: bool,
 }
 
 /// Where the watermark of a channel comes from.
@@ -168,7 +171,13 @@ impl TimeGraph {
     pub(crate) fn add_gate(&mut self, target: Target, mut routes: Vec<Route>) -> usize {
         routes.sort_unstable();
         routes.dedup();
-        self.gates.push(Gate { target, routes, channels: 0..0, lag: Lag::NONE });
+        self.gates.push(Gate {
+            target,
+            routes,
+            channels: 0..0,
+            lag: Lag::NONE,
+            advances_lazily: false,
+        });
         self.gates.len() - 1
     }
 
@@ -188,6 +197,15 @@ impl TimeGraph {
             graph.add_channels(plan, gate);
         }
         graph.form_groups();
+        for gate in &mut graph.gates {
+            if let Target::Store(store) = gate.target
+                && let [channel] = &graph.channels[gate.channels.clone()]
+            {
+                gate.advances_lazily = channel.upstream == Upstream::Records
+                    && channel.group.channels.len() > 1
+                    && plan.stores[store].is_keyed_by_input();
+            }
+        }
         graph.barriers = plan.subtopologies.iter().map(|it| TableBarrier::of(plan, it)).collect();
         graph.aligned = (0..plan.sources.len()).map(|it| graph.aligned_by(plan, it)).collect();
         graph

@@ -156,8 +156,9 @@ impl Watermarks {
     fn update_step(&self, gate: usize, stores: &mut [Store]) {
         let gate = &self.plan.time.gates[gate];
         let channels = self.channels[gate.channels.clone()].iter().flatten();
+        let times = channels.map(|it| if gate.advances_lazily { it.highest } else { it.watermark });
         if let Target::Store(store) = gate.target
-            && let Some(lowest) = channels.map(|it| it.watermark).min()
+            && let Some(lowest) = times.min()
             && lowest > stores[store].register(Register::TIME)
         {
             stores[store].set_register(Register::TIME, lowest);
@@ -216,15 +217,30 @@ impl Watermarks {
     pub(crate) fn advance(&mut self, inputs: &[Input], stores: &mut [Store]) -> bool {
         let graph = &self.plan.time;
         let mut may_advance = false;
-        for (channel, state) in graph.channels.iter().zip(&mut self.channels) {
-            if let Some(state) = state
+        for (index, channel) in graph.channels.iter().enumerate() {
+            if self.channels[index].is_some()
                 && let Upstream::Step(gate) = channel.upstream
                 && let Target::Store(store) = graph.gates[gate].target
             {
                 may_advance = true;
-                let output =
-                    graph.gates[gate].lag.output_at(stores[store].register(Register::TIME));
-                if output > state.watermark {
+                let gate = &graph.gates[gate];
+                let mut time = stores[store].register(Register::TIME);
+                if gate.advances_lazily
+                    && let Some(input) = &self.channels[gate.channels.start]
+                    && input.watermark > time
+                    && let Some(step) = &self.plan.stores[store].timed
+                {
+                    time = input.watermark;
+                    let due = step.next_due(&stores[store]);
+                    if due <= time {
+                        stores[store].set_register(Register::TIME, due);
+                        return true;
+                    }
+                }
+                let output = gate.lag.output_at(time);
+                if let Some(state) = &mut self.channels[index]
+                    && output > state.watermark
+                {
                     state.watermark = output;
                     self.update_step(channel.gate, stores);
                     return true;

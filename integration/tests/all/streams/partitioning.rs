@@ -106,3 +106,24 @@ async fn queries_follow_the_partitioner_of_the_input() {
     }
     client.close().await;
 }
+
+#[actix::test]
+async fn an_upgrade_keeps_aggregates_by_partition_running() {
+    let (_broker, client, input) = broker().await;
+    let counted = |app: Topology| {
+        app.stream(&input).count("counts");
+        app
+    };
+    send_like_java(&input).await;
+    send_like_librdkafka(&input).await;
+    process_all(counted(Topology::new("app").trust_partitioning()), &client).await;
+    assert_refused(counted(Topology::new("app")), &client, CURE).await;
+    // Release 64f48a67 records the same definition without headers.
+    let definitions = client.topic::<String, String>("app-definitions-changelog");
+    let text = values::<String>(&client, definitions.name()).await.pop().unwrap();
+    definitions.send("app-counts-changelog", text).await.unwrap();
+    for _ in 0..2 {
+        send_like_librdkafka(&input).await;
+        process_all(counted(Topology::new("app")), &client).await;
+    }
+}

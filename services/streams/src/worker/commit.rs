@@ -56,7 +56,7 @@ impl Worker {
         let Some(writer) = self.writer.as_mut().filter(|_| is_member && !ready.is_empty()) else {
             return Ok(());
         };
-        super::validation::check_inputs(&self.instance, &self.setup).await?;
+        super::validation::check_inputs(&self.instance, &self.setup, &mut ready).await?;
         let _committing = self.instance.committing.read().await;
         let mut offsets = GroupOffsets::new(&self.instance.plan.application, Default::default());
         offsets.member = self.identity.clone();
@@ -90,7 +90,9 @@ impl Slot {
         for store in &mut self.stores {
             store.current_ms = now().wall_ms;
             for log in &mut store.logs {
-                log.position = log.position.max(ends.get(&log.partition).copied());
+                let end = ends.get(&log.partition).copied();
+                log.position = log.position.max(end);
+                log.applied = log.applied.max(end);
             }
         }
         self.inputs

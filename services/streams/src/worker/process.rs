@@ -75,6 +75,7 @@ impl InputSlot {
             return Err(if is_committed { truncated(self) } else { Failure::TopicsChanged });
         }
         self.fetched = fetched.position;
+        self.end = fetched.position.plus(fetched.lag.unwrap_or(0));
         self.expired += fetched.expired;
         self.keys.iter().for_each(|check| check.observe(&self.partition, &fetched.batches));
         Ok(fetched)

@@ -90,7 +90,13 @@ impl Slot {
                 let Some(fetched) = reader.take_batches(&log.partition, CHUNK_BYTES)? else {
                     continue;
                 };
-                if !fetched.batches.is_empty() {
+                if let Some(mut last) = fetched.batches.last().cloned() {
+                    while let Ok(record) = last.peek() {
+                        // A commit marker may follow the record.
+                        log.applied = Some(fetched.position.min(record.offset.plus(2)));
+                        last.advance(record.size);
+                    }
+                    store.keys.iter().for_each(|it| it.observe(&log.partition, &fetched.batches));
                     self.unsaved_bytes +=
                         fetched.batches.iter().map(RecordCursor::size).sum::<usize>();
                     // All records in a batch of a changelog have the same timestamp.

@@ -26,12 +26,17 @@ pub(super) struct Log {
     pub(super) partition: TopicPartition,
     /// The store has every committed record before this; `None` at the beginning.
     pub(super) position: Option<Offset>,
+    /// Like `position`, but not past aborted records. A checkpoint ends here, so that it can be
+    /// compared with the records before its offset.
+    pub(super) applied: Option<Offset>,
     pub(super) lag: Option<i64>,
 }
 
 pub(super) struct StoreSlot {
     pub(super) index: usize,
     pub(super) logs: Vec<Log>,
+    /// Set for a global table.
+    pub(super) keys: Option<Arc<KeyCheck>>,
     pub(super) disk: Option<DiskStore>,
     /// As in `Mark`.
     pub(super) current_ms: i64,
@@ -48,6 +53,10 @@ pub(super) struct InputSlot {
     pub(super) committed: Offset,
     /// The position after the batches that the task has been given.
     pub(super) fetched: Offset,
+    /// The end of the partition at the last fetch.
+    pub(super) end: Offset,
+    /// The records before this were written before the last check for added partitions.
+    pub(super) checked: Offset,
     /// As in `Counters`.
     pub(super) expired: u64,
     pub(super) is_paused: bool,
@@ -209,6 +218,8 @@ impl Worker {
                     partition,
                     committed: Offset::NONE,
                     fetched: Offset::NONE,
+                    end: Offset::NONE,
+                    checked: Offset::NONE,
                     expired: 0,
                     is_paused: true,
                     wanted_ms: 0,
@@ -261,8 +272,9 @@ impl Worker {
         }
         let positions = mark.offsets.iter().map(|it| it.map(Offset)).chain(std::iter::repeat(None));
         let logs = partitions.into_iter().zip(positions);
-        let logs =
-            logs.map(|(partition, position)| Log { partition, position, lag: None }).collect();
+        let logs = logs
+            .map(|(partition, position)| Log { partition, position, applied: position, lag: None })
+            .collect();
         let limit = self.setup.settings.changelogs[index].max_record_bytes;
         let store = Store::open(disk.clone().map(|it| Box::new(it) as _), limit)?;
         Ok((
@@ -270,6 +282,7 @@ impl Worker {
             StoreSlot {
                 index,
                 logs,
+                keys: self.setup.placement.of_global(index),
                 disk,
                 current_ms: mark.current_ms,
                 max_timestamp: mark.max_timestamp,

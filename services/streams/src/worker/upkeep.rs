@@ -103,7 +103,7 @@ impl Worker {
             let writes = ask(&slot.actor, BeginCheckpoint(store.index)).await?;
             // Changes that cancel out leave no writes, but still move the offsets.
             if !writes.is_empty() || slot.unsaved_bytes > 0 {
-                let offsets = store.logs.iter().map(|log| log.position.map(|it| it.0)).collect();
+                let offsets = store.logs.iter().map(|log| log.applied.map(|it| it.0)).collect();
                 // The records that this worker has written have the time of their commit.
                 let max_timestamp = store.max_timestamp.max(Some(store.current_ms));
                 let mark = Mark { offsets, current_ms: store.current_ms, max_timestamp };

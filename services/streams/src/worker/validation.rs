@@ -1,13 +1,14 @@
 //! Checks that state still fits its topics: a checkpoint before it is used, and the inputs before
 //! their results are committed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Offset, TopicPartition};
 use ottla_runtime::now;
 
 use super::Worker;
+use super::slots::Slot;
 use crate::disk::{DiskStore, Mark};
 use crate::error::Failure;
 use crate::instance::Instance;
@@ -21,14 +22,24 @@ const COMPARED_OFFSETS: i64 = 128;
 const READ_ATTEMPTS: usize = 10;
 
 /// Fails if keys have missed their state. Those in added partitions reach no task at all, so only
-/// the metadata can show them.
-pub(super) async fn check_inputs(instance: &Instance, setup: &Setup) -> Result<(), Failure> {
+/// the metadata can show them. It is not read again for a backlog that is older than its last read.
+pub(super) async fn check_inputs(
+    instance: &Instance,
+    setup: &Setup,
+    slots: &mut [&mut Slot],
+) -> Result<(), Failure> {
     let Instance { client, plan, .. } = instance;
-    let found = identify(client, &setup.placement.inputs()).await?;
-    if found.iter().any(|(topic, identity)| setup.topics.get(topic) != Some(identity)) {
-        return Err(Failure::TopicsChanged);
+    let mut inputs = slots.iter().flat_map(|slot| slot.inputs.iter().zip(&slot.progress.inputs));
+    let is_old_backlog = inputs.clone().all(|(input, now)| now.position <= input.checked)
+        && inputs.any(|(input, now)| now.position < input.checked);
+    if !is_old_backlog {
+        let found = identify(client, &setup.placement.inputs()).await?;
+        if found.iter().any(|(topic, identity)| setup.topics.get(topic) != Some(identity)) {
+            return Err(Failure::TopicsChanged);
+        }
+        slots.iter_mut().flat_map(|slot| &mut slot.inputs).for_each(|it| it.checked = it.end);
     }
-    Ok(setup.placement.check(client, plan, &|_| true).await?)
+    Ok(setup.placement.check(client, plan, &|_| true, &BTreeMap::new()).await?)
 }
 
 impl Worker {
