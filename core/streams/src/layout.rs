@@ -61,6 +61,15 @@ impl Layout {
         for topic in &retired {
             let step = topic.get(plan.application.len() + 1..).and_then(|it| it.rsplit_once('-'));
             let step = step.map_or(topic.as_str(), |(step, _)| step);
+            if topic.ends_with("-repartition") && plan.stores.iter().any(|it| it.name == step) {
+                return Err(format!(
+                    "the topology no longer uses {topic}, which has placed the state of {step}; \
+                     restore its key change or repartition_inputs(), or give the step a new name \
+                     and call retire({step:?}), or start over with: ottla \
+                     streams-application-reset --application-id {}",
+                    plan.application
+                ));
+            }
             if !plan.retired.contains(step) {
                 return Err(format!(
                     "the topology no longer uses {topic}, which has data of the step {step}; \

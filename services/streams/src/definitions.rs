@@ -181,7 +181,7 @@ impl Definitions<'_> {
         match results.map_err(Error::from)?.into_iter().find_map(|(_, result)| result.err()) {
             Some(refusal) => Err(StreamsError::Conflict(format!(
                 "cannot commit the first offsets of {topic}: {refusal}; stop all instances before \
-                 the first start with repartition_inputs()"
+                 the first start with repartition_inputs(), and let killed ones time out"
             ))),
             None => Ok(()),
         }

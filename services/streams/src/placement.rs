@@ -87,9 +87,13 @@ impl Placement {
         if stores.any(|it| plan.stores[*it].topic == changelog) { TRUSTED } else { CHECKED }
     }
 
-    /// The input topics whose partitions decide where state is.
-    pub(crate) fn inputs(&self) -> Vec<String> {
-        self.0.iter().flat_map(|check| check.inputs.clone()).collect()
+    /// The input topics whose partitions decide where state is, or what a watermark waits for.
+    pub(crate) fn inputs(&self, plan: &Plan) -> Vec<String> {
+        let inputs = plan.sources.iter().enumerate().filter(|(index, source)| {
+            let has_state = self.0.iter().any(|check| check.group.sources.contains(index));
+            source.repartition.is_none() && (has_state || plan.time.depends_on(*index))
+        });
+        inputs.map(|(_, source)| source.topic.clone()).collect()
     }
 
     pub(crate) fn of_source(&self, source: usize) -> Option<Arc<KeyCheck>> {
@@ -157,6 +161,10 @@ impl KeyCheck {
         }
     }
 
+    fn can_stop(&self) -> bool {
+        self.stops_on_conflict && !self.is_trusted.load(Ordering::Relaxed)
+    }
+
     fn report(&self, plan: &Plan) -> Result<(), StreamsError> {
         const CURE: &str = "call repartition_inputs() on the topology, which input needs unless \
                             it was all written with the same partitioner and partition count";
@@ -179,14 +187,10 @@ impl KeyCheck {
                      --application-id {application} --input-topics TOPICS"
                 )))
             }
-            Finding::Conflict(reason)
-                if self.stops_on_conflict && !self.is_trusted.load(Ordering::Relaxed) =>
-            {
-                Err(StreamsError::Conflict(format!(
-                    "{reason}, so results would be wrong; {CURE} (if this placement is intended, \
+            Finding::Conflict(reason) if self.can_stop() => Err(StreamsError::Conflict(format!(
+                "{reason}, so results would be wrong; {CURE} (if this placement is intended, \
                      call trust_partitioning())"
-                )))
-            }
+            ))),
             Finding::Conflict(reason) | Finding::Doubt(reason) => {
                 if !self.has_warned.swap(true, Ordering::Relaxed) {
                     tracing::warn!(application, "{reason}, so it may miss its state; {CURE}");
@@ -244,7 +248,7 @@ impl KeyCheck {
             let mut entries = BTreeSet::new();
             let mut range = starts[&changelog]..end;
             let mut max_fetches = end.0;
-            if !wanted.has_all_state {
+            if !wanted.has_all_state || !self.can_stop() {
                 range.start = range.start.max(end.plus(-wanted.size));
                 max_fetches = 1 + wanted.size / MIN_OFFSETS_PER_FETCH;
             }

@@ -205,7 +205,7 @@ impl Task {
         for input in &mut inputs {
             let source = input.source;
             input.extractor = plan.sources[source].extractor.clone().filter(|_| by_payload);
-            input.is_needed = cx.watermarks.depends_on(source) || plan.time.is_awaited(source);
+            input.is_needed = plan.time.depends_on(source);
         }
         self.barrier = plan.time.barriers[cx.id.subtopology].clone();
         self.barrier.iter().for_each(|barrier| barrier.start(&mut inputs));

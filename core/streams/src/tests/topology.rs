@@ -70,6 +70,8 @@ fn an_edit_keeps_its_state_or_is_refused() {
     assert_refused(layout(&existing, |_, it| count(it, "n", 20)), "definition of app-n-changelog");
     assert_refused(layout(&existing, |_, it| count(it, "m", 10)), "retire(\"n\")");
     assert_eq!(layout(&existing, |graph, _| graph.retire("n")).unwrap().retired, [topic.as_str()]);
+    existing.definitions.insert("app-n-repartition".into(), "repartition, partitions=2".into());
+    assert_refused(layout(&existing, |_, it| count(it, "n", 10)), "restore its key change");
     existing.partitions.insert("left".into(), 4);
     assert_refused(layout(&existing, |_, it| count(it, "n", 10)), "partition count has changed");
     existing.partitions.extend([("left".into(), 2)]);

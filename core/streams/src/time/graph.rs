@@ -218,6 +218,12 @@ impl TimeGraph {
             || self.barriers.iter().any(Option::is_some)
     }
 
+    /// Whether the records of a source move a watermark, or a join waits for them.
+    #[must_use]
+    pub fn depends_on(&self, source: usize) -> bool {
+        self.channels.iter().any(|channel| channel.source == source) || self.is_awaited(source)
+    }
+
     /// Whether a join waits for the records of this source to reach its table.
     #[must_use]
     pub fn is_awaited(&self, source: usize) -> bool {

@@ -284,11 +284,6 @@ impl Watermarks {
         !self.plan.time.aligned[source].is_empty()
     }
 
-    /// Whether the records of a source move a watermark.
-    pub(crate) fn depends_on(&self, source: usize) -> bool {
-        self.plan.time.channels.iter().any(|channel| channel.source == source)
-    }
-
     /// Counts a processed record against the lead of its input, which is `max_bytes` of state.
     pub(crate) fn use_lead(&mut self, input: &mut Input, record_bytes: usize, max_bytes: usize) {
         input.lead_bytes += record_bytes + STATE_BYTES_PER_RECORD;

@@ -57,7 +57,9 @@ async fn a_running_join_stops_before_it_commits_a_misplaced_key() {
 async fn counts_survive_added_partitions_once_the_input_is_repartitioned() {
     let (broker, client, input) = broker().await;
     send_like_java(&input).await;
-    let (running, _) = counting(Topology::new("app"), &client).await;
+    // With a directory, the instance is a static member of its group.
+    let dir = tempfile::tempdir().unwrap();
+    let (running, _) = counting(Topology::new("app").state_dir(dir.path()), &client).await;
     client.admin().await.unwrap().create_partitions(&[("input", 3)]).await.unwrap();
     until("the input has grown", async || input.partitions().await.unwrap() == 3).await;
     send_like_java(&input).await;
@@ -126,4 +128,26 @@ async fn an_upgrade_keeps_aggregates_by_partition_running() {
         send_like_librdkafka(&input).await;
         process_all(counted(Topology::new("app")), &client).await;
     }
+}
+
+#[actix::test]
+async fn the_watermark_waits_for_an_added_partition() {
+    let (_broker, client, input) = broker().await;
+    let app = Topology::new("app").repartition_inputs().idle_timeout(TIMEOUT);
+    let windows = Windows::tumbling(Duration::from_secs(1), Duration::ZERO);
+    app.stream(&input).windowed_by(windows).count("counts").final_results().to("out");
+    let running = app.start(&client).await.unwrap();
+    client.send(NewRecord { timestamp: Some(1), ..input.record("a", "").unwrap() }).await.unwrap();
+    catch_up(&running).await;
+    client.admin().await.unwrap().create_partitions(&[("input", 3)]).await.unwrap();
+    until("the input has grown", async || input.partitions().await.unwrap() == 3).await;
+    for timestamp in [Some(1), Some(1_000)] {
+        for partition in (0..3).map(Some) {
+            let record = NewRecord { partition, timestamp, ..input.record("a", "").unwrap() };
+            client.send(record).await.unwrap();
+        }
+    }
+    until("the window closes", async || !records(&client, "out").await.is_empty()).await;
+    assert_eq!(values::<i64>(&client, "out").await, [4]);
+    running.stop().await.unwrap();
 }

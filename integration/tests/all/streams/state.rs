@@ -169,3 +169,24 @@ async fn a_reset_application_starts_over_and_its_neighbour_does_not() {
         running.stop().await.unwrap();
     }
 }
+
+#[actix::test]
+async fn a_checkpoint_after_an_aborted_transaction_is_kept() {
+    let (_broker, client, input) = broker().await;
+    let dir = tempfile::tempdir().unwrap();
+    input.send("a", "").await.unwrap();
+    counting(Topology::new("app"), &client).await.0.stop().await.unwrap();
+    let mut zombie = client.transactional_producer(TransactionConfig::new("zombie")).await.unwrap();
+    zombie.begin().await.unwrap();
+    for _ in 0..130 {
+        let record = NewRecord::new("app-counts-changelog", "junk").with_key("a");
+        zombie.send(record).await.unwrap().await.unwrap();
+    }
+    zombie.abort().await.unwrap();
+    // Only the first start reads the count and its marker.
+    for offsets in [133, 131] {
+        let (running, _) = counting(Topology::new("app").state_dir(dir.path()), &client).await;
+        until("the store is restored", async || restored(&running) == offsets).await;
+        running.stop().await.unwrap();
+    }
+}

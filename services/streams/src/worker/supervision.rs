@@ -42,7 +42,10 @@ pub(crate) async fn supervise(
         }
         let mut worker = Worker::start(&instance, index, directory, &id).await?;
         let result = worker.run(&stop).await;
-        worker.leave(matches!(result, Ok(()) | Err(Failure::Fatal(_)))).await;
+        // The setup after a change of topics may fail, and its cures need an empty group.
+        worker
+            .leave(matches!(result, Ok(()) | Err(Failure::Fatal(_) | Failure::TopicsChanged)))
+            .await;
         result
     };
     let attempt = async || {

@@ -29,11 +29,13 @@ pub(super) async fn check_inputs(
     slots: &mut [&mut Slot],
 ) -> Result<(), Failure> {
     let Instance { client, plan, .. } = instance;
-    let mut inputs = slots.iter().flat_map(|slot| slot.inputs.iter().zip(&slot.progress.inputs));
-    let is_old_backlog = inputs.clone().all(|(input, now)| now.position <= input.checked)
-        && inputs.any(|(input, now)| now.position < input.checked);
+    let is_old_backlog = slots.iter().all(|slot| {
+        let mut inputs = slot.inputs.iter().zip(&slot.progress.inputs);
+        inputs.clone().all(|(input, now)| now.position <= input.checked)
+            && inputs.any(|(input, now)| now.position < input.checked)
+    });
     if !is_old_backlog {
-        let found = identify(client, &setup.placement.inputs()).await?;
+        let found = identify(client, &setup.placement.inputs(plan)).await?;
         if found.iter().any(|(topic, identity)| setup.topics.get(topic) != Some(identity)) {
             return Err(Failure::TopicsChanged);
         }
