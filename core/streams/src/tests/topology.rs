@@ -70,6 +70,8 @@ fn an_edit_keeps_its_state_or_is_refused() {
     assert_refused(layout(&existing, |_, it| count(it, "n", 20)), "definition of app-n-changelog");
     assert_refused(layout(&existing, |_, it| count(it, "m", 10)), "retire(\"n\")");
     assert_eq!(layout(&existing, |graph, _| graph.retire("n")).unwrap().retired, [topic.as_str()]);
+    existing.definitions.insert("app-n-repartition".into(), "repartition, partitions=2".into());
+    assert_refused(layout(&existing, |_, it| count(it, "n", 10)), "restore its key change");
     existing.partitions.insert("left".into(), 4);
     assert_refused(layout(&existing, |_, it| count(it, "n", 10)), "partition count has changed");
     existing.partitions.extend([("left".into(), 2)]);
@@ -84,4 +86,13 @@ fn a_query_orders_signed_keys_by_value() {
     let mut driver = drive(&graph);
     (-3..4).for_each(|key| driver.send::<i64, ()>("numbers", key, (), 0).unwrap());
     assert_eq!(driver.range(&counts, -1..2).unwrap(), [(-1, 1), (0, 1), (1, 1)]);
+}
+
+#[test]
+fn only_a_table_of_a_whole_topic_has_that_as_its_origin() {
+    let (graph, input) = app();
+    input.to_table("whole");
+    input.select_key(|_, value| value.clone()).to_table("derived");
+    let inputs = graph.finish().unwrap().origins.table_inputs.clone();
+    assert_eq!(inputs, [("app-whole-changelog".to_owned(), "left".to_owned())].into());
 }
