@@ -28,7 +28,8 @@ pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section:
         {
             advice = format!(
                 "{advice}. If you removed the oldest segments on purpose, delete all records up \
-                 to there with `ottla trim {topic} --partition {index} --offset {next}`"
+                 to there with `ottla trim {topic} --partition {index} --offset {next}`; that \
+                 also deletes any intact records before offset {from}"
             );
         }
         section.add(Severity::Error, format!("{place} {partition}"), what, advice);
