@@ -192,6 +192,7 @@ fn schemas_connectors_queues_and_groups_of_format_4_open_intact() {
         let dir = unpack("format-4.tar.gz");
         let options = OttlaOptions::default()
             .with_http()
+            .set("ottla.connect.allowed.paths", "/tmp")
             .set("offsets.retention.minutes", i32::MAX)
             .set("group.initial.rebalance.delay.ms", 0);
         let data = |id| dir.path().join(format!("{state}/node-{id}"));

@@ -15,7 +15,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use ottla_log::partition::Isolation;
 use ottla_log::storage::LogDir;
 use ottla_metadata::{MetadataImage, MetadataLevel};
-use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, blocking, sleep};
+use ottla_runtime::{Child, ExitNotice, ExitReason, LastResort, ReplyPort, blocking, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
 use uuid::Uuid;
 
@@ -50,18 +50,18 @@ pub(super) fn start(node: &Node) {
     });
     let factory = move |_: &mut Context<LegacyLossActor>, exit_notice| LegacyLossActor {
         handles: Arc::clone(&handles),
-        _exit_notice: exit_notice,
+        exit_notice,
     };
     node.supervisor.start(Child::new("legacy loss", CONTROL_CORE, LastResort::KeepTrying, factory));
 }
 
-/// The actor that clears this broker's mark of a legacy loss, and is idle from then on.
+/// The actor that clears this broker's mark of a legacy loss, and then stops.
 ///
 /// Runs on the control core under the supervisor, takes no messages and never blocks. After a panic
 /// it checks all partitions again.
 struct LegacyLossActor {
     handles: Arc<Handles>,
-    _exit_notice: ExitNotice,
+    exit_notice: ExitNotice,
 }
 
 impl Actor for LegacyLossActor {
@@ -73,7 +73,10 @@ impl Actor for LegacyLossActor {
             handles.await_inherited_transactions().await;
             handles.clear().await;
         };
-        ctx.spawn(work.into_actor(self));
+        ctx.spawn(work.into_actor(self).map(|(), actor, ctx| {
+            actor.exit_notice.set_reason(ExitReason::Requested);
+            ctx.stop();
+        }));
     }
 }
 
