@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +19,7 @@ type franz struct {
 
 func (f franz) client(options ...kgo.Opt) (*kgo.Client, error) {
 	options = append(options, f.security.franzOptions()...)
-	return kgo.NewClient(append(options, kgo.SeedBrokers(f.address))...)
+	return kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(f.address, ",")...))...)
 }
 
 func (f franz) create(c command) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -17,7 +18,7 @@ var franzSessions = map[string]*kgo.GroupTransactSession{}
 
 func (f franz) initProducer(c command) (err error) {
 	options := []kgo.Opt{
-		kgo.SeedBrokers(f.address), kgo.TransactionalID(c.ID),
+		kgo.SeedBrokers(strings.Split(f.address, ",")...), kgo.TransactionalID(c.ID),
 		kgo.TransactionTimeout(time.Duration(c.TimeoutMs) * time.Millisecond),
 	}
 	if c.Group == "" {

@@ -6,7 +6,7 @@ const codecs = require("./codecs.js");
 
 const PADDING = "-".repeat(80);
 const kafka = new Kafka({
-  brokers: [process.argv[2]],
+  brokers: process.argv[2].split(","),
   logLevel: logLevel.ERROR,
   logCreator: () => ({ log }) => console.error(JSON.stringify(log)),
   retry: { initialRetryTime: 100, retries: 20 },
