@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use actix::{Addr, Handler, Message};
+use actix::{Actor, Addr, Context, Handler, Message};
 use tokio::sync::oneshot;
 
 use super::*;
