@@ -47,6 +47,15 @@ fn tool(line: &str, input: &str) -> (bool, String) {
     (outcome.exit == 0, outcome.out + &outcome.err)
 }
 
+/// Reads the end offsets of topic `t`, and stops the broker.
+#[track_caller]
+fn end_offsets(mut broker: OttlaProcess) -> Vec<String> {
+    let words = format!("get-offsets --bootstrap-server {} --topic t", broker.bootstrap());
+    let counts = tool(&words, "").1.lines().map(str::to_owned).collect();
+    broker.stop();
+    counts
+}
+
 impl Data {
     fn new() -> Self {
         let data = Self { root: tempfile::tempdir().expect("a directory") };
@@ -103,11 +112,7 @@ impl Data {
     /// of topic `t` as a `topic:partition:offset` line.
     #[track_caller]
     fn counts(&self, names: &str, overrides: &[(&str, &str)]) -> Vec<String> {
-        let mut broker = self.start(names, overrides);
-        let words = format!("get-offsets --bootstrap-server {} --topic t", broker.bootstrap());
-        let counts = tool(&words, "").1.lines().map(str::to_owned).collect();
-        broker.stop();
-        counts
+        end_offsets(self.start(names, overrides))
     }
 
     /// Asserts that startup fails with an error line that starts with `expected`, that `doctor`

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -173,6 +173,17 @@ impl SmallDisk {
         let enter = ["nsenter", &target, "--user", "--mount", "--preserve-credentials"];
         let options = OttlaOptions::default().data_dir(self.dir.path()).under(&enter);
         options.set("offsets.topic.num.partitions", 2)
+    }
+
+    /// Runs `script` in `dir` within the disk's namespace, with the mount point in `$DISK`.
+    #[track_caller]
+    pub(crate) fn shell(&self, dir: &Path, script: &str) {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--target={}", self.holder.id()));
+        command.args(["--user", "--mount", "--preserve-credentials", "sh", "-c"]);
+        command.arg(format!("cd \"$0\" && {script}")).arg(dir).env("DISK", self.dir.path());
+        let output = command.output().expect("nsenter runs");
+        assert!(output.status.success(), "{script}: {output:?}");
     }
 
     /// The path of `name` on the disk, as reachable from this process.

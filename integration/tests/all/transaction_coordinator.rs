@@ -1,6 +1,8 @@
 //! The transaction coordinator, request by request: error codes, failovers and hanging
 //! transactions.
 
+mod remedies;
+
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,6 +1,12 @@
 //! Follows the advice of each refused start and of `doctor`, in the state that prints it.
 
+use std::os::unix::fs::PermissionsExt;
+
+use ottla_integration::binary;
+use ottla_integration::tools::{Missing, or_skip};
+
 use super::*;
+use crate::resource_limits::SmallDisk;
 
 const METADATA: &str = "a/__cluster_metadata-0";
 const QUARANTINE: [(&str, &str); 1] = [("ottla.unknown.logs", "quarantine")];
@@ -151,4 +157,59 @@ fn a_file_that_doctor_advises_to_restore_is_served_again() {
     let broker = data.start("a,b", &[]);
     let read = tool(&format!("cat -b {} -C -t t -p 0 -e -q", broker.bootstrap()), "");
     assert_eq!(read, (true, "one\ntwo\n".to_owned()));
+}
+
+#[test]
+fn mounting_as_advised_serves_all_records() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let data = Data::new();
+    let shell = |script: &str| disk.shell(data.root.path(), script);
+    let follow = |names: &str, advice: &str, remedy: &str| {
+        let options = disk.broker().data_dir(data.dirs(names));
+        let beside = tempfile::tempdir().expect("a directory");
+        let mut refused = options.spawn(beside.path());
+        assert!(!refused.wait_for_exit(Duration::from_secs(60)).success());
+        assert!(refused.output().contains(advice), "no {advice:?} in {}", refused.output());
+        shell(remedy);
+        assert_eq!(end_offsets(options.start()), INTACT, "after {remedy}");
+    };
+    let mount = r#"mount --bind "$DISK" b"#;
+    shell(mount);
+    follow("a,b", "unmount that", "umount b");
+    shell(mount);
+    let move_logs = r#"umount b && cp -a b/t-* "$DISK" && rm -r b && mkdir b"#;
+    follow("a,b", "or copy them there", &format!("{move_logs} && {mount}"));
+    shell("umount b");
+    follow("a,b", "(t-1, t-3): mount it", mount);
+
+    // Only an existing file can be mounted over, and some container images lack this one.
+    if Path::new("/etc/fstab").exists() {
+        shell(r#"mkdir c && echo "none $PWD/c ext4 defaults" > fstab"#);
+        shell("mount --bind fstab /etc/fstab");
+        follow("a,b,c", "/etc/fstab lists: mount it", "mount -t tmpfs tmpfs c");
+    }
+}
+
+#[test]
+fn a_file_is_served_once_the_broker_may_access_it_as_advised() {
+    // In a user namespace without a mapping, file permissions also apply to root.
+    let probe = Command::new("unshare").args(["--user", "true"]).status();
+    let allowed = probe.ok().filter(|status| status.success()).ok_or(Missing::UserNamespaces);
+    if or_skip(allowed).is_none() {
+        return;
+    }
+    let data = Data::new();
+    let segment = data.path("a/t-0/00000000000000000000.log");
+    for (mode, is_advised) in [(0o000, true), (0o600, false)] {
+        fs::set_permissions(&segment, fs::Permissions::from_mode(mode)).expect("changed");
+        let mut doctor = Command::new("unshare");
+        doctor.arg("--user").arg(binary::ottla()).arg("doctor");
+        doctor.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0", "--override"]);
+        doctor.arg(format!("log.dirs={}", data.dirs("a,b")));
+        let output = doctor.output().expect("doctor runs");
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(report.contains("the file's owner"), is_advised, "{output:?}");
+    }
+    let options = OttlaOptions::default().data_dir(data.dirs("a,b"));
+    assert_eq!(end_offsets(options.under(&["unshare", "--user"]).start()), INTACT);
 }

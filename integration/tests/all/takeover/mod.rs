@@ -2,6 +2,7 @@
 //! states that a real one cannot be brought into reliably.
 
 mod protections;
+mod remedies;
 mod set_ups;
 
 use std::collections::BTreeMap;
@@ -266,6 +267,11 @@ fn a_refused_takeover_changes_nothing_and_its_remedy_works() {
         ("/brokers/ids/1", "{}", "Kafka is still registered"),
         ("/kafka-acl/Topic/t", "{}", "would not enforce Kafka's ACLs"),
         ("/config/users/u", r#"{"config":{"SCRAM-SHA-512":"x"}}"#, "SCRAM credentials"),
+        ("/config/users/u", "x", "restore or delete these znodes"),
+        ("/config/clients/c", r#"{"config":{"producer_byte_rate":"x"}}"#, "delete their znodes"),
+        ("/config/brokers/0", "x", "restore its data, or delete it"),
+        ("/delegation_token/tokens/1", "{}", "delegation tokens"),
+        ("/migration", "{}", "revert it and delete that znode"),
     ] {
         kafka.create(path, data);
         assert!(dry_run(&properties).expect_err("refused").contains(reason));
