@@ -209,6 +209,7 @@ fn a_file_is_served_once_the_broker_may_access_it_as_advised() {
         let output = doctor.output().expect("doctor runs");
         let report = String::from_utf8_lossy(&output.stdout);
         assert_eq!(report.contains("the file's owner"), is_advised, "{output:?}");
+        assert!(!report.contains("the log ends at"), "the end of an unread log is unknown");
     }
     let options = OttlaOptions::default().data_dir(data.dirs("a,b"));
     assert_eq!(end_offsets(options.under(&["unshare", "--user"]).start()), INTACT);

@@ -24,7 +24,8 @@ struct Files {
     aside: Vec<(String, Offset, u64)>,
 }
 
-/// Checks a partition's files. Returns the start and end offsets of its log, if it has one.
+/// Checks a partition's files. Returns the start and end offsets of its log, if it has one whose
+/// last segment can be read.
 pub(super) fn check(
     context: &Context<'_>,
     dir: &Path,
@@ -106,6 +107,7 @@ fn segments(
 ) -> Option<(Offset, Offset)> {
     let (first, _) = files.logs.first_key_value()?;
     let mut end = *first;
+    let mut is_end_known = true;
     let mut holes = Vec::new();
     for (base, len) in &files.logs {
         let path = dir.join(names::segment_file(*base, names::LOG));
@@ -129,13 +131,14 @@ fn segments(
             checked.findings.truncate(findings);
             continue;
         }
+        is_end_known = found.is_some();
         end = end.max(found.unwrap_or(*base));
     }
     if let Some((from, next)) = holes.first().copied() {
         let kind = FindingKind::OffsetGap { from, next, count: holes.len() };
         checked.add(Severity::Note, dir, kind);
     }
-    Some((*first, end))
+    is_end_known.then_some((*first, end))
 }
 
 /// Whether a running broker has rewritten a closed segment, or merged the next one into it, since
