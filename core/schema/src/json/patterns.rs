@@ -63,7 +63,7 @@ mod tests {
             check(schemas.iter(), 256 << 10).is_ok()
         };
         assert!(fits(|number| format!("[a-z]+x{number}")));
-        assert!(fits(|_| "[a-z]{1,1000}x".to_owned()));
-        assert!(!fits(|number| format!("[a-z]{{1,1000}}x{number}")));
+        assert!(fits(|_| "^[a-z]{1,1000}x".to_owned()));
+        assert!(!fits(|number| format!("^[a-z]{{1,1000}}x{number}")));
     }
 }

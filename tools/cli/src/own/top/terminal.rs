@@ -174,7 +174,7 @@ mod tests {
             panic!("the pen broke");
         }
         let this = std::env::current_exe().expect("a path");
-        let name = "cli::own::top::terminal::tests::a_panic_restores_the_screen_before_printing";
+        let name = "own::top::terminal::tests::a_panic_restores_the_screen_before_printing";
         let command = format!("{} --exact {name} --nocapture; stty -a", this.display());
         let mut run = Command::new("script");
         run.args(["-qec", &command, "/dev/null"]).env(INSIDE, "1");
