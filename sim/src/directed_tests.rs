@@ -13,7 +13,7 @@ use ottla_client::Connection;
 use ottla_client::admin::NewTopic;
 use ottla_log::storage::crash::Survival;
 use ottla_wire::base::{Offset, TopicPartition};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::check::recovery;
@@ -169,13 +169,14 @@ fn a_repair_that_cannot_fill_a_gap_leaves_all_other_records_readable() {
             })?;
         }
         try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
-        sleep(Duration::from_secs(15)).await;
         // each node stops once, so a repaired replica gets to lead
         for machine in &mut machines {
+            // after each start, a broker must hear from both others that they lack the gap too
+            sleep(Duration::from_secs(15)).await;
             machine.shut_down(Shutdown::Clean).await;
-            assert_eq!(cluster.clients.read_all().await?[&0], expected);
+            let logs = timeout(3 * LIMIT, cluster.clients.read_all()).await;
+            assert_eq!(logs.map_err(|_| "the consumer is stuck")??[&0], expected);
             machine.boot().await?;
-            sleep(Duration::from_secs(2)).await;
         }
         Ok(())
     });
