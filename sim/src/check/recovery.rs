@@ -8,7 +8,6 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 use ottla_wire::record::BatchHeader;
 use tokio::time::{Instant, sleep};
 
-use super::history::History;
 use super::observer::{Observer, TopicState, describe, machine_of};
 use crate::cluster::Cluster;
 use crate::disk::{SegmentFile, SimDisk};
@@ -54,7 +53,7 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
             check_disk(&image, node.broker_id, disk).map_err(on_node)?;
         }
     }
-    check_replicas(&observer, &cluster.env.history.borrow())?;
+    check_replicas(&cluster.env)?;
     all_partitions(&cluster.env.config).iter().try_for_each(|it| check_whole(&cluster.env, it))
 }
 
@@ -71,9 +70,7 @@ pub(crate) fn check_whole(env: &Environment, partition: &TopicPartition) -> Resu
     let logs: Vec<_> = logs.collect();
     let mut start = 0;
     if &*partition.topic == TOPIC {
-        let retained = logs.iter().filter_map(|(_, log)| Some(log.first()?.base));
-        let deleted = env.history.borrow().deleted_before(partition.partition);
-        start = retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max);
+        start = log_start(env, partition);
     } else if &*partition.topic == ottla_metadata::SHARE_GROUP_STATE {
         // once the coordinator has deleted old state, each replica starts at a segment of its own
         let firsts = logs.iter().filter_map(|(_, log)| Some(log.first()?.base));
@@ -99,6 +96,17 @@ pub(crate) fn check_whole(env: &Environment, partition: &TopicPartition) -> Resu
         }
     }
     Ok(())
+}
+
+/// The offset below which DeleteRecords or retention has deleted a partition of the plain topic.
+fn log_start(env: &Environment, partition: &TopicPartition) -> i64 {
+    let observer = env.observer.borrow();
+    let image = observer.image.partition(&partition.topic, partition.partition);
+    let replicas = image.iter().flat_map(|it| &it.replicas);
+    let disks = replicas.filter_map(|id| observer.disks.get(&machine_of(*id)?));
+    let retained = disks.filter_map(|disk| Some(disk.segment_files(partition).first()?.base));
+    let deleted = env.history.borrow().deleted_before(partition.partition);
+    retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max)
 }
 
 fn check_partitions(image: &MetadataImage) -> Result<(), String> {
@@ -140,7 +148,8 @@ fn check_disk(image: &MetadataImage, broker: BrokerId, disk: &SimDisk) -> Result
 }
 
 /// Checks that no follower has a batch that differs from the leader's, or a different log end.
-fn check_replicas(observer: &Observer, history: &History) -> Result<(), String> {
+fn check_replicas(env: &Environment) -> Result<(), String> {
+    let observer = env.observer.borrow();
     for partition in partitions() {
         let Some(image) = observer.image.partition(&partition.topic, partition.partition) else {
             return Err(format!("{partition} does not exist"));
@@ -151,7 +160,7 @@ fn check_replicas(observer: &Observer, history: &History) -> Result<(), String> 
         };
         let leader = batches(image.leader);
         // as in Kafka, a follower is not reconciled below the leader's log start offset
-        let deleted = history.deleted_before(partition.partition);
+        let deleted = log_start(env, &partition);
         for &id in image.replicas.iter().filter(|id| **id != image.leader) {
             let follower = batches(id);
             let differs =
