@@ -163,6 +163,7 @@ fn a_directory_is_not_clean_while_logs_await_recovery() {
     let env = opened.env().clone();
     let log = Log::create(env, &path, partition.clone(), Arc::clone(&config), Tick::at(1)).unwrap();
     drop((log, opened));
+    put(&path, "00000000000000000000.log", "");
 
     let killed = open(dir.path()).unwrap();
     killed.mark_clean(1).unwrap();
@@ -183,6 +184,15 @@ fn a_directory_is_not_clean_while_logs_await_recovery() {
     again.update_log_checkpoints(&log);
     again.mark_clean(1).unwrap();
     drop((log, again));
+    assert!(open(dir.path()).unwrap().was_clean());
+}
+
+#[test]
+fn a_folder_that_is_only_named_like_a_partition_awaits_no_recovery() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(open(dir.path()).unwrap());
+    RealDisk.create_dir_all(&dir.path().join("backup-2024")).unwrap();
+    open(dir.path()).unwrap().mark_clean(1).unwrap();
     assert!(open(dir.path()).unwrap().was_clean());
 }
 
@@ -268,6 +278,7 @@ fn a_cleared_legacy_loss_does_not_return_with_the_next_power_loss() {
         let path = root.path();
         drop(open(path).unwrap());
         RealDisk.create_dir_all(&path.join("t-0")).unwrap();
+        put(path, "t-0/00000000000000000000.log", "");
         RealDisk.remove_file(&path.join(names::ABORT_JOURNAL)).unwrap();
         put(path, ".boot", "an earlier boot");
         let dir = open(path).unwrap();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use ottla_wire::base::TopicId;
 
 use super::meta::{base64_uuid, parse_base64_uuid};
-use crate::storage::names::PARTITION_METADATA;
+use crate::storage::names::{self, FileKind, PARTITION_METADATA};
 use crate::storage::{Disk, OpenMode, StorageError};
 
 /// Replaces a file atomically, so that a reader or a crash sees either the old or the new content:
@@ -137,4 +137,13 @@ pub fn read_partition_metadata(
         tracing::warn!(path = %path.display(), "ignoring a file without a valid topic id");
     }
     Ok(id)
+}
+
+/// Whether a directory is certainly no log, although it is named like a partition, as
+/// `backup-2024` is. The broker neither opens nor removes such a directory.
+pub(super) fn is_foreign_dir(disk: &dyn Disk, dir: &Path) -> bool {
+    let Ok(files) = disk.list(dir) else { return false };
+    let mut kinds = files.iter().map(|file| names::classify(&file.name));
+    !kinds.any(|kind| matches!(kind, FileKind::Log(_) | FileKind::Pending(_)))
+        && matches!(read_partition_metadata(disk, dir), Ok(None))
 }

@@ -174,8 +174,10 @@ impl LogDir {
         let is_taken_over = trust.last_writer == LastWriter::Kafka;
         let progress = Arc::new(RecoveryProgress::of_logs(partitions.len()));
         // After a clean shutdown there is nothing to recover.
-        let unopened =
-            if trust.was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
+        let needs_recovery = |partition: &&TopicPartition| {
+            !trust.was_clean && !layout::is_foreign_dir(&*disk, &path.join(partition.dir_name()))
+        };
+        let unopened = partitions.iter().filter(needs_recovery).cloned().collect();
         let kafka_logs =
             if is_taken_over { takeover::read(&*disk, path)? } else { BTreeSet::new() };
         // Kafka does not record whether its high watermarks lag.
