@@ -214,3 +214,30 @@ fn tools_find_brokers_and_old_groups_in_zookeeper() {
     assert_eq!(tool("consumer-groups --delete --group g --group h", "").0, 1, "h has a member");
     assert_eq!(tool("consumer-groups --list", "").1, "h\n");
 }
+
+#[test]
+fn a_corrupt_store_is_moved_away_or_restored_as_advised() {
+    let sandbox = Sandbox::new();
+    let run_in_new_server = |command: &str, path: &str| {
+        let address = sandbox.start();
+        let output = sandbox.run("zookeeper-shell.sh", &[&address, command, path], "TERM");
+        assert!(output.status.success(), "{output:?}");
+        assert!(sandbox.stop("TERM"));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    run_in_new_server("create", "/kept");
+    let root = sandbox.0.path();
+    let store = root.join("data/ottla-zookeeper");
+    crate::backups::copy(&store, &root.join("backup"));
+    for is_restored in [true, false] {
+        fs::write(store.join("snapshot"), "invalid").expect("written");
+        let refused = sandbox.try_start();
+        let error = String::from_utf8_lossy(&refused.stderr);
+        assert!(error.contains("from a backup, or move that directory away"), "{refused:?}");
+        fs::rename(&store, root.join(format!("corrupt-{is_restored}"))).expect("moved");
+        if is_restored {
+            fs::rename(root.join("backup"), &store).expect("restored");
+        }
+        assert_eq!(run_in_new_server("ls", "/").contains("kept"), is_restored);
+    }
+}

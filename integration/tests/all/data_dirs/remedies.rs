@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use ottla_integration::binary;
+use ottla_integration::cluster::free_ports;
 use ottla_integration::tools::{Missing, or_skip};
 
 use super::*;
@@ -213,4 +214,43 @@ fn a_file_is_served_once_the_broker_may_access_it_as_advised() {
     }
     let options = OttlaOptions::default().data_dir(data.dirs("a,b"));
     assert_eq!(end_offsets(options.under(&["unshare", "--user"]).start()), INTACT);
+}
+
+#[test]
+fn logs_that_a_new_cluster_refuses_are_imported_by_a_single_broker_as_advised() {
+    let data = Data::new();
+    data.rename(METADATA, "lost");
+    let ports = free_ports(2);
+    let own = format!("127.0.0.1:{}", ports[0]);
+    let beside = tempfile::tempdir().expect("a directory");
+    let mut refused = OttlaOptions::default()
+        .data_dir(data.dirs("a,b"))
+        .set("ottla.unknown.logs", "import")
+        .set("node.id", 1)
+        .set("listeners", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{own}"))
+        .set("controller.listener.names", "CONTROLLER")
+        .set("controller.quorum.voters", format!("1@{own},2@127.0.0.1:{}", ports[1]))
+        .spawn(beside.path());
+    assert!(!refused.wait_for_exit(Duration::from_secs(60)).success());
+    assert!(refused.output().contains("logs as a single broker"), "{}", refused.output());
+    assert_eq!(data.counts("a,b", &[("ottla.unknown.logs", "import")]), INTACT);
+}
+
+#[test]
+fn an_unusable_directory_with_the_metadata_is_fixed_or_removed_as_advised() {
+    let data = Data::new();
+    let break_directory = || {
+        data.rename("a", "away");
+        fs::write(data.path("a"), "").expect("a file in its place");
+        data.assert_advises("b,a", "", "fix that, or remove the directory from log.dirs");
+    };
+    break_directory();
+    fs::remove_file(data.path("a")).expect("removed");
+    data.rename("away", "a");
+    assert_eq!(data.counts("b,a", &[]), INTACT);
+
+    break_directory();
+    data.assert_advises("b", "", "ottla.unknown.logs=import");
+    let remaining = ["t:0:0", "t:1:2", "t:2:0", "t:3:2"];
+    assert_eq!(data.counts("b", &[("ottla.unknown.logs", "import")]), remaining);
 }

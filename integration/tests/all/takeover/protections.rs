@@ -2,7 +2,7 @@
 
 use super::*;
 
-const OPEN_AUTHORIZER: [&str; 3] = [
+pub(super) const OPEN_AUTHORIZER: [&str; 3] = [
     "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
     "allow.everyone.if.no.acl.found=true",
     "ottla.zookeeper.allow.unauthorized.writes=true",

@@ -1,9 +1,13 @@
-//! Follows the advice of the refusals for logs that contradict the znodes.
+//! Follows the advice of the refusals for unusable znodes, and for logs that contradict them.
 
-use super::protections::refused;
+use super::protections::{OPEN_AUTHORIZER, refused};
 use super::*;
 
 const QUARANTINE: &str = "ottla.unknown.logs=quarantine";
+const DENY_READ: &str = concat!(
+    r#"{"version":1,"acls":[{"principal":"User:u","permissionType":"Deny","#,
+    r#""operation":"Read","host":"*"}]}"#
+);
 
 /// Waits until the broker has renamed a log, and returns the first segment of that log.
 fn quarantined_segment(data: &Path) -> Vec<u8> {
@@ -80,4 +84,86 @@ fn the_advice_for_a_later_leader_epoch_and_for_another_topic_id_keeps_all_record
             fs::read(kafka.data(id).join(SEGMENT)).ok().filter(|it| *it == fixture(1))
         });
     }
+}
+
+#[test]
+fn invalid_acls_and_credentials_are_restored_or_deleted_as_advised() {
+    let kafka = Stopped::with_isr("0");
+    let properties = kafka.broker(0, &fixture(1));
+    let listeners =
+        format!("listeners=PLAINTEXT://{},SASL_PLAINTEXT://127.0.0.1:0", kafka.address(0));
+    let mut overrides = vec![listeners.as_str(), "sasl.enabled.mechanisms=SCRAM-SHA-256"];
+    overrides.extend(OPEN_AUTHORIZER);
+    let user = |value: &str| format!(r#"{{"version":1,"config":{{"SCRAM-SHA-256":"{value}"}}}}"#);
+    for (parent, invalid, valid, advice) in [
+        ("/kafka-acl/Topic", "x".to_owned(), DENY_READ.to_owned(), "invalid: restore or delete"),
+        ("/config/users", user("x"), user(PENCIL), "invalid: set them again"),
+    ] {
+        kafka.create(&format!("{parent}/kept"), &invalid);
+        kafka.create(&format!("{parent}/deleted"), &invalid);
+        refused(&properties, &overrides, advice);
+        kafka.shell(&format!("set {parent}/kept {valid}")).expect("set");
+        kafka.shell(&format!("delete {parent}/deleted")).expect("deleted");
+    }
+    let _broker = ready(spawn(&properties, &overrides));
+    for words in ["acls --list", "configs --describe --entity-type users"] {
+        let listed = ottla(&format!("{words} -b {}", kafka.address(0))).expect("a response");
+        assert!(listed.contains("kept") && !listed.contains("deleted"), "{listed}");
+    }
+}
+
+#[test]
+fn acls_of_another_tree_are_imported_once_copied_as_advised() {
+    let kafka = Stopped::with_isr("0");
+    let properties = kafka.broker(0, &fixture(1));
+    let paths = ["/kafka-acl/Topic/t", "/kafka-acl-extended/prefixed/Topic/t"];
+    for path in paths {
+        kafka.create(&format!("/acls{path}"), DENY_READ);
+    }
+    let elsewhere = format!("authorizer.zookeeper.url={}/acls", kafka.server.address());
+    let mut overrides = vec![elsewhere.as_str()];
+    overrides.extend(OPEN_AUTHORIZER);
+    refused(&properties, &overrides, "copy the znodes /kafka-acl and /kafka-acl-extended");
+    for path in paths {
+        let output = kafka.shell(&format!("get /acls{path}")).expect("a znode");
+        kafka.create(path, output.lines().last().expect("its data"));
+    }
+    let _broker = ready(spawn(&properties, &OPEN_AUTHORIZER));
+    let listed = ottla(&format!("acls --list -b {}", kafka.address(0))).expect("a response");
+    assert_eq!(listed.matches("operation=READ, permissionType=DENY").count(), 2, "{listed}");
+}
+
+#[test]
+fn an_empty_broker_on_the_znodes_of_another_cluster_starts_as_advised() {
+    let kafka = Stopped::with_isr("0");
+    let broker = |id: usize, chroot: &str| {
+        let connect = format!("{}{chroot}", kafka.server.address());
+        let options = OttlaOptions::default().data_dir(kafka.data(id)).set("ottla.cores", 1);
+        options.set("broker.id", id).set("zookeeper.connect", connect)
+    };
+    let await_advice = |options: OttlaOptions, advice: &str| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut waiting = options.spawn(dir.path());
+        wait_for(advice, LIMIT, || waiting.output().find(advice));
+        waiting.kill();
+    };
+    let await_registration = |id: usize, chroot: &str| {
+        let get = format!("get {chroot}/brokers/ids/{id}");
+        wait_for(&get, LIMIT, || kafka.shell(&get).ok());
+    };
+    await_advice(broker(5, ""), "for a separate cluster, add an unused chroot");
+    let _separate = broker(5, "/ottla").start();
+    await_registration(5, "/ottla");
+
+    let with_id = |options: OttlaOptions| options.set("ottla.cluster.id", "VURcqOoeqq2F53ZYKZhb3Q");
+    for id in [6, 7] {
+        await_advice(with_id(broker(id, "/ottla")), "no ottla.cluster.id, or another chroot");
+    }
+    let _joined = broker(6, "/ottla").data_dir(kafka.dir.path().join("empty")).start();
+    await_registration(6, "/ottla");
+    let _moved = with_id(broker(7, "/other")).start();
+    await_registration(7, "/other");
+
+    let _successor = ready(spawn(&kafka.broker(0, &fixture(1)), &[]));
+    await_topic(&kafka.address(0), "t", |it| it.contains("Leader: 0"));
 }

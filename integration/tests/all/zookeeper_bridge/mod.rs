@@ -229,17 +229,28 @@ fn data_that_ran_alone_keeps_serving_and_is_never_merged() {
     }
     let mut first = options(0).start();
     tree.await_data("/brokers/topics/a", "[0]");
-    let second = options(1).start();
+    let mut second = options(1).start();
     wait_for("a warning", LIMIT, || second.log().find("belong to the Ottla cluster"));
     assert_eq!(run(&second, "topics", "--list").as_deref(), Some("b\n"));
     assert_eq!((tree.brokers(), tree.get("/brokers/topics/b")), (vec![first.bootstrap()], None));
+
+    // The warning advises another chroot.
+    let other = Tree(format!("{}/other", server.address()));
+    second.stop();
+    let second = options(1).set("zookeeper.connect", &other.0).start();
+    other.await_data("/brokers/ids/1", &second.bootstrap());
+    other.await_data("/brokers/topics/b", "[1]");
 
     // An empty broker waits for the owner of the tree, even with that broker's id.
     first.stop();
     let empty = tempfile::tempdir().expect("a directory");
     let waiting = tree.broker(0).spawn(empty.path());
     wait_for("a reason", LIMIT, || waiting.output().find("waiting for a broker of the cluster"));
+    assert!(waiting.output().contains("add an unused chroot"), "{}", waiting.output());
     drop(waiting);
+    let unused = Tree(format!("{}/unused", server.address()));
+    let founder = unused.broker(0).data_dir(empty.path().join("data")).start();
+    unused.await_data("/brokers/ids/0", &founder.bootstrap());
     let without = options(0).set("zookeeper.connect", "").start();
     assert_eq!(run(&without, "topics", "--list").as_deref(), Some("a\n"));
 }
