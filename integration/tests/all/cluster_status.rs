@@ -7,7 +7,7 @@ use ottla_integration::{OttlaCluster, OttlaProcess, binary, poll_until};
 use serde_json::{Value, json};
 
 use crate::cluster::replicated;
-use crate::cluster_faults::command_output;
+use crate::cluster_faults::{command_output, wait_for_line};
 
 /// Polls `cluster status` until `is_expected` accepts its JSON, and returns that.
 #[track_caller]
@@ -81,7 +81,7 @@ fn a_controller_is_listed_gets_no_replicas_and_is_not_unregistered_while_it_runs
     let bootstrap = cluster.node(1).bootstrap();
     let options = cluster.node(1).options().clone();
     let dir = tempfile::tempdir().expect("a directory");
-    let _controller = options
+    let mut controller = options
         .set("node.id", 9)
         .set("process.roles", "controller")
         .set("listeners", "CONTROLLER://127.0.0.1:0")
@@ -101,4 +101,11 @@ fn a_controller_is_listed_gets_no_replicas_and_is_not_unregistered_while_it_runs
         assert!(output.contains(reason), "{command}: {output}");
     }
     wait_for_status(&bootstrap, is_healthy_pair);
+
+    // One of two voters must leave the quorum before it stops, or the other has no majority.
+    let run = |words: &str| command_output(words, &bootstrap);
+    wait_for_line("Follower", || run("metadata-quorum describe --replication"));
+    wait_for_line("Removed", || run("metadata-quorum remove-controller -i 9"));
+    controller.stop(Duration::from_secs(60));
+    wait_for_line("no longer registered", || run("cluster unregister --id 9"));
 }
