@@ -73,7 +73,13 @@ async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiE
     let is_controller_only = image.broker(node).is_some_and(|it| !it.has_broker_role());
     let mut members = quorum.voters.iter().chain(&quorum.observers);
     if is_controller_only && members.any(|it| it.id == node && is_responsive(it.silent_ms)) {
-        let text = format!("controller {node} is still running: stop it first");
+        let mut text = format!("controller {node} is still running: stop it first");
+        if quorum.voters.iter().any(|it| it.id == node) {
+            text += &format!(
+                ". The quorum may need its vote, so before that run \
+                 `ottla metadata-quorum remove-controller -i {node}`"
+            );
+        }
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
     check_majority(cluster, quorum, removal).await
