@@ -22,6 +22,22 @@ pub(super) struct Database {
     pub(super) port: u16,
 }
 
+/// PgBouncer in transaction mode. All its clients share one session of the server.
+pub(super) struct Pooler {
+    _process: ChildProcess,
+    pub(super) port: u16,
+}
+
+impl Pooler {
+    #[track_caller]
+    pub(super) fn sql(&self, db: &Database, sql: &str) -> String {
+        let arguments = ["-XqAt", "-p", &self.port.to_string(), "-c", sql];
+        let output = db.client("psql").args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    }
+}
+
 /// PostgreSQL refuses to run as root, which hands it to `nobody`.
 fn owner() -> Option<u32> {
     geteuid().is_root().then_some(65_534)
@@ -32,11 +48,27 @@ impl Database {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let programs =
             versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists());
-        let programs = or_skip(programs.max().ok_or(Missing::Program("postgres", "postgresql")))?;
+        or_skip(programs.max().ok_or(Missing::Program("postgres", "postgresql"))).map(Self::create)
+    }
+
+    /// Starts PostgreSQL 18, from where `.ci/test` installs it or from Debian's place for it.
+    pub(super) fn start_newest() -> Option<Self> {
+        let own = std::env::var("OTTLA_TEST_POSTGRES_18").unwrap_or("/opt/postgresql-18".into());
+        let places = [&*own, "/usr/lib/postgresql/18"].map(|it| Path::new(it).join("bin"));
+        let programs = places.into_iter().find(|it| it.join("initdb").exists());
+        or_skip(programs.ok_or(Missing::Program("PostgreSQL 18", "postgresql-18")))
+            .map(Self::create)
+    }
+
+    fn without_data(programs: PathBuf) -> Self {
         // Root's own temporary directory may be closed to other users.
         let dir = owner().map_or_else(TempDir::new, |_| TempDir::new_in("/tmp")).unwrap();
         chown(dir.path(), owner(), owner()).unwrap();
-        let mut database = Self { server: None, programs, dir, port: free_ports(1)[0] };
+        Self { server: None, programs, dir, port: free_ports(1)[0] }
+    }
+
+    fn create(programs: PathBuf) -> Self {
+        let mut database = Self::without_data(programs);
         let options = "-D data -U postgres -A trust -N -E UTF8 --locale C".split(' ');
         let output = database.as_owner("initdb").args(options).output().unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -45,7 +77,36 @@ impl Database {
                         timezone='Asia/Kolkata'\ndatestyle='SQL, DMY'\nbytea_output=escape\n";
         database.write("postgresql.conf", settings);
         database.restart();
-        Some(database)
+        database
+    }
+
+    /// Starts a physical standby of this server.
+    pub(super) fn standby(&self) -> Self {
+        let mut standby = Self::without_data(self.programs.clone());
+        let options = format!("-D data -RN -c fast -h 127.0.0.1 -U postgres -p {}", self.port);
+        let output = standby.as_owner("pg_basebackup").args(options.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        standby.restart();
+        standby
+    }
+
+    /// Starts PgBouncer in front of this server.
+    pub(super) fn pooler(&self) -> Option<Pooler> {
+        let program = Some("/usr/sbin/pgbouncer").filter(|it| Path::new(it).exists());
+        let program = or_skip(program.ok_or(Missing::Program("pgbouncer", "pgbouncer")))?;
+        let port = free_ports(1)[0];
+        let settings = format!(
+            "[databases]\n* = host=127.0.0.1 port={} user=postgres\n[pgbouncer]\n\
+             listen_addr=127.0.0.1\nlisten_port={port}\nunix_socket_dir=\nauth_type=any\n\
+             pool_mode=transaction\ndefault_pool_size=1\n",
+            self.port
+        );
+        let mut command = self.as_owner(program);
+        command.arg(self.write("pgbouncer.ini", &settings));
+        let log = self.dir().join("pgbouncer");
+        let process = ChildProcess::start("pgbouncer", &mut command, &log).unwrap();
+        wait_for("PgBouncer", LIMIT, || process.output().contains("process up").then_some(()));
+        Some(Pooler { _process: process, port })
     }
 
     fn as_owner(&self, program: &str) -> Command {

@@ -53,8 +53,12 @@ pub(super) fn replica(db: &Database, schema: &str, tables: &[&str]) -> Value {
 
 impl Rig {
     pub(super) fn start() -> Option<Self> {
+        Self::on(Database::start()?)
+    }
+
+    pub(super) fn on(db: Database) -> Option<Self> {
         or_skip(kcat())?;
-        let (db, http) = (Database::start()?, format!("127.0.0.1:{}", free_ports(1)[0]));
+        let http = format!("127.0.0.1:{}", free_ports(1)[0]);
         let broker = OttlaOptions::default()
             .set("ottla.http.listener", &http)
             .set("ottla.connect.allowed.paths", db.dir().display())
