@@ -9,6 +9,7 @@ use ottla_connect::Text;
 use postgres_protocol::IsNull;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
+use postgres_protocol::escape::escape_literal;
 use postgres_protocol::message::frontend;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -24,13 +25,24 @@ const READ_BYTES: usize = 256 << 10;
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
 /// Fixes the text format of values, whatever the defaults of the database and the role are.
-const SESSION: &str = "SET DateStyle = ISO; SET TimeZone = UTC; SET IntervalStyle = iso_8601; \
-    SET extra_float_digits = 3; SET bytea_output = hex; SET standard_conforming_strings = on; \
-    SET client_min_messages = error; SET array_nulls = on; SET jit = off";
+const FORMATS: [(&str, &str); 8] = [
+    ("DateStyle", "ISO"),
+    ("TimeZone", "UTC"),
+    ("IntervalStyle", "iso_8601"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+    ("client_min_messages", "error"),
+    ("array_nulls", "on"),
+    ("jit", "off"),
+];
+
+const SERVER: &str =
+    "SELECT pg_catalog.pg_backend_pid(), pg_catalog.current_setting('server_version_num')";
 
 /// The tags of the server's messages.
 pub(crate) mod tag {
     pub(super) const AUTHENTICATION: u8 = b'R';
+    pub(super) const BACKEND_KEY: u8 = b'K';
     pub(crate) const COPY_BOTH: u8 = b'W';
     pub(crate) const COPY_DATA: u8 = b'd';
     pub(super) const COPY_IN: u8 = b'G';
@@ -97,6 +109,36 @@ pub(crate) struct Connection {
     output: BytesMut,
     /// The statement of the open `COPY`.
     copy: Option<String>,
+    /// The server's `server_version_num`.
+    pub(crate) version: u32,
+    /// The process id that the login announced. A pooler invents one.
+    pid: i32,
+    /// Set behind a pooler, which lends the session to the application between transactions.
+    local: Option<LocalSettings>,
+    is_in_transaction: bool,
+}
+
+/// The settings that each transaction starts with.
+#[derive(Default)]
+struct LocalSettings {
+    /// `SET LOCAL` statements. Unlike a query, they may precede `BEGIN ISOLATION LEVEL`.
+    statements: String,
+    /// Calls of `set_config`, for the extended protocol, where `SET LOCAL` logs a warning.
+    calls: Vec<String>,
+}
+
+/// The `NAME = VALUE` of a `SET` statement, which takes the schemas of a path one by one.
+fn assignment(name: &str, value: &str) -> String {
+    if name != "search_path" {
+        return format!("{name} = {}", escape_literal(value));
+    }
+    let schemas = value.split(',').map(str::trim).map(|schema| {
+        match schema.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+            Some(quoted) => escape_literal(&quoted.replace("\"\"", "\"")),
+            None => escape_literal(&schema.to_ascii_lowercase()),
+        }
+    });
+    format!("{name} = {}", Vec::from_iter(schemas).join(", "))
 }
 
 impl Connection {
@@ -104,16 +146,58 @@ impl Connection {
     pub(crate) async fn open(endpoint: &Endpoint, parameters: &[(&str, &str)]) -> DbResult<Self> {
         let attempt = async {
             let stream = connect(endpoint).await?;
-            let mut connection =
-                Self { stream, input: BytesMut::new(), output: BytesMut::new(), copy: None };
+            let mut connection = Self {
+                stream,
+                input: BytesMut::new(),
+                output: BytesMut::new(),
+                copy: None,
+                version: 0,
+                pid: 0,
+                local: None,
+                is_in_transaction: false,
+            };
             connection.log_in(endpoint, parameters).await?;
-            connection.run(SESSION).await?;
+            let server = connection.run(SERVER).await?.pop().unwrap_or_default();
+            connection.version = server.number(1);
+            // No pooler shares a replication connection.
+            let is_replication = parameters.iter().any(|(name, _)| *name == "replication");
+            if server.number::<i32>(0) != connection.pid && !is_replication {
+                connection.local = Some(LocalSettings::default());
+            }
+            connection.configure(&FORMATS).await?;
             Ok(connection)
         };
         let result: DbResult<Self> = (tokio::time::timeout(CONNECT_TIMEOUT, attempt).await)
             .unwrap_or_else(|elapsed| Err(io::Error::from(elapsed).into()));
         let (host, port) = (endpoint.get("hostname"), endpoint.get("port"));
         result.map_err(|it| DbError::new(&it.code, format!("{host}:{port}: {}", it.message)))
+    }
+
+    /// Applies settings to all later transactions of this connection, and to nobody else's.
+    pub(crate) async fn configure(&mut self, settings: &[(&str, &str)]) -> DbResult<()> {
+        let Some(local) = &mut self.local else {
+            let all = settings.iter().map(|(name, it)| format!("SET {}", assignment(name, it)));
+            return self.run(&Vec::from_iter(all).join("; ")).await.map(drop);
+        };
+        for (name, value) in settings {
+            local.statements += &format!("SET LOCAL {}; ", assignment(name, value));
+            let value = escape_literal(value);
+            local.calls.push(format!("pg_catalog.set_config('{name}', {value}, true)"));
+        }
+        Ok(())
+    }
+
+    /// The settings that must precede the next statement.
+    fn due_settings(&self) -> Option<&LocalSettings> {
+        self.local.as_ref().filter(|_| !self.is_in_transaction)
+    }
+
+    fn start_simple_query(&mut self, sql: &str) -> DbResult<()> {
+        match self.due_settings().map(|it| format!("{}{sql}", it.statements)) {
+            Some(prefixed) => frontend::query(&prefixed, &mut self.output)?,
+            None => frontend::query(sql, &mut self.output)?,
+        }
+        Ok(())
     }
 
     async fn log_in(&mut self, endpoint: &Endpoint, parameters: &[(&str, &str)]) -> DbResult<()> {
@@ -124,6 +208,8 @@ impl Connection {
             ("options", endpoint.get("options")),
             ("application_name", "ottla"),
             ("client_encoding", "UTF8"),
+            // A query is parsed before its `SET` runs. Poolers keep this one for each client.
+            ("standard_conforming_strings", "on"),
         ];
         let all = common.iter().chain(parameters).copied().filter(|(_, value)| !value.is_empty());
         frontend::startup_message(all, &mut self.output)?;
@@ -161,7 +247,7 @@ impl Connection {
 
     /// Runs statements without parameters, the only kind that a replication connection accepts.
     pub(crate) async fn run(&mut self, sql: &str) -> DbResult<Vec<Row>> {
-        frontend::query(sql, &mut self.output)?;
+        self.start_simple_query(sql)?;
         self.rows().await
     }
 
@@ -181,6 +267,19 @@ impl Connection {
         sql: &str,
         parameters: impl IntoIterator<Item = Option<&'a str>>,
     ) -> DbResult<()> {
+        if let Some(calls) = self.due_settings().map(|it| it.calls.join(", ")) {
+            self.push_statement(&format!("SELECT WHERE pg_catalog.concat({calls}) IS NULL"), [])?;
+        }
+        self.push_statement(sql, parameters)?;
+        frontend::sync(&mut self.output);
+        Ok(())
+    }
+
+    fn push_statement<'a>(
+        &mut self,
+        sql: &str,
+        parameters: impl IntoIterator<Item = Option<&'a str>>,
+    ) -> DbResult<()> {
         let write = |value: Option<&str>, out: &mut BytesMut| {
             out.extend_from_slice(value.unwrap_or_default().as_bytes());
             Ok(value.map_or(IsNull::Yes, |_| IsNull::No))
@@ -189,7 +288,6 @@ impl Connection {
         frontend::bind("", "", [], parameters, write, [], &mut self.output)
             .map_err(|_| io::Error::other("the parameters of a statement are too large"))?;
         frontend::execute("", 0, &mut self.output)?;
-        frontend::sync(&mut self.output);
         Ok(())
     }
 
@@ -208,7 +306,7 @@ impl Connection {
 
     /// Runs a statement that switches to the copy mode that the tag `response` announces.
     pub(crate) async fn start_copy(&mut self, sql: &str, response: u8) -> DbResult<()> {
-        frontend::query(sql, &mut self.output)?;
+        self.start_simple_query(sql)?;
         self.next(response).await?.map(drop).ok_or_else(DbError::malformed)
     }
 
@@ -264,7 +362,13 @@ impl Connection {
         let mut failure = None;
         loop {
             match self.buffered()? {
-                Some(Message { tag: tag::READY, .. }) => return failure.map_or(Ok(None), Err),
+                Some(Message { tag: tag::READY, body }) => {
+                    self.is_in_transaction = body.first() != Some(&b'I');
+                    return failure.map_or(Ok(None), Err);
+                }
+                Some(Message { tag: tag::BACKEND_KEY, mut body }) => {
+                    self.pid = body.try_get_i32().map_err(|_| DbError::malformed())?;
+                }
                 Some(Message { tag: tag::ERROR, body }) => failure = Some(DbError::parse(&body)),
                 Some(Message { tag, body }) if tag == wanted => return Ok(Some(body)),
                 Some(_) => {}

@@ -176,12 +176,16 @@ impl Settings {
     /// Connects without the timeouts that the role has for an application. The role is often a
     /// superuser, so no function of another user may stand in for one of the catalog.
     pub(super) async fn connect(&self, parameters: &[(&str, &str)]) -> DbResult<Connection> {
-        let sql = "SET search_path = pg_catalog; \
-                   SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN \
-                   ('statement_timeout', 'lock_timeout', 'transaction_timeout', \
-                   'idle_session_timeout', 'idle_in_transaction_session_timeout')";
         let mut connection = Connection::open(&self.endpoint, parameters).await?;
-        connection.run(sql).await?;
+        let mut settings = vec![
+            ("search_path", "pg_catalog"),
+            ("statement_timeout", "0"),
+            ("lock_timeout", "0"),
+            ("idle_in_transaction_session_timeout", "0"),
+        ];
+        settings.extend((connection.version >= 140_000).then_some(("idle_session_timeout", "0")));
+        settings.extend((connection.version >= 170_000).then_some(("transaction_timeout", "0")));
+        connection.configure(&settings).await?;
         Ok(connection)
     }
 

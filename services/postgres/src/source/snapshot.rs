@@ -37,7 +37,7 @@ impl Snapshot {
         // With row security off, a policy fails the query instead of hiding rows.
         let begin = format!(
             "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {};
-             SET row_security = off; SAVEPOINT unlocked;
+             SET LOCAL row_security = off; SAVEPOINT unlocked;
              SELECT txid_snapshot_xmax(txid_current_snapshot())",
             escape_literal(&exported.name)
         );
