@@ -16,6 +16,11 @@ pub(crate) const SETTING: Setting =
 pub(crate) const NEW_KEY: &str = "__debezium.newkey";
 /// The header of the create event of a key change.
 pub(crate) const OLD_KEY: &str = "__debezium.oldkey";
+/// The header of each event of a table that has been read more than once: when its latest snapshot
+/// began, in milliseconds. A higher one makes all earlier rows void.
+pub(crate) const GENERATION: &str = "__ottla.generation";
+/// The header of a change whose result a snapshot is going to bring, so that a copy can skip it.
+pub(crate) const STALE: &str = "__ottla.stale";
 
 pub(crate) struct Placeholder {
     text: Text,

@@ -115,7 +115,8 @@ fn identity_cure(table: &Listed) -> String {
         "{0} has no replica identity, so its updates and deletes cannot be captured: add a \
          primary key that is neither deferrable nor generated, run \
          ALTER TABLE {0} REPLICA IDENTITY FULL (or NOTHING, to capture only \
-         inserts), or name it in table.exclude.list",
+         inserts), or name it in table.exclude.list. From PostgreSQL 18 on, FULL does not count \
+         with a generated column that is virtual or outside publish_generated_columns",
         table.quoted
     )
 }

@@ -130,6 +130,7 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
     let (name, mode) = (&task.settings.slot, task.settings.snapshot_mode());
     let replication = Replication::open(task.settings).await?;
     let slot = idle_slot(task).await?;
+    task.publication.update_trigger(&mut task.db, task.settings).await?;
     let position = &mut task.state.position;
     if position.lsn == 0 {
         return begin(task, replication, slot).await;

@@ -9,18 +9,29 @@ use md5::{Digest, Md5};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::route::{self, Part, fingerprint};
-use super::settings::Settings;
+use super::settings::{EVENT_TRIGGER, Settings};
 use crate::connection::{Connection, Row};
 use crate::error::DbResult;
 
 /// Starts the comment on a publication that a connector manages. Its slot's name follows.
 const MARK: &str = "Managed by Ottla for the slot ";
 
+/// The OIDs of the table `c` and its partitions. `pg_partition_tree` would lock them all.
+pub(super) const TREE: &str = "CASE c.relkind WHEN 'p' THEN ARRAY(
+    WITH RECURSIVE tree AS (SELECT c.oid AS id
+        UNION ALL SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = id)
+    TABLE tree) ELSE ARRAY[c.oid] END";
+
 /// Whether the table `c` and each of its partitions have a replica identity that `pgoutput` sends.
+/// From PostgreSQL 18 on, `FULL` counts only if all generated columns are published.
 const HAS_IDENTITY: &str = "NOT EXISTS (
-    SELECT FROM pg_class leaf WHERE leaf.oid = ANY (CASE c.relkind WHEN 'p'
-        THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) ELSE ARRAY[c.oid] END)
-    AND (leaf.relkind = 'r' OR leaf.oid = c.oid) AND leaf.relreplident <> 'f' AND NOT EXISTS (
+    SELECT FROM pg_class leaf WHERE leaf.oid = ANY ({tree})
+    AND (leaf.relkind = 'r' OR leaf.oid = c.oid)
+    AND (leaf.relreplident <> 'f' OR EXISTS (SELECT FROM pg_attribute
+        WHERE attrelid = leaf.oid AND NOT attisdropped AND (attgenerated = 'v'
+            OR attgenerated = 's' AND (SELECT to_jsonb(g) ->> 'pubgencols' = 'n'
+                FROM pg_publication g WHERE g.pubname = {publication}))))
+    AND NOT EXISTS (
         SELECT FROM pg_index WHERE indrelid = leaf.oid AND indisvalid AND indimmediate AND
         CASE leaf.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
         AND NOT EXISTS (SELECT FROM pg_attribute
@@ -30,7 +41,21 @@ const HAS_IDENTITY: &str = "NOT EXISTS (
 pub(super) const HAS_ROWS: &str = "(pg_relation_size(c.oid) > 0
     OR EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE pg_relation_size(relid) > 0))";
 
+/// It does without `pg_publication_tables`, which waits for any table's lock.
 const TABLES: &str = "
+    WITH RECURSIVE pub AS (SELECT * FROM pg_publication WHERE pubname = $2),
+    named AS (
+        SELECT c.oid FROM pg_class c, pub WHERE relkind IN ('r', 'p') AND relpersistence = 'p'
+        AND (puballtables
+            OR c.oid IN (SELECT prrelid FROM pg_publication_rel JOIN pub ON pub.oid = prpubid)
+            OR relnamespace IN ({schemas}))),
+    below AS (
+        SELECT inhrelid AS oid FROM named JOIN pg_inherits ON inhparent = named.oid
+        JOIN pg_class c ON c.oid = inhrelid AND relispartition
+        UNION SELECT inhrelid FROM below JOIN pg_inherits ON inhparent = below.oid),
+    published AS (
+        SELECT oid FROM named WHERE oid NOT IN (TABLE below)
+        UNION ALL SELECT below.oid FROM below, pub WHERE NOT pubviaroot)
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind = 'p',
         relpersistence = 'p', {has_identity}, relreplident = 'n',
         relreplident = 'i' AND EXISTS (
@@ -39,17 +64,25 @@ const TABLES: &str = "
         has_any_column_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE')
             AND NOT row_security_active(c.oid),
         pg_has_role(relowner, 'USAGE'), greatest(reltuples, 0)::bigint,
-        (nspname, relname) IN (
-            SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2),
+        c.oid IN (TABLE published),
         EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
-            WHERE prrelid = c.oid AND pubname = $1)
+            WHERE prrelid = c.oid AND pubname = $1),
+        {tree} && ARRAY(SELECT relation FROM pg_locks JOIN pg_database d ON d.oid = database
+            WHERE mode = 'AccessExclusiveLock' AND datname = current_database())
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid >= 16384 AND relpersistence <> 't' AND nspname <> 'information_schema'
-        AND CASE WHEN NOT coalesce((SELECT pubviaroot FROM pg_publication WHERE pubname = $2), $3)
+        AND CASE WHEN NOT coalesce((SELECT pubviaroot FROM pub), $3)
             THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
-            OR (nspname, relname) IN (
-                SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2)) END
+            OR c.oid IN (TABLE published)) END
     ORDER BY nspname, relname";
+
+/// Fills in the fragments of `sql`. `publication` is the SQL of the name of the one with updates.
+fn expand(sql: &str, publication: &str) -> String {
+    sql.replace("{has_identity}", HAS_IDENTITY)
+        .replace("{has_rows}", HAS_ROWS)
+        .replace("{tree}", TREE)
+        .replace("{publication}", publication)
+}
 
 /// A table of the database, captured or not.
 pub(super) struct Listed {
@@ -69,6 +102,8 @@ pub(super) struct Listed {
     pub(super) is_published: bool,
     /// Whether the publication of all changes names it.
     pub(super) has_entry: bool,
+    /// Whether reading it would have to wait for a lock.
+    pub(super) is_locked: bool,
     pub(super) is_captured: bool,
     pub(super) wants_snapshot: bool,
     /// Empty unless the table is captured and published.
@@ -155,10 +190,11 @@ impl Publication {
     /// event trigger; without it, the connector's periodic review does the same a little later.
     pub(super) async fn create(&self, db: &mut Connection, settings: &Settings) -> DbResult<()> {
         let (name, stem, inserts) = (escape_identifier(&self.name), &self.stem, self.inserts());
-        let (options, mark) = (
-            format!("publish_via_partition_root = {}", self.via_root),
-            format!("{MARK}{}", settings.slot),
-        );
+        let mark = format!("{MARK}{}", settings.slot);
+        let mut options = format!("publish_via_partition_root = {}", self.via_root);
+        if db.version >= 180_000 {
+            options += ", publish_generated_columns = stored";
+        }
         let mut sql = format!("CREATE PUBLICATION {name} WITH ({options});");
         if self.is_managed {
             sql += &format!(
@@ -169,33 +205,67 @@ impl Publication {
                 escape_literal(settings.prefix())
             );
         }
-        if self.is_managed && db.query_row("SHOW is_superuser", &[]).await?.text(0) == "on" {
-            let adds_tables = settings.config.string("publication.autocreate.mode") == "all_tables";
-            let body = include_str!("trigger.sql")
-                .replace("{mark}", &mark)
-                .replace("{inserts}", &inserts)
-                .replace("{adds_tables}", &adds_tables.to_string())
-                .replace("{has_rows}", HAS_ROWS)
-                .replace("{has_identity}", HAS_IDENTITY);
+        if self.may_have_trigger(db).await? && settings.config.boolean(EVENT_TRIGGER) {
             sql += &format!(
-                "CREATE SCHEMA {stem};
-                 CREATE FUNCTION {stem}.publish() RETURNS event_trigger LANGUAGE plpgsql
-                 SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS {};
+                "CREATE SCHEMA {stem}; {};
                  CREATE EVENT TRIGGER {stem} ON ddl_command_end EXECUTE FUNCTION {stem}.publish();
                  ALTER EVENT TRIGGER {stem} ENABLE ALWAYS",
-                escape_literal(&body)
+                self.define_function(settings)
             );
         }
         tracing::info!(publication = self.name, "creating a publication");
         db.run(&sql).await.map(drop)
     }
 
-    fn drop_helpers(&self) -> String {
-        let (stem, inserts) = (&self.stem, self.inserts());
+    async fn may_have_trigger(&self, db: &mut Connection) -> DbResult<bool> {
+        let sql = "SELECT current_setting('is_superuser')::bool AND NOT pg_is_in_recovery()";
+        Ok(self.is_managed && db.query_row(sql, &[]).await?.flag(0))
+    }
+
+    fn function_body(&self, settings: &Settings) -> String {
+        let adds_tables = settings.config.string("publication.autocreate.mode") == "all_tables";
+        expand(include_str!("trigger.sql"), "changes.pubname")
+            .replace("{mark}", &format!("{MARK}{}", settings.slot))
+            .replace("{inserts}", &self.inserts())
+            .replace("{adds_tables}", &adds_tables.to_string())
+    }
+
+    fn define_function(&self, settings: &Settings) -> String {
         format!(
-            "DROP FUNCTION IF EXISTS {stem}.publish() CASCADE; DROP SCHEMA IF EXISTS {stem};
-             DROP PUBLICATION IF EXISTS {inserts};"
+            "CREATE OR REPLACE FUNCTION {}.publish() RETURNS event_trigger LANGUAGE plpgsql
+             SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+             SET lock_timeout = '2s' AS {}",
+            self.stem,
+            escape_literal(&self.function_body(settings))
         )
+    }
+
+    /// Replaces the trigger of an earlier release or of other settings, or drops an unwanted one.
+    pub(super) async fn update_trigger(
+        &self,
+        db: &mut Connection,
+        settings: &Settings,
+    ) -> DbResult<()> {
+        if !self.may_have_trigger(db).await? {
+            return Ok(());
+        }
+        let sql = "SELECT prosrc FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid \
+                   WHERE evtname = $1";
+        let sql = match db.query_row(sql, &[&self.stem]).await?.get(0) {
+            Some(_) if !settings.config.boolean(EVENT_TRIGGER) => self.drop_trigger(),
+            Some(body) if body != self.function_body(settings) => self.define_function(settings),
+            _ => return Ok(()),
+        };
+        db.run(&sql).await.map(drop)
+    }
+
+    fn drop_trigger(&self) -> String {
+        let stem = &self.stem;
+        format!("DROP FUNCTION IF EXISTS {stem}.publish() CASCADE; DROP SCHEMA IF EXISTS {stem};")
+    }
+
+    fn drop_helpers(&self) -> String {
+        format!("{} DROP PUBLICATION IF EXISTS {};", self.drop_trigger(), self.inserts())
     }
 
     /// Removes what `create` made for a managed publication.
@@ -212,7 +282,11 @@ impl Publication {
         db: &mut Connection,
         settings: &Settings,
     ) -> DbResult<Vec<Listed>> {
-        let sql = TABLES.replace("{has_identity}", HAS_IDENTITY);
+        let schemas = match db.version {
+            ..150_000 => "0",
+            _ => "SELECT pnnspid FROM pg_publication_namespace JOIN pub ON pub.oid = pnpubid",
+        };
+        let sql = expand(TABLES, "$1").replace("{schemas}", schemas);
         let rows =
             db.query(&sql, &[&self.name, &self.inserts(), &self.via_root.to_string()]).await?;
         let listed = |row: &Row| Listed {
@@ -230,6 +304,7 @@ impl Publication {
             estimated_rows: row.number(11),
             is_published: row.flag(12),
             has_entry: row.flag(13),
+            is_locked: row.flag(14),
             parts: Vec::new(),
             is_captured: settings.captures(row.text(1), row.text(2)),
             wants_snapshot: settings.snapshots(row.text(1), row.text(2)),

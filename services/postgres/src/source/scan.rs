@@ -5,12 +5,13 @@ use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{Attribute, Relation};
 use super::order::{Order, SortColumn};
-use super::publication::Listed;
+use super::publication::{Listed, Publication};
 use super::route::Scope;
 use super::state::Cursor;
 use super::table::Table;
 use super::task::Task;
 use crate::connection::{Connection, Row};
+use crate::error::DbResult;
 
 /// A smaller table is read as it lies on disk, and committed as a whole.
 const RESUMABLE_BYTES: u64 = 2 << 20;
@@ -22,9 +23,18 @@ const STORAGE: &str = "
         AND to_regclass($2) = $1::oid, sum(pg_table_size(oid))
     FROM pg_class WHERE oid = ANY ($1::oid || ARRAY(SELECT relid::oid FROM pg_partition_tree($1)))";
 
-/// Column lists and row filters exist from PostgreSQL 15 on.
-const PUBLISHED: &str = "SELECT to_jsonb(p) ->> 'attnames', to_jsonb(p) ->> 'rowfilter' \
-    FROM pg_publication_tables p WHERE (pubname, schemaname, tablename) = ($1, $2, $3)";
+/// The columns and the row filter of the table `$2` in the publication `$1`, as the view
+/// `pg_publication_tables` has them. From PostgreSQL 16 on, that view locks every published table.
+const PUBLISHED: &str = "
+    SELECT (SELECT json_agg(attname) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0
+            AND coalesce(attnum = ANY (prattrs),
+                attgenerated::text IN ('', to_jsonb(p) ->> 'pubgencols')
+                OR current_setting('server_version_num')::int < 160000)),
+        pg_get_expr(prqual, c.oid)
+    FROM pg_publication p JOIN pg_class c ON c.oid = $2
+    LEFT JOIN pg_publication_rel ON (prpubid, prrelid) = (p.oid, c.oid) AND NOT EXISTS (
+        SELECT FROM pg_publication_namespace WHERE (pnpubid, pnnspid) = (p.oid, relnamespace))
+    WHERE pubname = $1";
 
 pub(super) const ATTRIBUTES: &str = "
     SELECT attname, atttypid, atttypmod, format_type(atttypid, atttypmod)
@@ -62,6 +72,24 @@ pub(super) fn relation(listed: &Listed, rows: &[Row]) -> Relation {
     }
 }
 
+/// The published columns of `listed`, as rows of [`ATTRIBUTES`], and the SQL of its row filter.
+pub(super) async fn published(
+    db: &mut Connection,
+    publication: &Publication,
+    listed: &Listed,
+) -> DbResult<(Vec<Row>, String)> {
+    let oid = listed.oid.to_string();
+    // Column lists and row filters exist from PostgreSQL 15 on.
+    let entry = match db.version {
+        ..150_000 => Row::default(),
+        _ => db.query_row(PUBLISHED, &[&publication.inserts(), &oid]).await?,
+    };
+    let names = entry.list(0);
+    let mut columns = db.query(ATTRIBUTES, &[&oid]).await?;
+    columns.retain(|row| names.is_empty() || names.iter().any(|it| it == row.text(0)));
+    Ok((columns, entry.get(1).unwrap_or("true").to_owned()))
+}
+
 impl Scan {
     /// Locks the table against DDL, and describes it as the snapshot sees it.
     pub(super) async fn prepare(
@@ -76,15 +104,8 @@ impl Scan {
         if !storage.flag(0) {
             return Err(Error::retriable(format!("{quoted} was rewritten during the snapshot")));
         }
-        let publication = task.publication.inserts();
-        let published = db.query(PUBLISHED, &[&publication, &listed.schema, &listed.name]).await?;
-        // Without its entry, the row filter and the column list of the table are unknown.
-        let Some(published) = published.first() else {
-            return Err(Error::retriable(format!("{quoted} has left the publication")));
-        };
         let Scope { condition, routes } = Scope::of(db, listed, &task.state.due(listed)).await?;
-        let (mut rows, names) = (db.query(ATTRIBUTES, &[&oid]).await?, published.list(0));
-        rows.retain(|row| names.is_empty() || names.iter().any(|it| it == row.text(0)));
+        let (rows, filter) = published(db, &task.publication, listed).await?;
         let relation = relation(listed, &rows);
         let table = Table::load(db, &relation, task.settings).await?;
         let mut indexes = relation.unique_indexes(db).await?.into_iter();
@@ -109,7 +130,6 @@ impl Scan {
             false => "NULL".to_owned(),
         });
         let order = Order { columns: sorted.collect(), is_hashed };
-        let filter = published.get(1).unwrap_or("true");
         Ok(Self {
             description: format!("{} {routes}", order.description()),
             order,

@@ -14,6 +14,8 @@ const fn choice(name: &'static str, doc: &'static str, values: &'static [&'stati
     Setting::string(name, doc).one_of(values).default(values[0])
 }
 
+pub(super) const EVENT_TRIGGER: &str = "ottla.event.trigger";
+
 const ADJUSTMENTS: &[&str] = &["none", "avro", "avro_unicode"];
 
 pub(super) const SETTINGS: &[Setting] = &[
@@ -40,6 +42,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Which tables the connector publishes",
         &["all_tables", "filtered", "no_tables", "disabled"],
     ),
+    Setting::boolean(EVENT_TRIGGER, "Updates the publications inside DDL").default("true"),
     Setting::boolean("publish.via.partition.root", "One topic for all partitions").default("false"),
     Setting::string("schema.include.list", "Schemas to capture").aliases(&["schema.whitelist"]),
     Setting::string("schema.exclude.list", "Schemas to skip").aliases(&["schema.blacklist"]),

@@ -3,6 +3,7 @@
 DECLARE
     changes pg_publication;
     touched oid[];
+    affected oid[];
     t record;
 BEGIN
     -- Only the connector may add a table with rows, because it notes that a snapshot is due.
@@ -45,13 +46,24 @@ BEGIN
     LOOP
         EXECUTE format('ALTER PUBLICATION {inserts} ADD TABLE ONLY %s', t.name);
     END LOOP;
+    -- A statement can change the identity only of its own tables, their descendants and their
+    -- roots. A DROP does not name the tables that it has changed, but it holds their locks.
+    IF touched IS NULL THEN
+        touched := ARRAY(SELECT relation FROM pg_locks WHERE pid = pg_backend_pid()
+            AND mode IN ('AccessExclusiveLock', 'ShareUpdateExclusiveLock'));
+    END IF;
+    affected := ARRAY(
+        WITH RECURSIVE tree AS (SELECT unnest(touched) AS id
+            UNION SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = id)
+        TABLE tree UNION SELECT pg_partition_root(id)::oid FROM unnest(touched) id);
     FOR t IN
         SELECT c.oid::regclass AS name, CASE WHEN r.oid IS NULL THEN 'ADD' ELSE 'DROP' END AS verb,
             r.oid IS NULL AND NOT {has_rows} AS is_renewed
         FROM pg_publication p JOIN pg_publication_rel m ON m.prpubid = p.oid
         JOIN pg_class c ON c.oid = m.prrelid
         LEFT JOIN pg_publication_rel r ON r.prpubid = changes.oid AND r.prrelid = c.oid
-        WHERE p.pubname = '{inserts}' AND (r.oid IS NULL) = ({has_identity})
+        WHERE p.pubname = '{inserts}' AND m.prrelid = ANY (affected)
+            AND (r.oid IS NULL) = ({has_identity})
     LOOP
         EXECUTE format('ALTER PUBLICATION %I %s TABLE ONLY %s', changes.pubname, t.verb, t.name);
         -- Two entries of one transaction tell the connector that no row can have missed an update.
