@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_wire::base::TopicName;
 
 use super::Kind;
+use super::grants::ConfirmationWait;
 use super::timing::Timing;
 use crate::group::member_memory::Reservation;
 use crate::group::rebalance_reasons::RebalanceReasons;
@@ -65,7 +66,7 @@ impl<U> Default for Current<U> {
 
 impl<U> Current<U> {
     /// The units that the member may be working on.
-    fn held(&self) -> impl Iterator<Item = &U> {
+    pub(super) fn held(&self) -> impl Iterator<Item = &U> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 }
@@ -100,6 +101,7 @@ pub(crate) struct Member<K: Kind> {
     pub(super) receipts: Receipts,
     /// The units of its latest grant that it has not yet reported; `None` after a load.
     pub(super) unconfirmed: Option<BTreeSet<K::Unit>>,
+    pub(super) confirmation_wait: Option<ConfirmationWait<K::Unit>>,
     pub(super) reservation: Reservation,
 }
 
@@ -217,6 +219,7 @@ impl<K: Kind> Group<K> {
             has_changed: false,
             receipts: Receipts::default(),
             unconfirmed: None,
+            confirmation_wait: None,
             reservation: Reservation::default(),
         };
         self.members.entry(Arc::clone(id)).or_insert_with(new)

@@ -29,7 +29,7 @@ impl<K: Kind> Group<K> {
         beat: &Heartbeat<'_, K::Unit>,
     ) -> Outcome {
         self.update_target(cx);
-        self.confirm_grant(beat);
+        self.confirm_grant(cx.now.monotonic_ms, beat);
         let is_reassigned = self.must_repeat(beat) || self.reconcile(cx, beat);
         self.note_rejoin(beat);
         let is_unconfirmed = self.update_receipts(beat, is_reassigned);
@@ -137,7 +137,9 @@ impl<K: Kind> Group<K> {
             self.start_rebalance_timeout(cx, beat.member_id);
             return is_behind;
         }
-        let owned = beat.owned.as_ref().filter(|_| self.being_taken(member).next().is_none());
+        let standing = member.standing_report(cx.now.monotonic_ms).cloned();
+        let owned = beat.owned.as_ref().or(standing.as_ref());
+        let owned = owned.filter(|_| self.being_taken(member).next().is_none());
         let member = self.members.get_mut(beat.member_id).expect("the member was admitted");
         let has_changed = std::mem::take(&mut member.has_changed);
         // A member that is revoking gets nothing until it has finished, not even the same units

@@ -136,6 +136,30 @@ fn a_whole_grant_is_taken_back_after_its_confirmation_or_the_rebalance_timeout()
     }
 }
 
+#[test]
+fn a_member_that_ignores_a_topic_hands_over_what_it_has_reported_as_revoked() {
+    let entering_both =
+        |member: &str| matching(member, "t|ignored").with_server_assignor(Some(text("range")));
+    for revokes in [true, false] {
+        let mut harness = with_partitions(2);
+        harness.cluster.set_topic("ignored", 2);
+        for request in
+            [entering_both("a"), owning("a", 2, &[0, 1]), entering_both("b"), beat("a", 2)]
+        {
+            step(&mut harness, request);
+        }
+        if revokes {
+            step(&mut harness, owning("a", 2, &[0]));
+        }
+        assert_eq!(step(&mut harness, beat("b", 3)), (3, None));
+        harness.advance(10_000);
+        for _ in 0..2 {
+            step(&mut harness, beat("a", 2));
+        }
+        assert_eq!(step(&mut harness, beat("b", 3)), (3, revokes.then(|| vec![1, 1])));
+    }
+}
+
 /// KAFKA-16147.
 #[test]
 fn a_partition_returns_to_its_owner_only_after_the_revocation() {
