@@ -1,8 +1,12 @@
-//! Spreads members over partitions, with the goals of Kafka's `simple` assignor.
+//! Spreads members over partitions.
 //!
-//! Topics with the same subscribers form a pool. All its partitions get the same number of members:
-//! the lowest that leaves no member idle. Members keep what they have, up to their fair share.
+//! Unlike with Kafka's `simple` assignor, a member gets all partitions unless there are many, so
+//! that no record waits for a busy or hung member while another is idle.
+//!
+//! Topics with the same subscribers form a pool. All its partitions get the same number of members.
+//! Members keep what they have, up to their fair share.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,6 +14,13 @@ use super::Share;
 use crate::group::modern::{Group, Partition, Target};
 
 pub(super) const NAME: &str = "simple";
+
+/// The average number of a pool's partitions per member, beyond which members divide them. Each
+/// partition adds to the cost of a fetch.
+const PARTITIONS_PER_MEMBER: usize = 64;
+
+/// The number of members that a partition gets however large its pool is.
+const MIN_MEMBERS_PER_PARTITION: usize = 3;
 
 pub(super) fn assign(group: &Group<Share>) -> Target<Partition> {
     let mut pools: BTreeMap<Vec<_>, Vec<Partition>> = BTreeMap::new();
@@ -35,13 +46,17 @@ fn spread(partitions: &[Partition], previous: &[&BTreeSet<Partition>]) -> Vec<BT
     if partitions.is_empty() || members == 0 {
         return assigned;
     }
-    let sharing = members.div_ceil(partitions.len());
+    let affordable = members * PARTITIONS_PER_MEMBER / partitions.len();
+    let sharing = affordable.max(MIN_MEMBERS_PER_PARTITION).min(members);
     let mut vacancies: BTreeMap<_, _> = partitions.iter().map(|it| (*it, sharing)).collect();
     let total = sharing * partitions.len();
     // No member keeps a partition beyond its share that another could keep within its own.
     for (limit, mut budget) in [(total / members, total), (total / members + 1, total % members)] {
         for (own, previous) in assigned.iter_mut().zip(previous) {
-            for partition in *previous {
+            // Members must give up different partitions, since a new one can take each only once.
+            let mut candidates = Vec::from_iter(*previous);
+            candidates.sort_by_cached_key(|partition| Reverse(vacancies.get(*partition).copied()));
+            for partition in candidates {
                 let Some(vacant) = vacancies.get_mut(partition) else { continue };
                 if *vacant > 0 && budget > 0 && own.len() < limit && own.insert(*partition) {
                     *vacant -= 1;
@@ -69,7 +84,7 @@ mod tests {
 
     #[test]
     fn no_member_is_idle_and_partitions_are_shared_evenly() {
-        for count in 1..10 {
+        for count in [1, 2, 9, 64, 65, 100, 300] {
             let partitions: Vec<_> = (0..count).map(|index| (TopicId::nil(), index)).collect();
             let next = |old: &[BTreeSet<Partition>]| spread(&partitions, &Vec::from_iter(old));
             let mut assigned = Vec::new();
@@ -78,12 +93,13 @@ mod tests {
                 assigned = next(&assigned);
                 for partition in &partitions {
                     let holders = assigned.iter().filter(|it| it.contains(partition)).count();
-                    assert_eq!(holders, members.div_ceil(partitions.len()));
+                    assert_eq!(holders, (members * 64 / partitions.len()).max(3).min(members));
                 }
                 let loads = || assigned.iter().map(BTreeSet::len);
                 let (least, most) = (loads().min().unwrap(), loads().max().unwrap());
                 assert!(
-                    least >= 1 && most <= least + if members > partitions.len() { 2 } else { 1 }
+                    least >= 1 && most <= least + least / 2,
+                    "{count} partitions: {least} to {most}"
                 );
                 if most <= least + 1 {
                     assert_eq!(next(&assigned), assigned, "a balanced assignment was changed");
