@@ -40,13 +40,21 @@ impl Default for GroupsHandle {
     }
 }
 
+/// A delta does not tell new partitions from changed ones, but new ones include their topic's last.
+fn may_add_partitions(image: &MetadataImage, delta: &ImageDelta) -> bool {
+    delta.changed_partitions.iter().any(|(name, indexes)| {
+        let is_last = |index: &i32| *index > 0 && image.partition(name, index + 1).is_none();
+        !delta.created_topics.contains(name) && indexes.last().is_some_and(is_last)
+    })
+}
+
 impl GroupsHandle {
     pub(crate) fn new(persister: Persister) -> Self {
         Self(Coordinators::new(GroupService { persister: Some(persister), ..Default::default() }))
     }
 
     /// Applies a new metadata image, after this broker's partitions have been updated: coordinators
-    /// follow the leadership of the offsets topic, and learn of deleted topics.
+    /// follow the leadership of the offsets topic, and learn of deleted and grown topics.
     pub(crate) fn on_image(
         &self,
         host: &CoordinatorHost,
@@ -58,6 +66,9 @@ impl GroupsHandle {
         if !deleted.is_empty() {
             let names = deleted.iter().map(|topic| Arc::clone(&topic.name));
             self.0.publish(TopicChange::Deleted(names.collect()));
+        }
+        if delta.is_none_or(|delta| may_add_partitions(image, delta)) {
+            self.0.publish(TopicChange::PartitionsAdded);
         }
     }
 

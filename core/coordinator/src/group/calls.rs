@@ -283,6 +283,8 @@ pub enum Event {
 pub enum TopicChange {
     /// These topics were deleted.
     Deleted(Arc<[TopicName]>),
+    /// Partitions may have been added to existing topics.
+    PartitionsAdded,
     /// Deletions may have been missed. The function tells whether a topic exists in the newest
     /// metadata, which is never older than what a commit was validated against.
     Unknown(Arc<dyn Fn(TopicId) -> bool + Send + Sync>),

@@ -345,6 +345,7 @@ impl Coordinator for GroupCoordinator {
     fn on_image(&mut self, now: Tick, change: TopicChange, out: &mut Outputs) {
         match change {
             TopicChange::Deleted(topics) => self.purge_in_all_groups(now, &topics, out),
+            TopicChange::PartitionsAdded => self.track_added_partitions(now, out),
             TopicChange::Unknown(exists) => self.reconcile_topics(now, &*exists, out),
         }
     }

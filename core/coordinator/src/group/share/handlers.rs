@@ -16,7 +16,7 @@ use crate::group::coordinator::wire_string;
 use crate::group::modern::{
     Context, Entry, Group, Heartbeat, MAX_STRING_BYTES, Member, Rejection, by_topic,
 };
-use crate::group::{Caller, GroupCoordinator, GroupId, Outputs, Response};
+use crate::group::{Caller, GroupCoordinator, GroupId, GroupType, Outputs, Response};
 use crate::runtime::Waiter;
 
 const LEAVE_EPOCH: i32 = -1;
@@ -51,6 +51,16 @@ impl GroupCoordinator {
         });
         if let Err(rejection) = started {
             self.reply_for(id, waiter, Response::Delete(Err(rejection.error)), out);
+        }
+    }
+
+    /// Creates the state of added partitions, for which an empty group gets no heartbeat.
+    pub(crate) fn track_added_partitions(&mut self, now: Tick, out: &mut Outputs) {
+        for id in self.ids_of(GroupType::Share) {
+            _ = self.enter::<Share, _>(now, &id, Entry::Existing, out, |group, cx| {
+                group.start_due_changes(cx);
+                Ok(())
+            });
         }
     }
 

@@ -86,11 +86,12 @@ impl Group<Share> {
             return;
         }
         let mut changes = self.deletions(cx);
-        for topic in self.topics.values() {
-            let Some(state) = self.kind.topics.get(&topic.id).filter(|it| !it.is_deleting) else {
-                continue;
-            };
-            changes.extend((state.created..topic.partitions).map(|index| {
+        for (id, state) in self.kind.topics.iter().filter(|(_, it)| !it.is_deleting) {
+            let Some(topic) = cx.cluster.topic_by_id(*id) else { continue };
+            // Added partitions need state even without a subscriber, to count in the depth.
+            let is_subscribed = self.topics.contains_key(&topic.name);
+            let first = if is_subscribed { state.created } else { state.known };
+            changes.extend((first..topic.partitions).map(|index| {
                 let start = if index < state.known { Offset::NONE } else { Offset::ZERO };
                 ((topic.id, index), StateChange::Create(start))
             }));
@@ -188,9 +189,11 @@ impl Group<Share> {
         for ((id, index), change) in &job.changes {
             match (change, self.kind.topics.get_mut(id)) {
                 (StateChange::Create(_), Some(topic)) => {
-                    topic.created = index + 1;
-                    has_changed |= topic.created > topic.known;
-                    topic.known = topic.known.max(topic.created);
+                    if topic.created == *index {
+                        topic.created += 1;
+                    }
+                    has_changed |= *index >= topic.known;
+                    topic.known = topic.known.max(index + 1);
                 }
                 (StateChange::Delete, _) => has_changed |= self.kind.topics.remove(id).is_some(),
                 _ => {}

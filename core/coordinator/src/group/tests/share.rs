@@ -5,7 +5,7 @@ use kafka_protocol::messages::ShareGroupHeartbeatRequest;
 use ottla_wire::base::{Offset, TopicId};
 
 use super::{GROUP, Harness, text};
-use crate::group::{Effect, Event, Request, Response, ShareRequest, ShareResponse};
+use crate::group::{Effect, Event, Request, Response, ShareRequest, ShareResponse, TopicChange};
 use crate::runtime::Waiter;
 use crate::share_state::StateChange::{self, Create, Delete, Reset};
 
@@ -79,8 +79,13 @@ fn partitions_and_topics_that_come_later_start_at_their_first_record() {
     beat(&mut it, "a", -1, &[]).unwrap();
     it.cluster.set_topic("t", 2);
     it.reload();
+    assert_eq!(finish(&mut it, Ok(())), [(1, FROM_START)]);
+    it.cluster.set_topic("t", 3);
+    it.image(TopicChange::PartitionsAdded);
+    assert_eq!(finish(&mut it, Ok(())), [(2, FROM_START)], "without a member");
+    assert!(it.effects.is_empty());
     let (epoch, _) = beat(&mut it, "a", 0, &["t", "u"]).unwrap();
-    assert_eq!(finish(&mut it, Ok(())), [(0, BY_POLICY), (1, FROM_START)]);
+    assert_eq!(finish(&mut it, Ok(())), [(0, BY_POLICY), (1, BY_POLICY), (2, BY_POLICY)]);
     it.cluster.set_topic("u", 1);
     beat(&mut it, "a", epoch, &[]).unwrap();
     assert_eq!(finish(&mut it, Err(E::CoordinatorNotAvailable)), [(0, FROM_START)]);
