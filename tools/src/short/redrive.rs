@@ -111,7 +111,12 @@ fn report(given: &ParsedArgs, done: &Redriven, out: &mut Out) -> Result<(), Stop
     for (topic, count) in &done.topics {
         text += &format!("\n  {count} to {topic}: every group of that topic receives them");
     }
-    for (count, why) in [(done.missing, "no source"), (done.foreign, "not of this group")] {
+    let skipped = [
+        (done.missing, "no source"),
+        (done.foreign, "not of this group"),
+        (done.aborted, "aborted"),
+    ];
+    for (count, why) in skipped {
         if count > 0 {
             text += &format!("\n  {count} skipped: {why}");
         }
@@ -123,6 +128,7 @@ fn report(given: &ParsedArgs, done: &Redriven, out: &mut Out) -> Result<(), Stop
         "topics": done.topics,
         "missing": done.missing,
         "foreign": done.foreign,
+        "aborted": done.aborted,
     });
     given.report(&result, &text, out)
 }

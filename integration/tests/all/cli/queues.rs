@@ -179,3 +179,14 @@ fn groups_top_and_doctor_show_a_queue_and_its_dead_letters() {
     assert_eq!(fixture.json("groups workers")[0]["offsets"][0]["startOffset"], 1);
     assert!(fixture.out("groups workers --delete", "").contains("share groups ('workers')"));
 }
+
+#[test]
+fn a_redrive_skips_the_records_of_aborted_transactions() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    let headers = ["group=workers", "topic=jobs", "partition=0", "offset=0", "aborted=true"];
+    let headers = headers.map(|header| format!("-H __dlq.errors.{header}")).join(" ");
+    fixture.out(&format!("cat -P -t dlq.jobs {headers}"), "a\n");
+    let done = fixture.json("redrive workers --from dlq.jobs --source jobs");
+    assert_eq!([&done["redriven"], &done["aborted"]], [0, 1]);
+}

@@ -33,6 +33,8 @@ pub(super) struct Origin {
     pub(super) offset: Offset,
     /// Whether the dead letter holds the record's key and value.
     pub(super) is_copied: bool,
+    /// Whether the record's transaction was aborted.
+    pub(super) is_aborted: bool,
 }
 
 impl Origin {
@@ -48,6 +50,7 @@ impl Origin {
             topic_id: header(letter, prefix, "topic.id"),
             offset: Offset(header(letter, prefix, "offset")?),
             is_copied: prefix == BY_CLIENT || letter.key.is_some() || letter.value.is_some(),
+            is_aborted: header(letter, prefix, "aborted") == Some(true),
         })
     }
 }

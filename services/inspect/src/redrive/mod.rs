@@ -63,6 +63,8 @@ pub struct Redriven {
     pub missing: usize,
     /// Dead letters of other groups, and records that are no dead letters.
     pub foreign: usize,
+    /// The letters that were passed over because their transaction was aborted.
+    pub aborted: usize,
     /// Whether the redrive was cut short. The next one continues after what this one has written.
     pub interrupted: bool,
     /// Problems that did not stop the redrive.
@@ -280,6 +282,12 @@ impl<'a> Redrive<'a> {
             tally.foreign += 1;
             return Ok(None);
         };
+        // A copy would be committed, and so reach the target's `read_committed` consumers.
+        if origin.is_aborted {
+            tally.aborted += 1;
+            tally.warnings.insert("records of aborted transactions are not redriven".to_owned());
+            return Ok(None);
+        }
         let source = &origin.partition;
         let to = self.request.to.as_deref();
         let (at, offset) = (letter.topic_partition(), letter.offset);

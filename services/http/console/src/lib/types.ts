@@ -696,6 +696,10 @@ export interface RedriveRequest {
  */
 export interface Redriven {
   /**
+   * The letters that were passed over because their transaction was aborted.
+   */
+  aborted: number;
+  /**
    * Dead letters of other groups, and records that are no dead letters.
    */
   foreign: number;
