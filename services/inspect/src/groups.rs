@@ -34,15 +34,19 @@ pub fn type_named(name: &str) -> GroupType {
     GroupType::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name)).unwrap_or_default()
 }
 
+/// Whether a description says that there is no such group.
+pub(crate) fn is_absent(found: &Result<GroupDescription, Refusal>) -> bool {
+    match found {
+        Ok(group) => group.state == "Dead",
+        Err(refusal) => refusal.error == ResponseError::GroupIdNotFound,
+    }
+}
+
 /// Describes groups of any type, each with its own result.
 pub async fn describe(
     admin: &Admin,
     ids: &[String],
 ) -> Result<Vec<(String, Result<GroupDescription, Refusal>)>, ClientError> {
-    let is_absent = |found: &Result<GroupDescription, Refusal>| match found {
-        Ok(group) => group.state == "Dead",
-        Err(refusal) => refusal.error == ResponseError::GroupIdNotFound,
-    };
     let mut all = admin.describe_consumer_groups(ids).await?;
     for kind in [GroupType::Share, GroupType::Streams] {
         for (id, found) in all.iter_mut().filter(|(_, found)| is_absent(found)) {

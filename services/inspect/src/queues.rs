@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_client::Admin;
-use ottla_client::admin::{OffsetSpec, ResourceKind};
+use ottla_client::admin::{ConfigSource, OffsetSpec, ResourceKind};
+use ottla_client::{Admin, ClientError};
 use ottla_config::DEAD_LETTER_TOPIC;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::TopicPartition;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use crate::groups::GroupType;
+use crate::groups::{self, GroupType};
 use crate::lag::{GroupSample, offsets};
 use crate::{Error, now_ms};
 
@@ -76,6 +76,29 @@ pub fn redrive_group(group: &str) -> String {
 /// Returns the dead-letter topic of a group.
 pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<String>, Error> {
     setting(admin, ResourceKind::Group, group, DEAD_LETTER_TOPIC).await
+}
+
+/// The settings that a group overrides.
+pub(crate) async fn own_settings(
+    admin: &Admin,
+    group: &str,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut all = admin.describe_configs(ResourceKind::Group, &[group.to_owned()], false).await?;
+    let entries = all.pop().transpose()?.into_iter().flatten();
+    let own = entries.filter(|entry| entry.source == ConfigSource::GROUP);
+    Ok(own.filter_map(|entry| Some((entry.name, entry.value?))).collect())
+}
+
+/// Whether a group does not exist yet, but has settings that only share groups use. Settings that
+/// the broker lacks or does not show count as none.
+pub async fn awaits_first_worker(admin: &Admin, group: &str) -> Result<bool, ClientError> {
+    const PREFIXES: [&str; 3] = ["share.", "ottla.share.", "errors.deadletterqueue."];
+    let described = groups::describe(admin, &[group.to_owned()]).await?;
+    if !described.iter().all(|(_, found)| groups::is_absent(found)) {
+        return Ok(false);
+    }
+    let settings = own_settings(admin, group).await.unwrap_or_default();
+    Ok(settings.keys().any(|key| PREFIXES.iter().any(|prefix| key.starts_with(prefix))))
 }
 
 /// Returns a setting, unless it is empty.

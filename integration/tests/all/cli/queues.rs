@@ -190,3 +190,11 @@ fn a_redrive_skips_the_records_of_aborted_transactions() {
     let done = fixture.json("redrive workers --from dlq.jobs --source jobs");
     assert_eq!([&done["redriven"], &done["aborted"]], [0, 1]);
 }
+
+#[test]
+fn a_reset_before_the_first_worker_creates_a_share_group() {
+    let fixture = with_jobs();
+    configure(&fixture, "workers", true);
+    fixture.out("groups workers --reset-offsets --topic jobs --to-offset 2 --execute", "");
+    assert_eq!(consume(&fixture, "workers", "--max-messages 1"), "c\n");
+}

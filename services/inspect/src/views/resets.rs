@@ -12,7 +12,7 @@ use super::topics::partitions_of;
 use super::{Int64, Viewer, all_accepted};
 use crate::groups::{GroupType, type_of};
 use crate::resets::{self, Target};
-use crate::{Error, share_offsets};
+use crate::{Error, queues, share_offsets};
 
 /// Which offsets to move, and where.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -105,7 +105,9 @@ impl Viewer {
         let offsets: BTreeMap<_, _> = each.collect();
         // The commit would retry a partition that does not exist, and change the others.
         resets::look_up(&self.admin, offsets.keys().map(|at| (at, OffsetSpec::Latest))).await?;
-        if found.is_ok_and(|it| type_of(&it) == GroupType::Share) {
+        if found.is_ok_and(|it| type_of(&it) == GroupType::Share)
+            || queues::awaits_first_worker(&self.admin, group).await?
+        {
             return all_accepted(share_offsets::alter(&self.admin, group, &offsets).await??);
         }
         all_accepted(self.admin.alter_group_offsets(group, &offsets).await?)

@@ -26,6 +26,7 @@ pub(crate) use options::{has_action, implicit_options};
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
 use ottla_inspect::groups::{self, GroupType};
+use ottla_inspect::queues::awaits_first_worker;
 
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception, warn_if_stale};
 
@@ -128,7 +129,8 @@ async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let admin = admin(given, &numbers)?;
     if given.is_native()
         && let [id] = given.values("group")[..]
-        && is_share_group(&admin, id).await?
+        && (is_share_group(&admin, id).await?
+            || given.has("reset-offsets") && awaits_first_worker(&admin, id).await?)
     {
         return share::act(given, &numbers, &admin, out).await;
     }
