@@ -10,6 +10,7 @@ pub mod groups;
 pub mod history;
 pub mod internal;
 pub mod lag;
+pub mod new_queue;
 pub mod probe;
 pub mod queues;
 pub mod redrive;

@@ -28,7 +28,10 @@ const HEADINGS: [(&str, &[&str]); 8] = [
         "Topics and records",
         &["topics", "consume", "produce", "schemas", "trim", "configs", "get-offsets", "cat"],
     ),
-    ("Groups", &["groups", "redrive", "consumer-groups", "share-groups", "streams-groups"]),
+    (
+        "Groups",
+        &["groups", "queues", "redrive", "consumer-groups", "share-groups", "streams-groups"],
+    ),
     ("Connectors", &["connect", "connect-standalone", "connect-distributed"]),
     ("Security", &["users", "acls"]),
     ("Diagnostics", &["top", "doctor", "scrub", "transactions", "log-dirs", "dump-log"]),

@@ -10,7 +10,7 @@ use ottla_tools::kafka::{
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::secure::{init, users};
-use ottla_tools::short::{consume, groups, produce, redrive, trim};
+use ottla_tools::short::{consume, groups, produce, queues, redrive, trim};
 
 use super::called::Invocation;
 use crate::server::{connect_worker, server_start, server_stop, zookeeper};
@@ -62,6 +62,7 @@ pub(crate) const SHORT: &[Tool] = &[
     groups::TOOL,
     init::TOOL,
     produce::TOOL,
+    queues::TOOL,
     redrive::TOOL,
     ottla_tools::schemas::TOOL,
     trim::TOOL,

@@ -3,5 +3,6 @@
 pub mod consume;
 pub mod groups;
 pub mod produce;
+pub mod queues;
 pub mod redrive;
 pub mod trim;

@@ -1,4 +1,4 @@
-//! `ottla redrive`, and queues in `groups`, `top` and `doctor`.
+//! `ottla queues`, `ottla redrive`, and queues in `groups`, `top` and `doctor`.
 
 use std::time::Duration;
 
@@ -197,4 +197,26 @@ fn a_reset_before_the_first_worker_creates_a_share_group() {
     configure(&fixture, "workers", true);
     fixture.out("groups workers --reset-offsets --topic jobs --to-offset 2 --execute", "");
     assert_eq!(consume(&fixture, "workers", "--max-messages 1"), "c\n");
+}
+
+#[test]
+fn a_created_queue_has_a_depth_without_workers_and_keeps_its_state_when_created_again() {
+    let fixture = with_jobs();
+    fixture.out("queues create jobs --group workers --config ottla.share.backoff.ms=5", "");
+    await_queue(&fixture, "workers", 3, 0);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    let again = fixture.json("queues create jobs --group workers");
+    assert_eq!(again["settings"]["ottla.share.backoff.ms"], "5");
+    fixture.out("topics --alter --topic jobs --partitions 2", "");
+    fixture.out("cat -P -t jobs -p 1", "d\n");
+    await_queue(&fixture, "workers", 1, 3);
+
+    assert_eq!(fixture.json("queues create mail --partitions 2")["partitions"], 2);
+    await_queue(&fixture, "mail", 0, 0);
+    fixture.out("groups billing --reset-offsets --topic jobs --to-earliest --execute", "");
+    assert!(fixture.refused("queues create billing").contains("is a classic group"));
+    assert!(fixture.refused("queues create typo --config share.limit=1").contains("share.limit"));
+    let topics = fixture.out("topics --list", "");
+    assert!(!topics.contains("billing") && !topics.contains("typo"), "{topics}");
 }

@@ -1,0 +1,133 @@
+//! Creates a queue: a topic, a dead-letter topic, and a share group that needs no member to exist.
+//!
+//! Each step keeps what exists, so a creation that has failed halfway can be repeated.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::{NewTopic, Refusal};
+use ottla_client::{Admin, Client, QueueSettings};
+use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset};
+use ottla_metadata::validate_topic_name;
+use ottla_wire::base::{Offset, TopicPartition};
+use serde::Serialize;
+
+use crate::groups::{self, GroupType};
+use crate::queues::own_settings;
+use crate::resets::{self, Target};
+use crate::{Error, now_ms, share_offsets};
+
+/// The settings in which a queue differs from a plain share group, besides its dead-letter topic.
+const DEFAULTS: [(&str, &str); 4] = [
+    ("share.auto.offset.reset", "earliest"),
+    ("share.isolation.level", "read_committed"),
+    ("ottla.share.backoff.ms", "1000"),
+    ("errors.deadletterqueue.copy.record.enable", "true"),
+];
+
+/// A queue to create.
+#[derive(Debug)]
+pub struct NewQueue {
+    /// The topic of the jobs. An existing one is used as it is.
+    pub topic: NewTopic,
+    /// The share group of the workers.
+    pub group: String,
+    /// Group settings, which replace both the defaults and what the group has.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// A queue that is ready for workers.
+#[derive(Debug, Serialize)]
+pub struct CreatedQueue {
+    /// The topic of the jobs.
+    pub topic: String,
+    /// The topic's number of partitions.
+    pub partitions: i32,
+    /// The share group of the workers.
+    pub group: String,
+    /// All settings that the group overrides.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl NewQueue {
+    /// Creates the parts of the queue that do not exist. It never moves a group that has started.
+    pub async fn create(self, client: &Client) -> Result<CreatedQueue, Error> {
+        let topic = self.topic.name.clone();
+        validate_topic_name(&topic).map_err(|why| Error::Invalid(why.to_string()))?;
+        let admin = client.admin().await.map_err(failed)?;
+        check_type(&admin, &self.group).await?;
+
+        let mut settings =
+            BTreeMap::from(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        settings.insert(DEAD_LETTER_TOPIC.to_owned(), format!("dlq.{}", self.group));
+        settings.extend(own_settings(&admin, &self.group).await?);
+        settings.extend(self.settings);
+        if settings.get(DEAD_LETTER_TOPIC) == Some(&topic) {
+            return Err(Error::Invalid(format!("{topic} cannot be its own dead-letter topic")));
+        }
+        let wanted =
+            settings.iter().fold(QueueSettings::new(), |all, (key, value)| all.set(key, value));
+        client.configure_queue(&self.group, wanted).await.map_err(failed)?;
+
+        client.ensure_topic(self.topic).await.map_err(failed)?;
+        let partitions = client.partition_count(&topic).await.map_err(failed)?;
+        let queue = CreatedQueue { topic, partitions, group: self.group, settings };
+        set_start_offsets(&admin, &queue).await?;
+        Ok(queue)
+    }
+}
+
+async fn check_type(admin: &Admin, group: &str) -> Result<(), Error> {
+    let (_, found) =
+        groups::describe(admin, &[group.to_owned()]).await?.pop().ok_or(groups::MISSING)?;
+    if groups::is_absent(&found) {
+        return Ok(());
+    }
+    match groups::type_of(&found?) {
+        GroupType::Share => Ok(()),
+        other => Err(Error::Invalid(format!(
+            "{group} is a {} group: choose another group name",
+            other.name()
+        ))),
+    }
+}
+
+/// Gives the group a start offset wherever it has none, from which its depth is counted.
+async fn set_start_offsets(admin: &Admin, queue: &CreatedQueue) -> Result<(), Error> {
+    let known = share_offsets::list(admin, &queue.group).await?;
+    if let Some(refusal) = known.values().find_map(|it| it.error.clone()) {
+        return Err(refusal.into());
+    }
+    let target = match ShareConfig::of(&Settings::defaults(), &queue.settings).offset_reset {
+        ShareOffsetReset::Earliest => Target::Earliest,
+        ShareOffsetReset::Latest => Target::Latest,
+        ShareOffsetReset::ByDuration(age_ms) => Target::Timestamp(now_ms() - age_ms),
+    };
+    let targets: Vec<_> = (0..queue.partitions)
+        .map(|index| TopicPartition::new(queue.topic.as_str(), index))
+        .filter(|at| known.get(at).is_none_or(|it| it.start.is_none()))
+        .map(|at| (at, target))
+        .collect();
+    if targets.is_empty() {
+        return Ok(());
+    }
+    let planned = resets::plan(admin, targets).await?;
+    let offsets = planned.into_iter().map(|it| (it.partition, Offset(it.offset))).collect();
+    match share_offsets::alter(admin, &queue.group, &offsets).await? {
+        // Running workers set the start offsets with their first fetch.
+        Err(refusal) if refusal.error == ResponseError::NonEmptyGroup => Ok(()),
+        outcomes => Ok(outcomes?.into_iter().try_for_each(|(_, outcome)| outcome)?),
+    }
+}
+
+fn failed(error: ottla_client::Error) -> Error {
+    let message = error.to_string();
+    match error {
+        ottla_client::Error::Request(cause) => cause.into(),
+        ottla_client::Error::Config(why) => Error::Invalid(why),
+        ottla_client::Error::Topic { cause, .. } => {
+            Refusal { message: Some(message), ..cause }.into()
+        }
+        _ => Error::Unavailable(message),
+    }
+}
