@@ -16,7 +16,7 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitRespons
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::changes::EMBEDDED;
 use ottla_client::IsolationLevel;
-use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
+use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Offset;
@@ -305,6 +305,7 @@ pub(super) fn caller(shared: &Shared) -> Caller {
         version: VERSION,
         fresh_id: Uuid::nil(),
         engine: Some(shared.clients.run()),
+        library: ClientLibrary::Ottla,
     }
 }
 

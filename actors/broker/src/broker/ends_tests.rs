@@ -10,7 +10,7 @@ use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
-use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request};
+use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request};
 use ottla_log::storage::{AppendOrigin, RealDisk};
 use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::{ActorName, ReplyPort, new_id, now};
@@ -129,8 +129,14 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
     for index in node.groups.indexes() {
         let (reply, answer) = ReplyPort::<Option<bool>>::oneshot();
         let (client_id, client_host) = ("test".into(), "/127.0.0.1".into());
-        let caller =
-            Caller { client_id, client_host, version: 4, fresh_id: Uuid::nil(), engine: None };
+        let caller = Caller {
+            client_id,
+            client_host,
+            version: 4,
+            fresh_id: Uuid::nil(),
+            engine: None,
+            library: ClientLibrary::Ottla,
+        };
         let request = Request::list(&[], &[]);
         node.groups.call_index(index, caller, request, move |_| reply.send(Some(true)));
         in_time("ListGroups", answer).await;

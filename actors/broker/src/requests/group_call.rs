@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     ShareGroupDescribeResponse,
 };
 use kafka_protocol::protocol::{Encodable, Message};
-use ottla_coordinator::group::{self, Caller, Response};
+use ottla_coordinator::group::{self, Caller, ClientLibrary, Response};
 use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use ottla_wire::messages::StreamsGroupDescribeResponse;
@@ -30,6 +30,11 @@ pub(super) fn caller(request: &Request, fresh_id: Uuid) -> Caller {
         version: request.header.version,
         fresh_id,
         engine: request.session.embedded().map(|client| client.run),
+        library: match request.session.software.get() {
+            Some(software) => ClientLibrary::named(&software.name),
+            None if request.is_in_process() => ClientLibrary::Ottla,
+            None => ClientLibrary::Other,
+        },
     }
 }
 

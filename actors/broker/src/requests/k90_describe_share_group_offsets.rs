@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, future, stream};
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::group::{Caller, ShareRequest};
+use ottla_coordinator::group::{Caller, ClientLibrary, ShareRequest};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::Isolation;
 use ottla_metadata::acl::Resource;
@@ -121,7 +121,14 @@ async fn all_topics(request: &Request, group: &str) -> Result<Vec<TopicQuery>, R
 /// Describes all partitions of a group that is coordinated here, for metrics.
 pub(crate) async fn describe_share_group(node: &Node, id: &str) -> GroupResult {
     let (client_id, client_host, fresh_id) = Default::default();
-    let caller = Caller { client_id, client_host, version: 0, fresh_id, engine: None };
+    let caller = Caller {
+        client_id,
+        client_host,
+        version: 0,
+        fresh_id,
+        engine: None,
+        library: ClientLibrary::Ottla,
+    };
     let ids = share_call::ask_as(node, caller, id, ShareRequest::ListTopics).await;
     let image = node.image.load_full();
     let blank = |index| PartitionResult::default().with_partition_index(index);

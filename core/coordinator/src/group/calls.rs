@@ -25,6 +25,32 @@ use super::{EngineRun, GroupId, ShareRequest, ShareResponse, TopicFilter};
 use crate::runtime::Transaction;
 use crate::share_state::{ShareKey, StateChange};
 
+/// A client library, as far as the coordinator relies on its behaviour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientLibrary {
+    /// Kafka's own client.
+    Java,
+    /// franz-go.
+    FranzGo,
+    /// Ottla's client, or the broker itself.
+    Ottla,
+    /// Any other. This includes librdkafka, whose bindings report names of their own.
+    Other,
+}
+
+impl ClientLibrary {
+    /// Recognises the software name of an ApiVersions request.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        match name {
+            "apache-kafka-java" => Self::Java,
+            "kgo" => Self::FranzGo,
+            "ottla" => Self::Ottla,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// The client that sent a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
@@ -38,6 +64,8 @@ pub struct Caller {
     pub fresh_id: Uuid,
     /// The embedded engine in whose process the client runs, if any.
     pub engine: Option<EngineRun>,
+    /// The client's library.
+    pub library: ClientLibrary,
 }
 
 /// One request to a coordinator; each but `List` and `Marker` concerns one group.
@@ -300,6 +328,7 @@ impl Call {
             version: 0,
             fresh_id: Uuid::nil(),
             engine: None,
+            library: ClientLibrary::Ottla,
         };
         Self { caller, request }
     }

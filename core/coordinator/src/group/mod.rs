@@ -47,7 +47,7 @@ mod writes;
 
 use std::sync::Arc;
 
-pub use calls::{Call, Caller, Effect, Event, Request, Response, TopicChange};
+pub use calls::{Call, Caller, ClientLibrary, Effect, Event, Request, Response, TopicChange};
 pub use cluster::{Cluster, Topic};
 pub use consumer::{Assignor, TopicFilter};
 pub use coordinator::{GroupCoordinator, GroupSettings};

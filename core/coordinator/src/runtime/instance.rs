@@ -62,7 +62,6 @@ pub struct Runtime<C: Coordinator> {
     outbox: Outbox<C>,
     /// The batches of the current round, in log order.
     in_flight: VecDeque<InFlight<C>>,
-    round_started_ms: u64,
     last_append: u64,
     /// The offset after the last record that the state reflects.
     log_end: Offset,
@@ -91,7 +90,6 @@ impl<C: Coordinator> Runtime<C> {
             settings,
             outbox: Outbox::new(),
             in_flight: VecDeque::new(),
-            round_started_ms: 0,
             last_append: 0,
             log_end: Offset::NONE,
             retry_at: None,
@@ -236,7 +234,6 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     fn start_round(&mut self, now: Tick) {
-        self.round_started_ms = now.monotonic_ms;
         let mut round = Round::new(&mut self.outbox.queue, &self.settings);
         while let Some(batch) = round.next_batch(now, self.last_append + 1) {
             self.last_append += 1;
@@ -265,7 +262,6 @@ impl<C: Coordinator> Runtime<C> {
 
     fn complete(&mut self, now: Tick, batch: InFlight<C>, result: AppendResult) {
         self.check_result(&batch, result);
-        self.outbox.record_latency(now, self.round_started_ms);
         if let Some(last) = batch.applied.filter(|_| !self.is_stale) {
             self.outbox.on_committed(last);
         }

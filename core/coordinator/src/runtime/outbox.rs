@@ -4,16 +4,13 @@
 use std::collections::VecDeque;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Bug, Offset, Tick};
+use ottla_wire::base::{Bug, Offset};
 use ottla_wire::record::Marker;
 
 use super::batches::{Content, Operation, Queued};
 use super::{
     Coordinator, EncodedRecord, MAX_RECORD_BYTES, MAX_WAITING, Origin, Output, Transaction, Waiter,
 };
-
-/// The time in which the memory of a slow commit fades by half.
-const LATENCY_HALF_LIFE_MS: u64 = 5_000;
 
 /// Names a record that was given to [`Outbox::apply`]. The default is committed from the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,8 +39,6 @@ pub struct Outbox<C: Coordinator> {
     held: VecDeque<(Sequence, Output<C>)>,
     applied: Sequence,
     committed: Sequence,
-    /// The duration of the slowest recent commit, and when it ended.
-    slowest: (u64, u64),
 }
 
 impl<C: Coordinator> Outbox<C> {
@@ -54,7 +49,6 @@ impl<C: Coordinator> Outbox<C> {
             held: VecDeque::new(),
             applied: Sequence::default(),
             committed: Sequence::default(),
-            slowest: (0, 0),
         }
     }
 
@@ -84,19 +78,6 @@ impl<C: Coordinator> Outbox<C> {
             records = rest;
         }
         self.applied
-    }
-
-    /// How long slow commits have taken recently.
-    pub(crate) fn commit_latency_ms(&self, now: Tick) -> u64 {
-        let (latency, at) = self.slowest;
-        latency >> (now.monotonic_ms.saturating_sub(at) / LATENCY_HALF_LIFE_MS).min(63)
-    }
-
-    pub(super) fn record_latency(&mut self, now: Tick, started_ms: u64) {
-        let latency = now.monotonic_ms.saturating_sub(started_ms);
-        if latency >= self.commit_latency_ms(now) {
-            self.slowest = (latency, now.monotonic_ms);
-        }
     }
 
     /// Queues records that change the state only when they are committed.

@@ -96,7 +96,6 @@ func (l *load) awaitProgress() {
 }
 
 // stalled runs actions while the coordinator cannot commit, because one of its followers is paused.
-// Heartbeats then take longer than their interval, which librdkafka uses as their timeout.
 func (l *load) stalled(members []*member, action func(int, *member)) {
 	coordinator := l.group.admin.FindGroupCoordinators(ctx, l.group.name)[l.group.name]
 	l.group.ok(coordinator.Err)
@@ -129,7 +128,7 @@ func (l *load) slowDownCommits() {
 	s.equal("changes of ownership after slow commits", s.changes()[before:], "[]")
 }
 
-// slowDownRebalances makes librdkafka miss the responses that take and that give partitions.
+// slowDownRebalances delays the responses that take and that give partitions.
 func (l *load) slowDownRebalances() {
 	s, guests := l.group, make([]*member, 3)
 	l.stalled(guests, func(i int, _ *member) { guests[i] = s.join(librdkafka, nil) })

@@ -18,7 +18,7 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest};
 use ottla_config::Settings;
-use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
+use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request, Response};
 use ottla_runtime::{ReplyPort, new_id};
 use ottla_wire::base::TopicPartition;
 pub(super) use ottla_wire::codec::text;
@@ -83,6 +83,7 @@ impl Coordinated {
             version,
             fresh_id: new_id(),
             engine: None,
+            library: ClientLibrary::Ottla,
         };
         let (port, answer) = ReplyPort::<Option<Response>>::oneshot();
         self.groups.call_index(0, caller, request, move |response| port.send(Some(response)));

@@ -14,7 +14,6 @@ pub(crate) struct Context<'a> {
     /// The effects to start once the step's records are committed.
     pub(crate) effects: Vec<Effect>,
     pub(super) memory: &'a MemberMemory,
-    pub(super) commit_latency_ms: u64,
     pub(super) records: Vec<EncodedRecord>,
     pub(super) wake: Option<u64>,
 }

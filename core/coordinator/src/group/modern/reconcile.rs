@@ -41,7 +41,7 @@ impl<K: Kind> Group<K> {
             || is_recent && (self.epoch != self.target_epoch || !K::is_ready(self));
         Outcome {
             epoch: *epoch,
-            interval_ms: self.timing.heartbeat_interval_ms(cx, is_settling),
+            interval_ms: self.timing.heartbeat_interval_ms(cx, beat.caller.library, is_settling),
             send_assignment: is_reassigned || is_unconfirmed,
         }
     }

@@ -167,7 +167,6 @@ impl GroupCoordinator {
             settings: &self.settings,
             effects: Vec::new(),
             memory: &self.held,
-            commit_latency_ms: out.commit_latency_ms(now),
             records: Vec::new(),
             wake: None,
         };

@@ -1,11 +1,12 @@
 //! A group's timeouts, and the intervals that adapt to the load unless they are set.
 //!
 //! A member learns of a rebalance only from a heartbeat response, so the interval at rest bounds
-//! every handover. The response cannot be held back until there is news, because librdkafka uses
-//! the interval as the request's timeout.
+//! every handover. But librdkafka uses the interval as the request's timeout, drops the connection
+//! when that expires, and may not recover from the other requests that fail with it. So only
+//! libraries that are known to wait for a late response get less than Kafka's interval.
 
 use super::Context;
-use crate::group::{Cluster, GroupType};
+use crate::group::{ClientLibrary, Cluster, GroupType};
 
 const DEFAULT_SESSION_MS: u64 = 45_000;
 
@@ -58,13 +59,20 @@ impl Timing {
         }
     }
 
-    pub(super) fn heartbeat_interval_ms(&self, cx: &Context<'_>, is_settling: bool) -> i32 {
+    pub(super) fn heartbeat_interval_ms(
+        &self,
+        cx: &Context<'_>,
+        library: ClientLibrary,
+        is_settling: bool,
+    ) -> i32 {
         let interval = self.heartbeat_ms.unwrap_or_else(|| {
             let resting = (MS_PER_MEMBER * cx.memory.members()).clamp(RESTING_MS, LONGEST_MS);
-            let wanted = if is_settling { resting / SETTLING_FACTOR } else { resting };
-            let longest = LONGEST_MS.min(self.session_ms / 3);
-            // A heartbeat may wait for a commit ahead of it on its connection, then for its own.
-            let interval = wanted.max(cx.commit_latency_ms.saturating_mul(2)).min(longest);
+            let wanted = match library {
+                ClientLibrary::Other => LONGEST_MS,
+                _ if is_settling => resting / SETTLING_FACTOR,
+                _ => resting,
+            };
+            let interval = wanted.min(self.session_ms / 3);
             let interval = interval.min(self.max_heartbeat_ms.unwrap_or(u64::MAX));
             interval.max(self.min_heartbeat_ms.unwrap_or(1))
         });

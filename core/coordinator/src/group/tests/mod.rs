@@ -131,6 +131,7 @@ impl Harness {
             version: self.version,
             fresh_id: Uuid::from_u128(u128::from(self.waiters + 1)),
             engine: None,
+            library: ClientLibrary::Java,
         };
         self.driver.call(Call { caller, request })
     }

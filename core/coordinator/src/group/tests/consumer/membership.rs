@@ -270,13 +270,10 @@ fn the_heartbeat_interval_adapts_unless_it_is_set() {
     let mut harness = with_partitions(1);
     assert_eq!(send(&mut harness, entering("a")).heartbeat_interval_ms, 100);
     assert_eq!(interval(&mut harness), 500);
-    harness.hold = true;
-    harness.commit("a", 2, "t", 1);
-    harness.advance(900);
-    harness.finish_append(Ok(()));
-    assert_eq!(interval(&mut harness), 1_800);
-    harness.advance(10_000);
-    assert_eq!(interval(&mut harness), 500);
+    let mut call = Call::internal(Request::ConsumerHeartbeat(Box::new(entering("a")), None));
+    call.caller.library = ClientLibrary::named("confluent-kafka-python");
+    let waiter = harness.driver.call(call);
+    assert_eq!(reply(&harness, waiter).unwrap().heartbeat_interval_ms, 5_000);
     let _others: Vec<_> = (1..400).map(|_| harness.machine().held.reserve_member(1)).collect();
     assert_eq!(interval(&mut harness), 2_000);
     harness.cluster.set("consumer.session.timeout.ms", 3_000);
