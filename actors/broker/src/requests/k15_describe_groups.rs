@@ -10,11 +10,19 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::{
+    DescribeGroupsRequest, DescribeGroupsResponse, consumer_group_describe_response as consumer,
+};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::acl::Resource;
 use ottla_wire::base::HashSet;
+use ottla_wire::codec::text;
+use ottla_wire::messages::consumer_protocol::{Assignment, Subscription, TopicPartitions};
+use ottla_wire::messages::prefixed;
 
+use super::k69_consumer_group_describe::has_hidden_topic;
 use super::{Request, group_call};
 
 /// Queries the coordinator of each group. Kafka repeats the description of a group that is named
@@ -30,7 +38,11 @@ async fn serve(request: Request, body: DescribeGroupsRequest) {
     let calls = body.groups.iter().map(|id| group::Request::Describe(Arc::from(id.as_str())));
     let Some((request, responses)) = group_call::query_each(request, calls).await else { return };
     let groups = responses.filter_map(|response| {
-        let Response::Describe(mut group) = response else { return None };
+        let mut group = match response {
+            Response::Describe(group) => group,
+            Response::ConsumerDescribe(group) => as_classic_group(&request, group),
+            _ => return None,
+        };
         if body.include_authorized_operations && group.error_code == 0 {
             group.authorized_operations =
                 request.authorized_operations(Resource::group(&group.group_id));
@@ -39,4 +51,42 @@ async fn serve(request: Request, body: DescribeGroupsRequest) {
     });
     let response = DescribeGroupsResponse::default().with_groups(groups.collect());
     request.respond(&response);
+}
+
+/// Describes a consumer group in the terms of the classic protocol.
+fn as_classic_group(request: &Request, group: consumer::DescribedGroup) -> DescribedGroup {
+    let described = DescribedGroup::default().with_group_id(group.group_id.clone());
+    if has_hidden_topic(request, &group) {
+        return described.with_error_code(ResponseError::TopicAuthorizationFailed.code());
+    }
+    let state = match group.group_state.as_str() {
+        "Assigning" => "PreparingRebalance",
+        "Reconciling" => "CompletingRebalance",
+        same => same,
+    };
+    described
+        .with_group_state(text(state))
+        .with_protocol_type(text("consumer"))
+        .with_protocol_data(group.assignor_name)
+        .with_members(group.members.into_iter().map(as_classic_member).collect())
+}
+
+fn as_classic_member(member: consumer::Member) -> DescribedGroupMember {
+    let topics = member.subscribed_topic_names.iter().map(|name| name.as_str().into());
+    let subscription = Subscription { topics: topics.collect(), ..Subscription::default() };
+    let assigned = member.assignment.topic_partitions.into_iter().map(|it| TopicPartitions {
+        topic: it.topic_name.as_str().into(),
+        partitions: it.partitions,
+    });
+    let assignment = Assignment { assigned_partitions: Some(assigned.collect()), user_data: None };
+    DescribedGroupMember::default()
+        .with_member_id(member.member_id)
+        .with_group_instance_id(member.instance_id)
+        .with_client_id(member.client_id)
+        .with_client_host(member.client_host)
+        .with_member_metadata(prefixed::encode_value(
+            Subscription::SCHEMA.version(0),
+            &subscription,
+        ))
+        .with_member_assignment(prefixed::encode_value(Assignment::SCHEMA.version(0), &assignment))
 }

@@ -13,8 +13,8 @@ use super::modern::Slot;
 use super::state::{Group, Member};
 use super::writes::Completion;
 use super::{
-    Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType, Outputs, Request,
-    Response, Waiter,
+    Caller, ClientLibrary, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType, Outputs,
+    Request, Response, Waiter,
 };
 
 /// The first version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-1043).
@@ -39,7 +39,8 @@ fn reduce_filter(filter: &[StrBytes], known: &[&str]) -> Vec<String> {
 }
 
 impl GroupCoordinator {
-    /// Handles DescribeGroups for one group.
+    /// Handles DescribeGroups for one group. Clients that may not know ConsumerGroupDescribe would
+    /// show a consumer group as dead, so they get its description, for the broker to convert.
     pub(super) fn describe(
         &self,
         caller: &Caller,
@@ -47,6 +48,11 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
+        let knows_group_types =
+            caller.version >= KNOWS_GROUP_ID_NOT_FOUND && caller.library != ClientLibrary::Other;
+        if !knows_group_types && self.type_of(id) == Some(GroupType::Consumer) {
+            return self.describe_consumer(id, waiter, out);
+        }
         let response = match self.groups.get(id) {
             Some(group) => group.describe(),
             None => {

@@ -220,3 +220,14 @@ func TestOttlaArchivesOnlyAfterTheDeadLetterIsWritten(t *testing.T) {
 	s.await("dead letters", 1, func() any { return len(letters()) })
 	s.awaitLag(0)
 }
+
+func TestOttlaDescribesAConsumerGroupToClassicTools(t *testing.T) {
+	s := newScenario(t)
+	s.createTopic(s.name, 2, nil)
+	s.awaitBalance(s.join(franz, nil))
+	tool := kadm.NewClient(s.newClient(kgo.SoftwareNameAndVersion("tool", "1")))
+	groups, err := tool.DescribeGroups(ctx, s.name)
+	s.ok(err)
+	s.equal("the state", groups[s.name].State, "Stable")
+	s.equal("assigned partitions", len(groups.AssignedPartitions()[s.name]), 2)
+}
