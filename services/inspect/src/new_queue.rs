@@ -11,6 +11,7 @@ use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
 
 use crate::groups::{self, GroupType};
 use crate::queues::own_settings;
@@ -72,8 +73,18 @@ impl NewQueue {
         client.ensure_topic(self.topic).await.map_err(failed)?;
         let partitions = client.partition_count(&topic).await.map_err(failed)?;
         let queue = CreatedQueue { topic, partitions, group: self.group, settings };
-        set_start_offsets(&admin, &queue).await?;
-        Ok(queue)
+        // The group's coordinator may learn of a new topic later than the broker that was asked.
+        let deadline = Instant::now() + client.config().api_timeout;
+        loop {
+            match set_start_offsets(&admin, &queue).await {
+                Err(Error::Refused(why))
+                    if why.error.is_retriable() && Instant::now() < deadline =>
+                {
+                    sleep(client.config().retry_backoff).await
+                }
+                result => return result.map(|()| queue),
+            }
+        }
     }
 }
 
