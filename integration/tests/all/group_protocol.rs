@@ -28,8 +28,8 @@ fn three_clients_pass_every_scenario() {
     let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
     let broker = Broker::start(SETTINGS);
     let skipped = match broker {
-        Broker::Ottla(_) => "TestCluster",
-        Broker::Kafka(_) => "TestCluster|TestOttla",
+        Broker::Ottla(_) => "TestCluster|TestCrashes",
+        Broker::Kafka(_) => "TestCluster|TestCrashes|TestOttla",
     };
     scenarios.args(["-test.parallel=12", "-test.timeout=15m", "-test.skip", skipped]);
     run(scenarios.arg(broker.bootstrap()), |action, _| panic!("unexpected: {action}"));
@@ -39,9 +39,7 @@ fn three_clients_pass_every_scenario() {
 fn groups_and_queues_survive_slow_commits_and_kills() {
     let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
     let kills = std::env::var("OTTLA_TEST_KILLS").map_or(3, |it| it.parse().expect("a number"));
-    let options = stall_tolerant(replicated());
-    let options = SETTINGS.iter().fold(options, |all, (key, value)| all.set(key, value));
-    let mut cluster = OttlaCluster::start(3, &options);
+    let mut cluster = three_nodes();
     scenarios.args(["-test.v", "-test.run=TestCluster"]);
     scenarios.args([format!("-kills={kills}"), format!("-test.timeout={}m", 10 + kills)]);
     run(scenarios.arg(cluster.bootstrap()), |action, ids| match action {
@@ -51,6 +49,20 @@ fn groups_and_queues_survive_slow_commits_and_kills() {
         "start" => cluster.start_again(ids),
         _ => panic!("unexpected: {action}"),
     });
+}
+
+#[test]
+fn only_the_jobs_that_crash_their_workers_become_dead_letters() {
+    let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
+    let cluster = three_nodes();
+    scenarios.args(["-test.v", "-test.run=TestCrashes", "-patience=6m", "-test.timeout=15m"]);
+    run(scenarios.arg(cluster.bootstrap()), |action, _| panic!("unexpected: {action}"));
+}
+
+fn three_nodes() -> OttlaCluster {
+    let options = stall_tolerant(replicated());
+    let options = SETTINGS.iter().fold(options, |all, (key, value)| all.set(key, value));
+    OttlaCluster::start(3, &options)
 }
 
 /// Runs scenarios, and calls `act` for what they want done to brokers. If that panics, their input

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,12 +16,38 @@ import (
 
 // franzConsumer executes requests with franz-go.
 type franzConsumer struct {
+	options []kgo.Opt
 	client  *kgo.Client
 	session *kgo.GroupTransactSession
 	polled  []*kgo.Record
 	// mutex guards next, to which the client's callbacks add.
 	mutex sync.Mutex
 	next  reply
+}
+
+// isolateFranz kills a consumer by closing its sockets, which is all that brokers see of a crash.
+func isolateFranz() (consumer, func()) {
+	var mutex sync.Mutex
+	var sockets []net.Conn
+	alive, die := context.WithCancel(ctx)
+	dial := func(_ context.Context, network, address string) (net.Conn, error) {
+		mutex.Lock()
+		defer mutex.Unlock()
+		socket, err := new(net.Dialer).DialContext(alive, network, address)
+		if err == nil {
+			sockets = append(sockets, socket)
+		}
+		return socket, err
+	}
+	f := &franzConsumer{options: []kgo.Opt{kgo.Dialer(dial), kgo.WithContext(alive)}}
+	return f.call, func() {
+		mutex.Lock()
+		defer mutex.Unlock()
+		for _, socket := range sockets {
+			socket.Close()
+		}
+		die()
+	}
 }
 
 func (f *franzConsumer) call(r request) (answer reply) {
@@ -54,7 +81,7 @@ func (f *franzConsumer) call(r request) (answer reply) {
 }
 
 func (f *franzConsumer) open(topic string, config settings) {
-	options := append(franzOptions(), kgo.ConsumeTopics(topic))
+	options := append(franzOptions(f.options...), kgo.ConsumeTopics(topic))
 	add := func(applies bool, more ...kgo.Opt) {
 		if applies {
 			options = append(options, more...)

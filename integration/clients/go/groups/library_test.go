@@ -60,45 +60,62 @@ type consumer func(request) reply
 type library struct {
 	name    string
 	connect func() consumer
+	// isolate returns a consumer that shares nothing with others, and a function that kills it.
+	isolate func() (consumer, func())
 }
 
 var (
 	java       = remote("java")
 	librdkafka = remote("librdkafka")
-	franz      = library{"franz", func() consumer { return new(franzConsumer).call }}
+	franz      = library{"franz", func() consumer { return new(franzConsumer).call }, isolateFranz}
 	libraries  = []library{java, librdkafka, franz}
 )
 
 // remote is a library in another process, which starts at its first use.
 func remote(name string) library {
 	command := flag.String(name, "", "the command that serves this library")
-	var server struct {
-		sync.Once
-		port int
-		// input stays open, and the server alive, until this process ends.
-		input io.Closer
-	}
-	start := func() {
-		var words []string
-		must(0, json.Unmarshal([]byte(*command), &words))
-		process := exec.Command(words[0], words[1:]...)
-		process.Stderr = os.Stderr
-		server.input = must(process.StdinPipe())
-		output := must(process.StdoutPipe())
-		must(0, process.Start())
-		must(fmt.Fscanln(output, &server.port))
-		go io.Copy(os.Stderr, output)
-	}
-	return library{name, func() consumer {
-		server.Do(start)
-		socket := must(net.Dial("tcp", fmt.Sprint("127.0.0.1:", server.port)))
-		requests, replies := json.NewEncoder(socket), json.NewDecoder(socket)
-		return func(r request) (answer reply) {
-			must(0, requests.Encode(r))
-			must(0, replies.Decode(&answer))
-			return answer
-		}
+	shared := sync.OnceValue(func() *server { return startServer(*command) })
+	connect := func() consumer { return shared().connect() }
+	return library{name, connect, func() (consumer, func()) {
+		own := startServer(*command)
+		return own.connect(), own.kill
 	}}
+}
+
+// server is a process that serves the consumers of a library.
+type server struct {
+	process *exec.Cmd
+	port    int
+	// input stays open, and the server alive, until this process ends.
+	input io.Closer
+}
+
+func startServer(command string) *server {
+	var words []string
+	must(0, json.Unmarshal([]byte(command), &words))
+	s := &server{process: exec.Command(words[0], words[1:]...)}
+	s.process.Stderr = os.Stderr
+	s.input = must(s.process.StdinPipe())
+	output := must(s.process.StdoutPipe())
+	must(0, s.process.Start())
+	must(fmt.Fscanln(output, &s.port))
+	go io.Copy(os.Stderr, output)
+	return s
+}
+
+func (s *server) connect() consumer {
+	socket := must(net.Dial("tcp", fmt.Sprint("127.0.0.1:", s.port)))
+	requests, replies := json.NewEncoder(socket), json.NewDecoder(socket)
+	return func(r request) (answer reply) {
+		must(0, requests.Encode(r))
+		must(0, replies.Decode(&answer))
+		return answer
+	}
+}
+
+func (s *server) kill() {
+	must(0, s.process.Process.Kill())
+	_ = s.process.Wait() // The error is the signal.
 }
 
 // must is for failures of the test's own set-up, after which no scenario can go on.

@@ -35,7 +35,7 @@ func (s *scenario) open(l library, topic string, config settings) *member {
 			s.revokeRest(m, closing)
 		}
 	})
-	s.Cleanup(m.close)
+	s.Cleanup(func() { m.close() })
 	return m
 }
 
