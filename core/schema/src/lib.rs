@@ -5,11 +5,14 @@
 //! Internal to Ottla: only what `ottla::schemas` re-exports is a stable API.
 
 mod avro;
+#[cfg(test)]
+mod conversion_tests;
 mod definition;
 mod error;
 mod framing;
 mod json;
 mod memory;
+mod numbers;
 mod protobuf;
 mod schema;
 #[cfg(test)]

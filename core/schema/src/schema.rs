@@ -12,6 +12,7 @@ use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
 use crate::memory::{check_full_names, check_memory, full_name_bytes, json_memory, parse_value};
+use crate::numbers::RoundedNumbers;
 use crate::protobuf::{Longs, Protobuf};
 use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
 
@@ -167,10 +168,45 @@ impl Schema {
         style: JsonStyle,
         message: Option<&str>,
     ) -> Result<Vec<u8>> {
+        self.encode_value(id, value, &RoundedNumbers::default(), style, message)
+    }
+
+    /// Like [`encode`](Self::encode), for JSON text. Its numbers keep all their digits, whereas a
+    /// [`Value`] has only those of an `f64`.
+    ///
+    /// # Errors
+    /// The text is not JSON, repeats a field, or does not match this schema.
+    pub fn encode_text(
+        &self,
+        id: i32,
+        json: &str,
+        style: JsonStyle,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>> {
+        let value = parse_value(json.as_bytes())?;
+        let rounded = RoundedNumbers::find(json, &value)?;
+        match &self.parsed {
+            // Other JSON is printed from the value, so that equal keys get the same partition.
+            Parsed::Json(schema) if !rounded.is_empty() => {
+                schema.validate(&value)?;
+                Ok([prefix(id), compact_json(json).into_bytes()].concat())
+            }
+            _ => self.encode_value(id, &value, &rounded, style, message),
+        }
+    }
+
+    fn encode_value(
+        &self,
+        id: i32,
+        value: &Value,
+        rounded: &RoundedNumbers<'_>,
+        style: JsonStyle,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>> {
         let mut out = prefix(id);
         match &self.parsed {
-            Parsed::Avro(avro) => avro.encode(value, style, &mut out)?,
-            Parsed::Protobuf(protobuf) => protobuf.encode(value, message, &mut out)?,
+            Parsed::Avro(avro) => avro.encode(value, rounded, style, &mut out)?,
+            Parsed::Protobuf(protobuf) => protobuf.encode(value, rounded, message, &mut out)?,
             Parsed::Json(json) => {
                 json.validate(value)?;
                 serde_json::to_writer(&mut out, value).or_else(fail)?;

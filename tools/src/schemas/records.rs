@@ -56,9 +56,9 @@ impl Encoder {
         let part = self.part;
         let slot = if part == Part::Key { &mut record.key } else { &mut record.value };
         let Some(text) = slot else { return Ok(()) };
-        let json =
-            serde_json::from_slice(text).map_err(|it| format!("the {part} is not JSON: {it}"))?;
-        let bytes = self.schema.encode(self.id, &json, JsonStyle::Plain, self.message.as_deref());
+        let json = str::from_utf8(text).map_err(|it| format!("the {part} is not JSON: {it}"))?;
+        let bytes =
+            self.schema.encode_text(self.id, json, JsonStyle::Plain, self.message.as_deref());
         *text = bytes.map_err(|error| format!("invalid {part}: {error}"))?.into();
         Ok(())
     }

@@ -21,7 +21,8 @@ pub(super) fn problems(reader: &Model, writer: &Model, is_reader_new: bool) -> P
 }
 
 fn scales(reader: Scale, writer: Scale, at: &str) -> Problems {
-    let differing = reader.zip(writer).filter(|(reader, writer)| reader != writer);
+    let scales = reader.zip(writer).map(|(reader, writer)| (reader.scale, writer.scale));
+    let differing = scales.filter(|(reader, writer)| reader != writer);
     Vec::from_iter(differing.map(|(reader, writer)| {
         format!("{at}: a decimal of scale {writer} would be read with {reader}: keep the scale")
     }))

@@ -6,7 +6,7 @@ use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::BigInt;
 use serde::Serialize;
 
-use super::model::{Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type};
+use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type};
 use crate::error::{Result, fail};
 use crate::framing::take_long;
 use crate::{JsonStyle, MAX_VALUE_DEPTH};
@@ -79,8 +79,9 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
     fn record(&mut self, fields: &[Field], depth: usize) -> Result<()> {
         self.put(["{"]);
         for (index, field) in fields.iter().enumerate() {
-            // The parser allows no name that needs escaping.
-            self.put([if index == 0 { "\"" } else { ",\"" }, &field.name, "\":"]);
+            self.put([if index == 0 { "" } else { "," }]);
+            self.print(&field.name)?;
+            self.put([":"]);
             self.value(&field.kind, depth + 1).map_err(|error| error.within(&field.name))?;
         }
         self.put(["}"]);
@@ -92,7 +93,9 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
         if self.style != JsonStyle::Avro || *branch == Type::Null {
             return self.value(branch, depth + 1);
         }
-        self.put(["{\"", self.model.name_of(branch), "\":"]);
+        self.put(["{"]);
+        self.print(self.model.name_of(branch))?;
+        self.put([":"]);
         self.value(branch, depth + 1)?;
         self.put(["}"]);
         Ok(())
@@ -138,7 +141,7 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
             (JsonStyle::Plain, Some(_)) if size > MAX_DECIMAL_SIZE => {
                 return fail(format!("the decimal is longer than {MAX_DECIMAL_SIZE} bytes"));
             }
-            (JsonStyle::Plain, Some(scale)) => {
+            (JsonStyle::Plain, Some(Decimal { scale, .. })) => {
                 BigDecimal::new(BigInt::from_signed_bytes_be(bytes), scale).to_plain_string()
             }
             _ => BASE64_STANDARD.encode(bytes),

@@ -3,27 +3,61 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bigdecimal::BigDecimal;
+use bigdecimal::num_bigint::BigInt;
 use serde_json::{Map, Value};
 
-use super::model::{Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type, simple_name};
+use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type, simple_name};
 use crate::error::{Result, fail};
 use crate::framing::put_long;
+use crate::numbers::RoundedNumbers;
 use crate::{JsonStyle, MAX_VALUE_DEPTH};
 
 /// Nested defaults, and trying the branches of nested unions, can take exponential time.
 const MAX_VALUES: usize = 4 << 20;
 const MAX_BYTES: usize = 128 << 20;
 
+/// How well a branch of a union suits a value, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    /// The value names the branch, as Avro's JSON encoding requires.
+    Named,
+    Unchanged,
+    /// A record that needs defaults.
+    Completed,
+    Converted,
+    Narrowed,
+    /// The value names the branch, in a style whose unions are bare.
+    Unwrapped,
+}
+
 pub(super) struct Writer<'a> {
     model: &'a Model,
     style: JsonStyle,
+    /// The numbers of the caller's value; `None` while a default of the schema is written.
+    input: Option<&'a RoundedNumbers<'a>>,
     values: usize,
     out: &'a mut Vec<u8>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(model: &'a Model, style: JsonStyle, out: &'a mut Vec<u8>) -> Self {
-        Self { model, style, values: 0, out }
+        Self { model, style, input: None, values: 0, out }
+    }
+
+    /// Writes a caller's value, which is checked more strictly than a schema's defaults.
+    pub(super) fn write_input(
+        mut self,
+        value: &Value,
+        rounded: &'a RoundedNumbers<'a>,
+    ) -> Result<()> {
+        self.input = Some(rounded);
+        let model = self.model;
+        self.write(&model.root, value, 0)
+    }
+
+    /// The text of a number that parsing has rounded.
+    fn original(&self, number: &Value) -> Option<&'a str> {
+        self.input?.original(number)
     }
 
     pub(super) fn write(&mut self, kind: &Type, value: &Value, depth: usize) -> Result<()> {
@@ -52,7 +86,8 @@ impl<'a> Writer<'a> {
 
     /// Longs may be strings, because JavaScript rounds large numbers, and so may NaN and infinity.
     fn primitive(&mut self, kind: &Type, value: &Value) -> Option<()> {
-        let special = || value.as_str()?.parse().ok().filter(|it: &f64| !it.is_finite());
+        let special =
+            || value.as_str().filter(|it| !it.contains(char::is_numeric))?.parse::<f64>().ok();
         let float = || value.as_f64().or_else(special);
         match kind {
             Type::Null => value.as_null()?,
@@ -77,7 +112,7 @@ impl<'a> Writer<'a> {
             Value::Array(_) => "an array".to_owned(),
             Value::Object(_) => "an object".to_owned(),
             Value::String(_) => "a string".to_owned(),
-            other => other.to_string(),
+            other => self.original(other).map_or_else(|| other.to_string(), str::to_owned),
         };
         fail(format!("expected {}, found {found}", self.model.describe(kind)))
     }
@@ -126,7 +161,9 @@ impl<'a> Writer<'a> {
                 (Some(value), _) => self.write(kind, value, depth + 1),
                 (None, Some(default)) => {
                     let style = std::mem::replace(&mut self.style, JsonStyle::Avro);
+                    let input = self.input.take();
                     let result = self.write(kind, default, depth + 1);
+                    self.input = input;
                     self.style = style;
                     result
                 }
@@ -148,41 +185,85 @@ impl<'a> Writer<'a> {
             let name = self.model.name_of(branch);
             if let Some((_, inner)) = wrapped.filter(|it| it.0 == name || it.0 == simple_name(name))
             {
-                tries.push((if self.style == JsonStyle::Avro { 0 } else { 4 }, index, inner));
+                let fit = if self.style == JsonStyle::Avro { Fit::Named } else { Fit::Unwrapped };
+                tries.push((fit, index, inner));
             }
-            tries.extend(self.rank(branch, value).map(|rank| (rank, index, value)));
+            tries.extend(self.fit(branch, value).map(|fit| (fit, index, value)));
         }
-        tries.sort_by_key(|(rank, ..)| *rank);
+        tries.sort_by_key(|(fit, ..)| *fit);
         let (start, mut first_error) = (self.out.len(), None);
-        for (_, index, value) in tries {
+        for (fit, index, value) in tries {
             put_long(index as i64, self.out);
-            let Err(error) = self.write(&branches[index], value, depth + 1) else { return Ok(()) };
-            first_error.get_or_insert(error);
+            match self.write(&branches[index], value, depth + 1) {
+                Ok(()) if fit == Fit::Unchanged && self.style == JsonStyle::Plain => {
+                    return self.check_only_record(
+                        &branches[index],
+                        &branches[index + 1..],
+                        value,
+                        depth,
+                    );
+                }
+                Ok(()) => return Ok(()),
+                Err(error) => first_error.get_or_insert(error),
+            };
             self.out.truncate(start);
         }
         first_error.map_or_else(|| self.mismatch(kind, value), Err)
     }
 
-    /// How much a branch would convert a bare value, from 1 to 3; `None` if it cannot hold it.
-    fn rank(&self, branch: &Type, value: &Value) -> Option<u8> {
-        match (branch, value) {
+    /// Fails if an object is just as well another record. Only their names tell such records apart,
+    /// as with the events `Created` and `Cancelled`.
+    fn check_only_record(
+        &mut self,
+        chosen: &Type,
+        others: &[Type],
+        value: &Value,
+        depth: usize,
+    ) -> Result<()> {
+        let is_record = |kind: &Type| value.is_object() && matches!(kind, Type::Named(_));
+        let end = self.out.len();
+        for other in others.iter().filter(|it| is_record(chosen) && is_record(it)) {
+            if self.fit(other, value) == Some(Fit::Unchanged)
+                && self.write(other, value, depth + 1).is_ok()
+            {
+                let [chosen, other] = [chosen, other].map(|it| self.model.name_of(it));
+                return fail(format!(
+                    "it fits {chosen} and {other}: name one, as in {{\"{other}\": ...}}"
+                ));
+            }
+            self.out.truncate(end);
+        }
+        Ok(())
+    }
+
+    /// How well a branch suits a bare value; `None` if it cannot hold it.
+    fn fit(&self, branch: &Type, value: &Value) -> Option<Fit> {
+        Some(match (branch, value) {
             (Type::Null, Value::Null)
             | (Type::Boolean, Value::Bool(_))
             | (Type::Int | Type::Long, Value::Number(_))
             | (Type::String, Value::String(_))
             | (Type::Array(_), Value::Array(_))
-            | (Type::Map(_), Value::Object(_)) => Some(1),
+            | (Type::Map(_), Value::Object(_)) => Fit::Unchanged,
             (Type::Named(index), _) => match (&self.model.named[*index].shape, value) {
-                (Shape::Record(_), Value::Object(_)) | (Shape::Enum { .. }, Value::String(_)) => {
-                    Some(1)
+                (Shape::Record(fields), Value::Object(given))
+                    if self.input.is_some() && given.len() < fields.len() =>
+                {
+                    Fit::Completed
                 }
-                (Shape::Fixed(..), Value::String(_) | Value::Number(_)) => Some(2),
-                _ => None,
+                (Shape::Record(_), Value::Object(_)) | (Shape::Enum { .. }, Value::String(_)) => {
+                    Fit::Unchanged
+                }
+                (Shape::Fixed(..), _) if self.original(value).is_some() => Fit::Unchanged,
+                (Shape::Fixed(..), Value::String(_) | Value::Number(_)) => Fit::Converted,
+                _ => return None,
             },
-            (Type::Double | Type::Bytes(_), Value::Number(_) | Value::String(_)) => Some(2),
-            (Type::Float | Type::Long, Value::Number(_) | Value::String(_)) => Some(3),
-            _ => None,
-        }
+            // A decimal keeps the digits that a double would lose.
+            (Type::Bytes(_), _) if self.original(value).is_some() => Fit::Unchanged,
+            (Type::Double | Type::Bytes(_), Value::Number(_) | Value::String(_)) => Fit::Converted,
+            (Type::Float | Type::Long, Value::Number(_) | Value::String(_)) => Fit::Narrowed,
+            _ => return None,
+        })
     }
 
     fn bytes(
@@ -192,14 +273,19 @@ impl<'a> Writer<'a> {
         scale: Scale,
         size: Option<usize>,
     ) -> Result<()> {
-        let mut bytes = match (value, scale) {
-            (Value::Number(number), Some(scale)) => decimal(&number.to_string(), scale)?,
+        let mut bytes = match (value, scale.map(|it| it.scale)) {
+            (Value::Number(number), Some(scale)) => {
+                decimal(self.original(value).unwrap_or(&number.to_string()), scale)?
+            }
             (Value::String(text), Some(scale)) if self.style == JsonStyle::Plain => {
                 decimal(text, scale)?
             }
             (Value::String(text), _) => bytes_of(text, self.style)?,
             _ => return self.mismatch(kind, value),
         };
+        if let Some(decimal) = scale.filter(|_| self.input.is_some()) {
+            check_precision(&bytes, decimal)?;
+        }
         if let Some(size) = scale.and(size) {
             let sign = if bytes.first() >= Some(&0x80) { 0xff } else { 0 };
             bytes.splice(..0, vec![sign; size.saturating_sub(bytes.len())]);
@@ -219,6 +305,19 @@ pub(super) fn bytes_of(text: &str, style: JsonStyle) -> Result<Vec<u8>> {
     }
     let byte = |it| u8::try_from(it).or_else(|_| fail("expected bytes, \\u0000 to \\u00ff"));
     text.chars().map(byte).collect()
+}
+
+/// Readers round or refuse a decimal that has more digits than its type.
+fn check_precision(unscaled: &[u8], Decimal { precision, scale }: Decimal) -> Result<()> {
+    if unscaled.len() > MAX_DECIMAL_SIZE {
+        return fail(format!("the decimal is longer than {MAX_DECIMAL_SIZE} bytes"));
+    }
+    if BigDecimal::from(BigInt::from_signed_bytes_be(unscaled)).digits() > precision {
+        return fail(format!(
+            "expected a decimal of at most {precision} digits, {scale} of them after the point"
+        ));
+    }
+    Ok(())
 }
 
 /// The unscaled value in two's complement. It is never rounded.

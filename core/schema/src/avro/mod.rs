@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Result, fail};
+use crate::numbers::RoundedNumbers;
 use crate::{Import, JsonStyle, SchemaError};
 
 pub(crate) struct Avro {
@@ -72,13 +73,19 @@ impl Avro {
         decode::read::<false>(&self.model, bytes, JsonStyle::Plain).map(drop)
     }
 
-    pub(crate) fn encode(&self, value: &Value, style: JsonStyle, out: &mut Vec<u8>) -> Result<()> {
+    pub(crate) fn encode(
+        &self,
+        value: &Value,
+        rounded: &RoundedNumbers<'_>,
+        style: JsonStyle,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
         if let (Type::Bytes(None), Some(text)) = (&self.model.root, value.as_str()) {
             // Confluent's serializers write a value of the schema "bytes" without its length.
             out.extend(encode::bytes_of(text, style)?);
             return Ok(());
         }
-        encode::Writer::new(&self.model, style, out).write(&self.model.root, value, 0)
+        encode::Writer::new(&self.model, style, out).write_input(value, rounded)
     }
 
     fn with_defaults(&self) -> Result<&Schema> {

@@ -12,8 +12,16 @@ use crate::error::{Result, fail};
 /// The most bytes, and the largest scale, of a decimal. Converting one takes quadratic time.
 pub(super) const MAX_DECIMAL_SIZE: usize = 1000;
 
-/// The scale of bytes that hold a decimal.
-pub(super) type Scale = Option<i64>;
+/// How bytes are read, if they hold a decimal.
+pub(super) type Scale = Option<Decimal>;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Decimal {
+    /// The most digits in all.
+    pub(super) precision: u64,
+    /// The digits after the point.
+    pub(super) scale: i64,
+}
 
 #[derive(PartialEq)]
 pub(super) enum Type {
@@ -146,7 +154,10 @@ impl Model {
                 Type::Named(self.declare(schema, Shape::Fixed(it.size, None)))
             }
             Schema::Decimal(decimal) => {
-                let scale = (decimal.scale <= MAX_DECIMAL_SIZE).then_some(decimal.scale as i64);
+                let scale = (decimal.scale <= MAX_DECIMAL_SIZE).then_some(Decimal {
+                    precision: decimal.precision as u64,
+                    scale: decimal.scale as i64,
+                });
                 match &decimal.inner {
                     InnerDecimalSchema::Bytes => Type::Bytes(scale),
                     InnerDecimalSchema::Fixed(it) => {

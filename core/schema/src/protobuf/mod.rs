@@ -1,8 +1,10 @@
 //! Protobuf. `protox` compiles schemas, and `prost-reflect` converts messages from and to JSON.
 
+mod any;
 mod builtin;
 mod compatibility;
 mod compile;
+mod lossless;
 mod memory;
 mod print;
 
@@ -17,6 +19,7 @@ use serde_json::ser::Formatter;
 use crate::definition::without_bom;
 use crate::error::{Result, fail};
 use crate::framing::{put_long, take_long};
+use crate::numbers::RoundedNumbers;
 use crate::{Framed, Import, MAX_PARSED_BYTES, SchemaError};
 
 /// Protobuf's usual limit on nested messages.
@@ -103,12 +106,14 @@ impl Protobuf {
     pub(crate) fn encode(
         &self,
         json: &serde_json::Value,
+        rounded: &RoundedNumbers<'_>,
         name: Option<&str>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
         let kind = self.message(name)?;
         let message = DynamicMessage::deserialize(kind.clone(), json)
             .map_err(|error| locate(&kind, json, SchemaError::new(error)))?;
+        lossless::check(&prost_reflect::Kind::Message(kind.clone()), json, rounded)?;
         check_fields(&message)?;
         // A descriptor's path alternates between field numbers and indexes.
         let path = if kind.path() == [4, 0] { &[] } else { kind.path() };
@@ -153,14 +158,27 @@ fn check_fields(message: &DynamicMessage) -> Result<()> {
 }
 
 fn to_json(kind: MessageDescriptor, payload: &[u8], longs: Longs) -> Result<String> {
-    let message = DynamicMessage::decode(kind, payload).or_else(fail)?;
+    let mut message = DynamicMessage::decode(kind, payload).or_else(fail)?;
     let options = SerializeOptions::new()
         .use_proto_field_name(true)
         .skip_default_fields(false)
         .stringify_64_bit_integers(longs == Longs::Strings);
-    let mut json = serde_json::Serializer::with_formatter(SizeLimit(Vec::new()), DepthLimit(0));
-    message.serialize_with_options(&mut json, &options).or_else(fail)?;
-    String::from_utf8(json.into_inner().0).or_else(fail)
+    let print = |message: &DynamicMessage, out: &mut SizeLimit| {
+        let mut json = serde_json::Serializer::with_formatter(out, DepthLimit(0));
+        message.serialize_with_options(&mut json, &options)
+    };
+    let mut out = SizeLimit(Vec::new());
+    match print(&message, &mut out) {
+        Ok(()) => {}
+        Err(limit) if limit.is_io() => return fail(limit),
+        Err(_) => {
+            // The trials share one output, so that its limit bounds their total work.
+            any::replace_unknown(&mut message, &mut |any| print(any, &mut out).is_ok())?;
+            out.0.clear();
+            print(&message, &mut out).or_else(fail)?;
+        }
+    }
+    String::from_utf8(out.0).or_else(fail)
 }
 
 /// Limits the size of the output, in which an empty message has the names of all its fields.

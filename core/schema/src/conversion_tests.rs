@@ -1,0 +1,74 @@
+//! Tests that a conversion from or to JSON is exact, or else refused.
+
+use serde_json::json;
+
+use crate::{Definition, Format, Framed, JsonStyle, Schema};
+
+fn parse(format: Format, text: impl ToString) -> Schema {
+    Schema::parse(Definition::new(format, text.to_string()), &[]).unwrap()
+}
+
+/// Asserts that `json` reads back as, or is refused with, a text that contains `expected`.
+#[track_caller]
+fn assert_outcome(schema: &Schema, json: &str, expected: Result<&str, &str>) {
+    let encoded = schema.encode_text(1, json, JsonStyle::Plain, None).map_err(|it| it.to_string());
+    let decode = |bytes: Vec<u8>| {
+        schema.decode(&Framed::parse(&bytes, None).unwrap(), JsonStyle::Plain).unwrap()
+    };
+    match (encoded.map(decode), expected) {
+        (Ok(found), Ok(text)) | (Err(found), Err(text)) if found.contains(text) => {}
+        (found, _) => panic!("{json}: {found:?}"),
+    }
+}
+
+#[test]
+fn avro_decimals_keep_their_digits_within_their_precision() {
+    let decimal = json!({"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 18});
+    let list = parse(Format::Avro, json!({"type": "array", "items": decimal}));
+    let neighbours = Ok(r#"["1.234567890123456789","1.234567890123456788"]"#);
+    assert_outcome(&list, "[1.234567890123456789, 1234567890123456788e-18]", neighbours);
+    assert_outcome(&list, "[-99.999999999999999999]", Ok("-99.999999999999999999"));
+    assert_outcome(&list, "[100]", Err("at most 20 digits"));
+    assert_outcome(&list, "[1.0000000000000000001]", Err("18 digits after the point"));
+    assert_outcome(&list, "[1e-999999999]", Err("18 digits after the point"));
+    let either = parse(Format::Avro, json!(["double", decimal]));
+    assert_outcome(&either, "1.234567890123456789", Ok("1.234567890123456789"));
+    assert_outcome(&either, r#""1e999""#, Err("expected double"));
+}
+
+#[test]
+fn the_record_of_an_avro_union_is_not_guessed() {
+    let record = |name, fields| json!({"type": "record", "name": name, "fields": fields});
+    let id = json!({"name": "id", "type": "int"});
+    let created = record("Created", json!([id, {"name": "n", "type": "int", "default": 0}]));
+    let [paid, cancelled] = ["Paid", "Cancelled"].map(|name| record(name, json!([id])));
+    assert_outcome(&parse(Format::Avro, json!([created, paid])), r#"{"id":1}"#, Ok(r#"{"id":1}"#));
+    let alike = parse(Format::Avro, json!([paid, cancelled]));
+    assert_outcome(&alike, r#"{"id":1}"#, Err("fits Paid and Cancelled"));
+    assert_outcome(&alike, r#"{"Cancelled":{"id":1}}"#, Ok(r#"{"id":1}"#));
+}
+
+#[test]
+fn protobuf_refuses_what_it_would_change() {
+    let text = r#"syntax = "proto3"; import "google/protobuf/wrappers.proto";
+        message M { int64 an_id = 1; map<string, google.protobuf.Int64Value> m = 2;
+                    repeated float f = 3; }"#;
+    let schema = parse(Format::Protobuf, text);
+    assert_outcome(&schema, r#"{"anId":1e3,"f":[0.10000000000000001]}"#, Ok(r#""1000""#));
+    assert_outcome(&schema, r#"{"an_id":-9223372036854775809}"#, Err("expected an integer"));
+    assert_outcome(&schema, r#"{"m":{"a":1.00000000000000001}}"#, Err("expected an integer"));
+    assert_outcome(&schema, r#"{"an_id":1,"anId":2}"#, Err("also given"));
+    assert_outcome(&schema, r#"{"m":{"a":1,"a":2}}"#, Err("twice"));
+    assert_outcome(&schema, r#"{"f":["1e39"]}"#, Err("too large"));
+}
+
+#[test]
+fn an_any_of_an_unknown_type_hides_no_other_field() {
+    let text = r#"syntax = "proto3"; import "google/protobuf/any.proto";
+        message M { int32 n = 1; repeated google.protobuf.Any a = 2; }"#;
+    let bytes = b"\0\0\0\0\x01\0\x08\x07\x12\x08\n\x02/X\x12\x02\x08\x01\x12\x04\n\x02/M";
+    let framed = Framed::parse(bytes, None).unwrap();
+    let decoded = parse(Format::Protobuf, text).decode(&framed, JsonStyle::Plain).unwrap();
+    let expected = r#"{"n":7,"a":[{"@bytes":"CAE=","@type":"/X"},{"@type":"/M","n":0,"a":[]}]}"#;
+    assert_eq!(decoded, expected);
+}
