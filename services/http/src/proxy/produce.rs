@@ -7,7 +7,7 @@ use actix_web::{HttpRequest, web};
 use bytes::Bytes;
 use ottla_client::{Error, Header, NewRecord};
 use ottla_registry::{Definition, JsonStyle, Part, Schema};
-use ottla_schema::parse_value;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -39,6 +39,7 @@ struct Target {
 
 /// `Content-Type` names the format, as in `application/vnd.kafka.json.v2+json`.
 #[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 struct ProxyProduce {
     #[serde(deserialize_with = "bounded")]
     records: Vec<ProxyInput>,
@@ -49,7 +50,15 @@ struct ProxyProduce {
 }
 
 #[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 struct ProxyInput {
+    /// Ignored like `offset`, so that a record that was read can be written again.
+    #[schema(value_type = Option<String>)]
+    #[serde(default, rename = "topic")]
+    _topic: IgnoredAny,
+    #[schema(value_type = Option<i64>)]
+    #[serde(default, rename = "offset")]
+    _offset: IgnoredAny,
     #[schema(value_type = Option<Value>)]
     key: Option<Json>,
     #[schema(value_type = Option<Value>)]
@@ -170,8 +179,7 @@ impl Codec {
         let (Some(json), part) = (json, self.part) else { return Ok(None) };
         let encoded = match (&self.schema, self.format) {
             (Some((id, schema)), _) => {
-                let value = parse_value(json.get().as_bytes()).map_err(invalid)?;
-                encoder.within_limit(|| schema.encode(*id, &value, JsonStyle::Avro, None))
+                encoder.within_limit(|| schema.encode_text(*id, json.get(), JsonStyle::Avro, None))
             }
             (None, Embedded::Json) => Ok(compact(json.get()).into()),
             (None, Embedded::Text) => parse::<String>(json.get()).map(Bytes::from),

@@ -78,13 +78,16 @@ pub(crate) struct Data {
     size: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) schema_id: Option<i32>,
+    /// The full name of a Protobuf message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
     /// Why the requested format could not be used.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    base64: Option<String>,
+    pub(super) base64: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -118,12 +121,14 @@ pub(super) enum Detail {
     Preview(usize),
     /// The whole text, and the bytes too unless the text determines them.
     Exact,
+    /// Like `Exact`, but without the bytes if their schema encodes the text to the same.
+    Reversible,
 }
 
 pub(super) struct Decoded<'a> {
     pub(super) format: DataFormat,
     pub(super) text: Cow<'a, str>,
-    error: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 impl<'a> Decoded<'a> {
@@ -179,12 +184,16 @@ impl Decoder {
     }
 
     /// Removes as many of the first records as fit in memory, and decodes them whole.
-    pub(super) fn take_exact(&self, records: &mut VecDeque<ConsumerRecord>) -> Vec<Record> {
+    pub(super) fn take_whole(
+        &self,
+        records: &mut VecDeque<ConsumerRecord>,
+        detail: Detail,
+    ) -> Vec<Record> {
         let (mut decoded, mut bytes) = (Vec::new(), 0);
         while bytes < TEXT_BYTES
             && let Some(record) = records.pop_front()
         {
-            let record = self.record(&record, Detail::Exact);
+            let record = self.record(&record, detail);
             bytes += record.text_bytes();
             decoded.push(record);
         }
@@ -193,9 +202,20 @@ impl Decoder {
 
     pub(super) fn record(&self, record: &ConsumerRecord, detail: Detail) -> Record {
         let data = |part| {
-            let mut data = self.data(field(record, part)?, self.decode(record, part)?, detail);
-            if let Some(SchemaId::Id(id)) = framed(record, part).map(|it| it.id) {
-                data.schema_id = data.format.has_schema().then_some(id);
+            let bytes = field(record, part)?;
+            let mut data = self.data(bytes, self.decode(record, part)?, detail);
+            if let Some(framed) = framed(record, part).filter(|_| data.format.has_schema())
+                && let Ok(schema) = self.schema(framed.id)
+            {
+                data.message = message_name(&schema, &framed);
+                if let SchemaId::Id(id) = framed.id {
+                    data.schema_id = Some(id);
+                    let encode = || schema.encode_text(id, &data.text, JsonStyle::Plain, None);
+                    if detail == Detail::Reversible && encode().is_ok_and(|it| it[..] == bytes[..])
+                    {
+                        data.base64 = None;
+                    }
+                }
             }
             Some(data)
         };
@@ -222,7 +242,7 @@ impl Decoder {
         };
         let Decoded { text, error, .. } = decoded;
         let is_lossy = format != DataFormat::Hex && text.as_bytes() != bytes;
-        let has_bytes = self.formats.raw || detail == Detail::Exact && is_lossy;
+        let has_bytes = self.formats.raw || !matches!(detail, Detail::Preview(_)) && is_lossy;
         let most = if let Detail::Preview(most) = detail { most } else { usize::MAX };
         Data {
             format,
@@ -230,6 +250,7 @@ impl Decoder {
             text: text[..text.floor_char_boundary(most)].to_owned(),
             size: bytes.len(),
             schema_id: None,
+            message: None,
             error,
             base64: has_bytes.then(|| BASE64_STANDARD.encode(bytes)),
         }
@@ -279,7 +300,7 @@ impl Decoder {
         Ok((format, schema.decode(&framed, style).map_err(|error| ApiError::new(422, error))?))
     }
 
-    fn schema(&self, id: SchemaId) -> ApiResult<Arc<Schema>> {
+    pub(super) fn schema(&self, id: SchemaId) -> ApiResult<Arc<Schema>> {
         let mut schemas = self.schemas.lock();
         if let Some(known) = schemas.get(&id) {
             return known.clone();
@@ -308,6 +329,10 @@ pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [
 
 fn framed(record: &ConsumerRecord, part: Part) -> Option<Framed<'_>> {
     Framed::parse(field(record, part)?, header(record, part.header()))
+}
+
+pub(super) fn message_name(schema: &Schema, framed: &Framed<'_>) -> Option<String> {
+    (schema.format() == Format::Protobuf).then(|| schema.record_name(framed).ok()).flatten()
 }
 
 fn decode_internal(record: &ConsumerRecord, part: Part) -> Result<Decoded<'static>, String> {

@@ -4,11 +4,12 @@ use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use actix_web::ResponseError;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::{Header, NewRecord};
-use ottla_registry::{Definition, JsonStyle, Part, Registry, Schema, SchemaError};
+use ottla_registry::{Definition, Format, Framed, JsonStyle, Part, Registry, Schema, SchemaError};
 use ottla_schema::parse_value;
 use ottla_wire::base::HashMap;
 use serde::de::{self, IgnoredAny};
@@ -18,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
-use super::decode::DataFormat;
+use super::decode::{DataFormat, Decoder, Formats, decode_plain, message_name};
 use crate::body::check_size;
 use crate::{ApiError, ApiResult, Caller};
 
@@ -49,6 +50,7 @@ pub(crate) struct RecordInput {
 }
 
 #[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct HeaderInput {
     pub(crate) name: String,
     #[schema(value_type = Option<Value>)]
@@ -56,6 +58,7 @@ pub(crate) struct HeaderInput {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Formatted {
     format: DataFormat,
     text: String,
@@ -63,10 +66,32 @@ struct Formatted {
     subject: Option<String>,
     /// The name of a Protobuf message; by default, the first.
     message: Option<String>,
-    /// The exact bytes, which take precedence.
+    /// The exact bytes, which are written unless the text has been edited.
     base64: Option<String>,
     #[serde(default)]
     truncated: bool,
+    /// Ignored like `error`, so that a value that was read can be written again.
+    #[serde(rename = "size")]
+    _size: Option<u64>,
+    #[serde(rename = "error")]
+    _error: Option<String>,
+}
+
+impl Formatted {
+    /// Refuses a field that would be dropped, since the object may be the user's own data.
+    fn parse(json: &str) -> ApiResult<Self> {
+        let refuse = |why: &dyn Display| {
+            let cure = "to store an object that has format and text, send it as a string";
+            invalid(format!("{why}; {cure}"))
+        };
+        let data: Self = serde_json::from_str(json).map_err(|error| refuse(&error))?;
+        let names_schema =
+            data.schema_id.is_some() || data.subject.is_some() || data.message.is_some();
+        if names_schema && !data.format.has_schema() {
+            return Err(refuse(&"schema_id, subject and message need the format registry"));
+        }
+        Ok(data)
+    }
 }
 
 /// Which schema encodes a key or a value.
@@ -85,6 +110,7 @@ pub(crate) struct Encoder {
     caller: Caller,
     /// The bytes that schemas have produced so far.
     encoded_bytes: usize,
+    decoder: Decoder,
     registry: Registry,
     runtime: Handle,
     schemas: HashMap<SchemaChoice, (i32, Arc<Schema>)>,
@@ -109,6 +135,7 @@ impl Encoder {
             topic: topic.to_owned(),
             caller: caller.clone(),
             encoded_bytes: 0,
+            decoder: Decoder::new(caller, Formats::default())?,
             registry,
             runtime,
             schemas: HashMap::default(),
@@ -116,19 +143,21 @@ impl Encoder {
     }
 
     pub(super) fn record(&mut self, input: RecordInput) -> ApiResult<NewRecord> {
-        let mut encode = |json: Option<Json>, part| json.map(|it| self.data(&it, part)).transpose();
-        let key = encode(input.key, Part::Key).map_err(|error| error.at("key"))?;
-        let value = encode(input.value, Part::Value).map_err(|error| error.at("value"))?;
-        let headers = input.headers.into_iter().map(|HeaderInput { name, value }| {
-            let value = encode(value, Part::Value).map_err(|error| error.at(&name))?;
-            Ok(Header { key: name.into(), value })
-        });
-        let headers = headers.collect::<ApiResult<_>>()?;
+        let mut encode = |json: Option<Json>, part: Part, headers: &mut Vec<Header>| {
+            json.map(|it| self.data(&it, part, headers)).transpose()
+        };
+        let mut headers = Vec::new();
+        for HeaderInput { name, value } in input.headers {
+            let value = encode(value, Part::Value, &mut Vec::new()).map_err(|it| it.at(&name))?;
+            headers.push(Header { key: name.into(), value });
+        }
+        let key = encode(input.key, Part::Key, &mut headers).map_err(|it| it.at("key"))?;
+        let value = encode(input.value, Part::Value, &mut headers).map_err(|it| it.at("value"))?;
         let RecordInput { partition, timestamp, .. } = input;
         Ok(NewRecord { topic: self.topic.clone(), partition, timestamp, key, value, headers })
     }
 
-    fn data(&mut self, json: &RawValue, part: Part) -> ApiResult<Bytes> {
+    fn data(&mut self, json: &RawValue, part: Part, headers: &mut Vec<Header>) -> ApiResult<Bytes> {
         #[derive(Deserialize)]
         struct HasFormatAndText {
             #[serde(rename = "format")]
@@ -143,9 +172,18 @@ impl Encoder {
         if !json.starts_with('{') || serde_json::from_str::<HasFormatAndText>(json).is_err() {
             return Ok(json.to_owned().into());
         }
-        let data: Formatted = parse(json)?;
-        if let Some(exact) = data.base64 {
-            return encode_plain(exact, DataFormat::Base64);
+        let mut data = Formatted::parse(json)?;
+        if let Some(exact) = data.base64.take() {
+            let bytes = encode_plain(exact, DataFormat::Base64)?;
+            let header = headers.iter().rfind(|it| it.key == part.header());
+            let framed = Framed::parse(&bytes, header.and_then(|it| it.value.as_deref()));
+            if !self.is_edited(&data, &bytes, framed)? {
+                return Ok(bytes);
+            }
+            if let Some(framed) = framed.filter(|_| data.format.has_schema()) {
+                let schema = self.decoder.schema(framed.id)?;
+                data.message = data.message.or_else(|| message_name(&schema, &framed));
+            }
         }
         if data.truncated {
             return Err(invalid("the text is truncated: read the whole record first"));
@@ -156,8 +194,38 @@ impl Encoder {
         let subject = data.subject.unwrap_or_else(|| part.subject(&self.topic));
         let choice = data.schema_id.map_or(SchemaChoice::Version(subject, None), SchemaChoice::Id);
         let ((id, schema), message) = (self.schema(choice)?, data.message.as_deref());
-        let value = parse_value(data.text.as_bytes()).map_err(invalid)?;
-        self.within_limit(|| schema.encode(id, &value, JsonStyle::Plain, message))
+        // Readers prefer this header to the prefix, which they would then take for data.
+        headers.retain(|header| header.key != part.header());
+        self.within_limit(|| schema.encode_text(id, &data.text, JsonStyle::Plain, message))
+    }
+
+    /// Whether the text says something else than the bytes that came with it. Bytes that cannot be
+    /// decoded, as when records are moved before their schemas, count as unchanged.
+    fn is_edited(
+        &self,
+        data: &Formatted,
+        bytes: &[u8],
+        framed: Option<Framed<'_>>,
+    ) -> ApiResult<bool> {
+        if data.truncated || data.text.is_empty() || data.format == DataFormat::Internal {
+            return Ok(false);
+        }
+        if !data.format.has_schema() {
+            return Ok(decode_plain(bytes, data.format).is_ok_and(|it| it.text != data.text));
+        }
+        let Some(framed) = framed else { return Ok(false) };
+        let schema = match self.decoder.schema(framed.id) {
+            Ok(schema) => schema,
+            Err(error) if error.status_code().is_server_error() => return Err(error),
+            Err(_) => return Ok(false),
+        };
+        let Ok(decoded) = schema.decode(&framed, JsonStyle::Plain) else { return Ok(false) };
+        // Protobuf's maps are printed in any order.
+        let is_reordered = || {
+            let tree = |text: &str| parse_value(text.as_bytes());
+            schema.format() == Format::Protobuf && tree(&decoded) == tree(&data.text)
+        };
+        Ok(decoded != data.text && !is_reordered())
     }
 
     /// Counts what `encode` returns like a body, because a schema's defaults can make it far larger
@@ -202,6 +270,14 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> ApiResult<T> {
 
 pub(crate) fn encode_plain(text: String, format: DataFormat) -> ApiResult<Bytes> {
     let word = text.trim();
+    let is_infinite = match format {
+        DataFormat::Float => word.parse().is_ok_and(f32::is_infinite),
+        DataFormat::Double => word.parse().is_ok_and(f64::is_infinite),
+        _ => false,
+    };
+    if is_infinite && word.contains(char::is_numeric) {
+        return Err(invalid("the number is too large"));
+    }
     let bytes = match format {
         DataFormat::Auto | DataFormat::Text => text.into_bytes(),
         DataFormat::Json => parse::<IgnoredAny>(word).map(|_| text.into_bytes())?,
@@ -262,7 +338,6 @@ pub(crate) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::decode::decode_plain;
     use super::*;
 
     #[test]
@@ -274,6 +349,7 @@ mod tests {
             (DataFormat::Int32, "-2147483648", "2147483648"),
             (DataFormat::Int64, "9223372036854775807", "1.0"),
             (DataFormat::Float, "0.1", ""),
+            (DataFormat::Float, "inf", "1e39"),
             (DataFormat::Double, "1e300", "1,5"),
             (DataFormat::Uuid, "00112233-4455-6677-8899-aabbccddeeff", "0011"),
         ] {

@@ -1,6 +1,7 @@
-//! Export and import of records: JSON Lines keeps every byte, and CSV is for spreadsheets.
+//! Export and import of records: as JSON Lines, or as CSV for spreadsheets.
 
 use std::collections::VecDeque;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use actix_web::http::header::ContentDisposition;
@@ -14,22 +15,15 @@ use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-use super::decode::{Data, Record};
+use super::decode::{Data, Detail, Record};
 use super::encode::{Encoder, Json, RecordInput, invalid, parse, push_bounded};
 use super::filter::Filter;
 use super::scan::{Order, Scan, Selection};
+use super::spreadsheet::{COLUMNS, Row, Table, escape, text_of, unescape};
 use super::write::{after, send_all};
 use crate::body::RawBody;
 use crate::guard::audit;
 use crate::{ApiError, ApiResult, Caller};
-
-/// Without the byte order mark, Excel does not read the file as UTF-8.
-const CSV_HEAD: &str =
-    "\u{feff}partition,offset,timestamp,key,value,key_format,value_format,headers\n";
-/// The reader keeps several copies of the header row, with eight bytes for each empty cell.
-const MAX_CSV_HEAD_BYTES: usize = 4096;
-/// A spreadsheet runs a cell that begins with one of these, unless an apostrophe is put before it.
-const ESCAPED: [char; 5] = ['=', '+', '-', '@', '\''];
 
 #[derive(Clone, Copy, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -77,8 +71,11 @@ pub(super) async fn export(
     // An error closes the connection without the last chunk, so the download fails visibly.
     let pages = pages.inspect_err(|error| tracing::warn!(%error, "export failed"));
     let (head, extension, media_type) = match format {
-        FileFormat::Jsonl => ("", "jsonl", "application/x-ndjson"),
-        FileFormat::Csv => (CSV_HEAD, "csv", "text/csv; charset=utf-8"),
+        FileFormat::Jsonl => (String::new(), "jsonl", "application/x-ndjson"),
+        // Without the byte order mark, Excel does not read the file as UTF-8.
+        FileFormat::Csv => {
+            (format!("\u{feff}{}\n", COLUMNS.join(",")), "csv", "text/csv; charset=utf-8")
+        }
     };
     Ok(HttpResponse::Ok()
         .content_type(media_type)
@@ -108,7 +105,11 @@ impl Export {
         }
         let (filter, format) = (Arc::clone(&self.scan.filter), self.format);
         let mut page = std::mem::take(&mut self.page);
-        let write = move || (format.write(filter.decoder.take_exact(&mut page)), page);
+        let detail = match format {
+            FileFormat::Jsonl => Detail::Exact,
+            FileFormat::Csv => Detail::Reversible,
+        };
+        let write = move || (format.write(filter.decoder.take_whole(&mut page, detail)), page);
         let (bytes, page) = self.caller.compute(write).await?;
         Ok(Some((bytes.map_err(ApiError::internal)?.into(), Self { page, ..self })))
     }
@@ -121,9 +122,20 @@ pub(super) async fn import(
     RawBody(file): RawBody,
 ) -> ApiResult<web::Json<Value>> {
     let (encoder, mut written) = (Encoder::new(&caller, &topic)?, 0);
-    let records = caller.compute(move || options.read(&file, encoder)).await??;
+    let Import { records, ignored_columns } =
+        caller.compute(move || options.read(&file, encoder)).await??;
     send_all(&caller, records, &mut written).await.map_err(|error| after(written, error))?;
-    Ok(web::Json(json!({"written": written})))
+    let mut result = json!({"written": written});
+    if !ignored_columns.is_empty() {
+        result["ignored_columns"] = ignored_columns.into();
+    }
+    Ok(web::Json(result))
+}
+
+/// The contents of a file.
+struct Import {
+    records: Vec<NewRecord>,
+    ignored_columns: Vec<String>,
 }
 
 impl FileFormat {
@@ -141,7 +153,8 @@ impl FileFormat {
                 let mut csv = builder.quote_style(csv::QuoteStyle::Always).from_writer(&mut bytes);
                 for Record { partition, offset, timestamp, key, value, headers } in records {
                     let ((key, key_format), (value, value_format)) = (cells(key), cells(value));
-                    let headers = serde_json::to_string(&headers)?;
+                    // A spreadsheet may begin a cell, and so a formula, after a semicolon.
+                    let headers = serde_json::to_string(&headers)?.replace(';', "\\u003b");
                     csv.serialize((
                         partition,
                         offset,
@@ -160,63 +173,72 @@ impl FileFormat {
     }
 }
 
-/// The text and the format of a key or a value, such as `avro:7`.
+/// The text and the format of a key or a value, such as `avro:7`. If the schema would encode the
+/// text to other bytes, the stored ones follow in base64, after another colon.
 fn cells(data: Option<Data>) -> (String, String) {
-    let Some(Data { format, mut text, schema_id, .. }) = data else {
+    let Some(Data { format, text, schema_id, base64, .. }) = data else {
         return (String::new(), "null".to_owned());
     };
-    if text.trim_start().starts_with(ESCAPED) {
-        text.insert(0, '\'');
-    }
-    let id = schema_id.map(|id| format!(":{id}")).unwrap_or_default();
-    (text, format!("{format:?}{id}").to_ascii_lowercase())
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Row {
-    partition: Option<i32>,
-    #[serde(rename = "offset")]
-    _offset: String,
-    timestamp: Option<i64>,
-    key: Option<String>,
-    value: String,
-    key_format: Option<String>,
-    value_format: Option<String>,
-    headers: Option<String>,
-}
-
-impl Row {
-    fn into_input(self) -> ApiResult<RecordInput> {
-        Ok(RecordInput {
-            partition: self.partition,
-            timestamp: self.timestamp,
-            key: from_cells(self.key.as_deref(), self.key_format.as_deref())?,
-            value: from_cells(Some(&self.value), self.value_format.as_deref())?,
-            headers: parse(self.headers.as_deref().unwrap_or("[]"))?,
-            ..RecordInput::default()
-        })
-    }
+    let name = format!("{format:?}").to_ascii_lowercase();
+    let id = schema_id.map(|id| id.to_string()).unwrap_or_default();
+    let bytes = base64.filter(|_| format.has_schema());
+    let format = match bytes {
+        Some(bytes) => format!("{name}:{id}:{bytes}"),
+        None if id.is_empty() => name,
+        None => format!("{name}:{id}"),
+    };
+    (escape(&text), format)
 }
 
 /// Reverses [`cells`]. A cell without a format is not from an export, and is taken as it is.
-fn from_cells(text: Option<&str>, format: Option<&str>) -> ApiResult<Option<Json>> {
-    let data = match (text, format) {
-        (None | Some(""), Some("null")) | (None, None) => return Ok(None),
-        (text, None) => json!(text),
-        (text, Some(format)) => {
-            let (format, id) = format.split_once(':').unwrap_or((format, "null"));
-            let text = text.map_or("", |it| it.strip_prefix('\'').unwrap_or(it));
-            json!({"format": format, "text": text, "schema_id": parse::<Option<i32>>(id)?})
+fn from_cells(text: &str, format: &str) -> ApiResult<Option<Json>> {
+    let mut parts = format.trim().splitn(3, ':');
+    let data = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" => json!(text),
+        "null" if text.is_empty() => return Ok(None),
+        "null" => return Err(invalid("it has text, but its format is null")),
+        format => {
+            let id: Option<i32> = integer(parts.next().unwrap_or_default(), "schema id")?;
+            let bytes = parts.next().filter(|_| !text.is_empty());
+            json!({"format": format, "text": unescape(text), "schema_id": id, "base64": bytes})
         }
     };
     to_raw_value(&data).map(Some).map_err(invalid)
 }
 
+/// Parses a cell, unless it is empty.
+fn integer<T: FromStr>(cell: &str, name: &str) -> ApiResult<Option<T>> {
+    let parsed = Some(cell.trim()).filter(|it| !it.is_empty()).map(str::parse::<T>).transpose();
+    parsed.map_err(|_| invalid(format!("the {name} must be in plain digits, not {cell:.40}")))
+}
+
 impl ImportOptions {
-    fn read(&self, file: &[u8], mut encoder: Encoder) -> ApiResult<Vec<NewRecord>> {
-        let text = str::from_utf8(file).map_err(|it| invalid(it).at("save the file as UTF-8"))?;
+    fn input_of(&self, row: Row) -> ApiResult<RecordInput> {
+        let [partition, _offset, timestamp, key, value, key_format, value_format, headers] = row;
+        let mut input = RecordInput {
+            value: from_cells(&value, &value_format).map_err(|error| error.at("value"))?,
+            ..RecordInput::default()
+        };
+        if !key.is_empty() || !key_format.is_empty() {
+            input.key = from_cells(&key, &key_format).map_err(|error| error.at("key"))?;
+        }
+        if !headers.trim().is_empty() {
+            input.headers = parse(&headers).map_err(|error| error.at("headers"))?;
+        }
+        if self.keep_partitions {
+            input.partition = integer(&partition, "partition")?;
+        }
+        // Spreadsheets save timestamps as 1.8E+12, which matters only if they are kept.
+        if self.keep_timestamps {
+            input.timestamp = integer(&timestamp, "timestamp")?;
+        }
+        Ok(input)
+    }
+
+    fn read(&self, file: &[u8], mut encoder: Encoder) -> ApiResult<Import> {
+        let text = text_of(file).map_err(invalid)?;
         let mut records = Vec::new();
+        let mut ignored_columns = Vec::new();
         let mut add = |input: ApiResult<RecordInput>| {
             let mut record = encoder.record(input?)?;
             record.partition.take_if(|_| !self.keep_partitions);
@@ -231,30 +253,14 @@ impl ImportOptions {
                 }
             }
             FileFormat::Csv => {
-                // Spreadsheets separate by semicolons where the comma is the decimal mark.
-                let mut head = text.lines().next().unwrap_or_default().bytes();
-                let delimiter = head.find(|it| b",;\t".contains(it)).unwrap_or(b',');
-                let mut builder = csv::ReaderBuilder::new();
-                builder.delimiter(delimiter).trim(csv::Trim::Headers);
-                check_csv_head(&builder, file)?;
-                let rows = builder.from_reader(file);
-                for (row, number) in rows.into_deserialize().zip(2..) {
-                    let input = row.map_err(invalid).and_then(Row::into_input);
-                    add(input).map_err(|error| error.at(format!("row {number}")))?;
+                let mut table = Table::open(&text).map_err(invalid)?;
+                while let Some(row) = table.next_row().transpose() {
+                    let input = row.map_err(invalid).and_then(|row| self.input_of(row));
+                    add(input).map_err(|error| error.at(format!("row {}", table.row_number)))?;
                 }
+                ignored_columns = table.ignored_columns();
             }
         }
-        Ok(records)
+        Ok(Import { records, ignored_columns })
     }
-}
-
-/// Fails if the header row is too long, without reading all of it.
-fn check_csv_head(builder: &csv::ReaderBuilder, file: &[u8]) -> ApiResult<()> {
-    let Some(start) = file.get(..MAX_CSV_HEAD_BYTES) else { return Ok(()) };
-    let mut reader = builder.from_reader(start);
-    reader.byte_headers().map_err(invalid)?;
-    if reader.position().byte() < MAX_CSV_HEAD_BYTES as u64 {
-        return Ok(());
-    }
-    Err(invalid("the first row is too long: it must name the columns, such as key and value"))
 }

@@ -4,10 +4,11 @@
 //! | file | provides |
 //! |---|---|
 //! | `decode`, `encode` | keys and values as text, in each format |
-//! | `expression`, `filter` | which records match |
+//! | `expression`, `prefilter`, `filter` | which records match |
 //! | `lane`, `scan` | a bounded search through one partition, and through a topic |
 //! | `search`, `tail` | pages of records, and new ones as server-sent events |
 //! | `write`, `resend`, `files` | produce, copies, export and import |
+//! | `spreadsheet` | the dialects of CSV, and its escaping of formulas |
 
 pub(crate) mod decode;
 pub(crate) mod encode;
@@ -18,6 +19,7 @@ mod lane;
 mod resend;
 pub(crate) mod scan;
 mod search;
+mod spreadsheet;
 mod tail;
 pub(crate) mod write;
 
