@@ -43,6 +43,9 @@ fn an_instance_consumes_what_was_produced_and_skips_nothing() {
     assert_eq!(committed()["offsets"][0]["offset"], 2);
     instance.post("/positions", &offsets).ok();
     assert_eq!(poll("").ok()[0]["offset"], 1);
+    let time = json!({"topic": "t", "partition": 0, "timestamp": "2020-01-01T01:00:00+01:00"});
+    instance.post("/positions", &json!({"timestamps": [time]})).ok();
+    assert_eq!(poll("").ok()[0]["offset"], 0);
     instance.post("/positions/beginning", &partitions).ok();
     assert_eq!(poll("").ok()[0]["offset"], 0);
     assert!(!search(&http, "__consumer_offsets", "filter=key.topic==%22t%22").is_empty());

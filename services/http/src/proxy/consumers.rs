@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
-use super::format::{Embedded, ProxyRecord};
+use super::format::{Embedded, ProxyRecord, parse_time};
 use super::instances::{Instances, Locked};
 use crate::origin::{header, own_url};
 use crate::records::decode::{Decoder, Formats};
@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
         route!(delete "/subscription", "Unsubscribes", unsubscribe),
         route!(post "/assignments", "Assigns partitions", assign).body::<ProxyPartitions>(),
         route!(get "/assignments", "Lists the assigned partitions", assignment),
-        route!(post "/positions", "Seeks to offsets", seek).body::<ProxyOffsets>(),
+        route!(post "/positions", "Seeks to offsets or times", seek).body::<ProxySeek>(),
         route!(post "/positions/beginning", "Rewinds", to_start).body::<ProxyPartitions>(),
         route!(post "/positions/end", "Skips to the end", to_end).body::<ProxyPartitions>(),
         route!(post "/offsets", "Commits each offset plus one", commit).body::<ProxyOffsets>(),
@@ -211,9 +211,33 @@ async fn assignment(Locked(instance): Locked) -> Reply {
     Ok(HttpResponse::Ok().json(json!({"partitions": all})))
 }
 
-async fn seek(Locked(instance): Locked, Body(body): Body<ProxyOffsets>) -> Reply {
-    for position in body.offsets.ok_or_else(|| invalid("offsets is missing"))? {
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ProxySeek {
+    offsets: Option<Vec<ProxyPosition>>,
+    timestamps: Option<Vec<ProxyTime>>,
+}
+
+/// The first record at or after a time, or else the end of the partition.
+#[derive(Deserialize, ToSchema)]
+struct ProxyTime {
+    topic: String,
+    partition: i32,
+    /// In the form of RFC 3339.
+    timestamp: String,
+}
+
+async fn seek(Locked(instance): Locked, Body(body): Body<ProxySeek>) -> Reply {
+    if body.offsets.is_none() && body.timestamps.is_none() {
+        return Err(invalid("give offsets or timestamps"));
+    }
+    for position in body.offsets.unwrap_or_default() {
         instance.consumer()?.seek(&position.name(), position.offset_plus(0)?)?;
+    }
+    for ProxyTime { topic, partition, timestamp } in body.timestamps.unwrap_or_default() {
+        // ListOffsets gives negative timestamps special meanings.
+        let to = SeekTo::Timestamp(parse_time(&timestamp)?.max(0));
+        instance.consumer()?.seek_to(&[TopicPartition::new(&*topic, partition)], to)?;
     }
     done()
 }

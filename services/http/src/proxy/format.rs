@@ -7,6 +7,8 @@ use ottla_client::ConsumerRecord;
 use ottla_registry::{Format, JsonStyle, Part};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use utoipa::ToSchema;
 
 use crate::ApiResult;
@@ -51,6 +53,12 @@ pub(super) struct ProxyRecord {
 struct ProxyHeader {
     name: String,
     value: Option<String>,
+}
+
+/// Converts a time in the form of RFC 3339 to milliseconds since the Unix epoch.
+pub(super) fn parse_time(text: &str) -> ApiResult<i64> {
+    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|it| invalid(it).at("timestamp"))?;
+    Ok(time.unix_timestamp() * 1000 + i64::from(time.millisecond()))
 }
 
 impl Embedded {

@@ -14,7 +14,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
-use super::format::Embedded;
+use super::format::{Embedded, parse_time};
 use super::produce::{Codec, auto_create, encode_headers};
 use crate::body::check_size;
 use crate::origin::own_url;
@@ -123,9 +123,7 @@ fn encode(json: &str, encoder: &mut Encoder, partitions: i32) -> ApiResult<(NewR
     if let Some(partition) = partition.filter(|it| !(0..partitions).contains(it)) {
         return Err(unknown_partition(&topic, partition));
     }
-    let time = input.timestamp.map(|it| OffsetDateTime::parse(&it, &Rfc3339)).transpose();
-    let time = time.map_err(|error| invalid(error).at("timestamp"))?;
-    let timestamp = time.map(|it| it.unix_timestamp() * 1000 + i64::from(it.millisecond()));
+    let timestamp = input.timestamp.as_deref().map(parse_time).transpose()?;
     let mut data = |data: Option<StreamedData>, part| {
         data.map_or(Ok(None), |it| it.encode(part, encoder, &mut result))
     };
