@@ -83,7 +83,9 @@ fn searches(broker: &OttlaProcess) {
         let body = format!(r#"{{"records":[{}]}}"#, records.join(","));
         assert_eq!(http.send("POST", "/topics/orders", body.as_bytes()).status, 200);
     }
-    for query in ["contains=order-0000007", "filter=value.id==7"] {
+    for query in
+        ["contains=order-0000007", "filter=value.id==7", "filter=value.order==%22order-0000007%22"]
+    {
         measure(&format!("search of {RECORDS} records, {query}"), broker, 1, || {
             let page =
                 http.get(&format!("/api/topics/orders/records?timeout_ms=30000&{query}")).ok();

@@ -105,6 +105,25 @@ fn an_export_is_imported_byte_for_byte() {
     let import = |csv: String| http.send("POST", "/api/topics/t/import?format=csv", csv.as_bytes());
     import(format!("value\n{}\n", "v".repeat(5000))).ok();
     assert_refused(import(",".repeat(5000)), 422, "the first row is too long");
+    let extra = import("Timestamp,Value,Note\n1.8E+12,a,b".to_owned()).ok();
+    assert_eq!(extra, json!({"written": 1, "ignored_columns": ["note"]}));
+}
+
+#[test]
+fn no_field_is_dropped_and_no_record_is_passed_over_in_silence() {
+    let broker = options().start();
+    let http = broker.http();
+    write(&http, "t", json!([{"value": "\0\0\0\0\u{9}unknown schema"}]));
+    let page = http.get("/api/topics/t/records?contains=unknown").ok();
+    assert_eq!(page["records"][0]["value"]["format"], "hex");
+    assert!(page["warnings"][0].as_str().unwrap().contains("cannot decode the value"));
+    for field in ["author", "subject"] {
+        let body = json!({"records": [{"value": {"format": "text", "text": "a", field: "b"}}]});
+        assert_refused(http.post("/api/topics/t/records", &body), 422, field);
+    }
+    for record in [json!({"Value": "AA=="}), json!({"headers": [{"name": "h", "Value": "AA=="}]})] {
+        assert_refused(http.post("/topics/t", &json!({"records": [record]})), 400, "Value");
+    }
 }
 
 #[test]

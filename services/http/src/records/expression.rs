@@ -4,8 +4,8 @@
 //! lists, which keeps values from growing, and every step of a loop checks a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::{Arc, LazyLock};
+use std::{fmt, io};
 
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::objects::Map;
@@ -15,8 +15,6 @@ use regex::{Regex, RegexBuilder};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
-
-use crate::{ApiError, ApiResult};
 
 const MAX_BYTES: usize = 2048;
 const MAX_NESTING: u16 = 12;
@@ -46,17 +44,22 @@ pub(super) struct Expression {
 }
 
 impl Expression {
-    pub(super) fn parse(text: &str) -> ApiResult<Self> {
-        let invalid = |why: String| ApiError::bad_request(why).at("invalid filter");
+    /// The error has the kind `InvalidInput` if the text is at fault.
+    pub(super) fn parse(text: &str) -> io::Result<Self> {
+        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
         if text.len() > MAX_BYTES {
             return Err(invalid(format!("it is longer than {MAX_BYTES} bytes")));
         }
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
             let thread = thread.spawn_scoped(scope, || Self::compile(text));
-            let parsed = thread.map_err(ApiError::unavailable)?.join();
+            let parsed = thread?.join();
             parsed.unwrap_or_else(|_| Err("it cannot be parsed".to_owned())).map_err(invalid)
         })
+    }
+
+    pub(super) fn tree(&self) -> &IdedExpr {
+        &self.tree
     }
 
     fn compile(text: &str) -> Result<Self, String> {

@@ -1,5 +1,7 @@
 //! Decides which records match a request.
 
+use std::cell::LazyCell;
+use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use utoipa::IntoParams;
 
 use super::decode::{DataFormat, Decoded, Decoder, Formats, field};
 use super::expression::{self, Expression, Fields};
+use super::prefilter::{Prefilter, Verdict};
 use crate::{ApiError, ApiResult, Caller};
 
 /// How long an expression may take for the records of one fetch.
@@ -45,8 +48,11 @@ pub(crate) struct Filter {
     key: String,
     text: Option<Finder<'static>>,
     expression: Option<Expression>,
+    prefilter: Option<Prefilter>,
     /// The first error of the expression. Its record does not match.
-    pub(super) warning: OnceLock<String>,
+    failure: OnceLock<String>,
+    /// The first key or value that was searched although it could not be decoded.
+    undecoded: OnceLock<String>,
 }
 
 impl Filter {
@@ -54,22 +60,44 @@ impl Filter {
         let Criteria { partition, contains, key, filter, isolation } = criteria;
         let partitions = partition.split_terminator(',').map(|it| it.trim().parse::<i32>());
         let partitions: Result<_, _> = partitions.collect();
+        let expression = (!filter.trim().is_empty()).then(|| Expression::parse(&filter));
+        let expression = expression.transpose().map_err(|error| match error.kind() {
+            ErrorKind::InvalidInput => ApiError::bad_request(error).at("invalid filter"),
+            _ => ApiError::unavailable(error),
+        })?;
         Ok(Self {
             decoder,
             partitions: partitions.map_err(|error| ApiError::bad_request(error).at("partition"))?,
             isolation,
             key,
             text: (!contains.is_empty()).then(|| Finder::new(&contains).into_owned()),
-            expression: (!filter.trim().is_empty())
-                .then(|| Expression::parse(&filter))
-                .transpose()?,
-            warning: OnceLock::new(),
+            prefilter: expression.as_ref().and_then(|it| Prefilter::of(it.tree().clone())),
+            expression,
+            failure: OnceLock::new(),
+            undecoded: OnceLock::new(),
         })
     }
 
+    /// Why matches may have been missed.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.undecoded.get().into_iter().chain(self.failure.get()).cloned()
+    }
+
+    fn decode<'a>(&self, record: &'a ConsumerRecord, part: Part) -> Option<Decoded<'a>> {
+        let decoded = self.decoder.decode(record, part)?;
+        if let Some(error) = &decoded.error {
+            let ConsumerRecord { partition, offset, .. } = record;
+            self.undecoded.get_or_init(|| {
+                format!(
+                    "cannot decode the {part} at partition {partition}, offset {offset}: {error}"
+                )
+            });
+        }
+        Some(decoded)
+    }
+
     pub(super) fn has_key(&self, record: &ConsumerRecord) -> bool {
-        self.key.is_empty()
-            || self.decoder.decode(record, Part::Key).is_some_and(|it| it.text == self.key)
+        self.key.is_empty() || self.decode(record, Part::Key).is_some_and(|it| it.text == self.key)
     }
 
     /// Returns the test of text and expression, for the records of one fetch. It runs on a worker.
@@ -93,7 +121,10 @@ impl Filter {
             DataFormat::Auto | DataFormat::Text | DataFormat::Json => {
                 field(record, part).is_some_and(|it| is_in(it))
             }
-            _ => self.decoder.decode(record, part).is_some_and(|it| is_in(it.text.as_bytes())),
+            _ => self.decode(record, part).is_some_and(|decoded| {
+                let undecoded = field(record, part).filter(|_| decoded.error.is_some());
+                is_in(decoded.text.as_bytes()) || undecoded.is_some_and(|it| is_in(it))
+            }),
         };
         is_in_part(Part::Value)
             || is_in_part(Part::Key)
@@ -102,10 +133,25 @@ impl Filter {
 
     fn satisfies(&self, record: &ConsumerRecord, context: &Context<'_, '_>) -> bool {
         let Some(expression) = &self.expression else { return true };
-        let result = expression.test(context, |name, fields| self.variable(record, name, fields));
+        let value = LazyCell::new(|| self.decode(record, Part::Value));
+        if let Some(prefilter) = &self.prefilter {
+            let json = match self.decoder.format(record, Part::Value) {
+                DataFormat::Auto | DataFormat::Json => record.value.as_deref(),
+                _ => (*value).as_ref().filter(|it| it.is_structured()).map(|it| it.text.as_bytes()),
+            };
+            match prefilter.test(context, json.unwrap_or_default()) {
+                Verdict::NoMatch => return false,
+                Verdict::Fails if self.failure.get().is_some() => return false,
+                Verdict::Fails | Verdict::MayMatch => {}
+            }
+        }
+        let result = expression.test(context, |name, fields| match name {
+            "value" => (*value).as_ref().map(|it| to_variable(it, fields)).into(),
+            _ => self.variable(record, name, fields),
+        });
         result.unwrap_or_else(|error| {
             let ConsumerRecord { partition, offset, .. } = record;
-            self.warning.get_or_init(|| {
+            self.failure.get_or_init(|| {
                 let error = error.to_string();
                 format!("the filter failed at partition {partition}, offset {offset}: {error:.200}")
             });
@@ -114,15 +160,8 @@ impl Filter {
     }
 
     fn variable(&self, record: &ConsumerRecord, name: &str, fields: &Fields) -> Value {
-        let data = |part| {
-            let decoded = self.decoder.decode(record, part)?;
-            let json =
-                decoded.is_structured().then(|| expression::from_json(&decoded.text, fields));
-            Some(json.flatten().unwrap_or_else(|| decoded.text.into_owned().into()))
-        };
         match name {
-            "key" => data(Part::Key).into(),
-            "value" => data(Part::Value).into(),
+            "key" => self.decode(record, Part::Key).map(|it| to_variable(&it, fields)).into(),
             "partition" => Value::Int(record.partition.into()),
             "offset" => Value::Int(record.offset.0),
             "timestamp" => Value::Int(record.timestamp),
@@ -132,6 +171,11 @@ impl Filter {
             })),
         }
     }
+}
+
+fn to_variable(decoded: &Decoded<'_>, fields: &Fields) -> Value {
+    let json = decoded.is_structured().then(|| expression::from_json(&decoded.text, fields));
+    json.flatten().unwrap_or_else(|| decoded.text.to_string().into())
 }
 
 impl FromRequest for Filter {

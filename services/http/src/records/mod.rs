@@ -16,6 +16,7 @@ mod expression;
 mod files;
 pub(crate) mod filter;
 mod lane;
+mod prefilter;
 mod resend;
 pub(crate) mod scan;
 mod search;

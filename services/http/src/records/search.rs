@@ -50,7 +50,7 @@ pub(super) async fn page(
         Some(_) => "limit",
     };
     let offline = scan.source.require_online().err().map(|error| error.message);
-    let warnings = offline.into_iter().chain(filter.warning.get().cloned()).collect();
+    let warnings = offline.into_iter().chain(filter.warnings()).collect();
     let decode = move || filter.decoder.previews(&found);
     Ok(web::Json(RecordPage {
         records: caller.compute(decode).await?,
