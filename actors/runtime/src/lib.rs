@@ -20,6 +20,7 @@ mod guest;
 mod join;
 mod log_levels;
 mod memory_budget;
+mod memory_limit;
 mod migration;
 mod named;
 mod packing;
@@ -52,6 +53,7 @@ pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_leve
 pub use memory_budget::{
     BASE_ALLOWANCE, MemoryBudget, MemoryGrant, MemoryPermit, Purpose, RequestTicket,
 };
+pub use memory_limit::fit_memory_limit;
 pub use named::{ActorName, start_here};
 pub use panics::log_panics;
 pub use registry::{Generation, Registry, Route};

@@ -291,6 +291,18 @@ impl CorePlacement {
     }
 }
 
+/// The budget for requests, in bytes. Unless it is configured, it follows the memory limit.
+fn request_memory(settings: &Settings) -> usize {
+    let bytes = usize::try_from(settings.request_memory_bytes()).unwrap_or(usize::MAX);
+    let is_configured = settings.queued_max_request_bytes > 0
+        || settings.layer("ottla.request.memory.bytes") != ottla_config::Layer::Default;
+    if is_configured {
+        return bytes;
+    }
+    let largest_request = settings.socket_request_max_bytes.unsigned_abs() as usize;
+    ottla_runtime::fit_memory_limit(bytes, 4).max(largest_request)
+}
+
 fn make_node(
     settings: Arc<Settings>,
     disk: Arc<dyn Disk>,
@@ -300,7 +312,7 @@ fn make_node(
     tls: Arc<Tls>,
     logins: Arc<Logins>,
 ) -> Arc<Node> {
-    let memory = u64::try_from(settings.request_memory_bytes()).unwrap_or(u64::MAX);
+    let memory = request_memory(&settings) as u64;
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let requests = settings.metrics_listener.as_ref().map(|_| {
         supervisor.measure();

@@ -50,9 +50,13 @@ impl CleanerHandles {
         let settings = self.settings.load();
         let share = |bytes: i64| usize::try_from(bytes).unwrap_or(0) / threads(&settings);
         let load_factor = settings.log_cleaner_io_buffer_load_factor;
+        let mut buffer_bytes = share(settings.log_cleaner_dedupe_buffer_size);
+        if settings.layer("log.cleaner.dedupe.buffer.size") == ottla_config::Layer::Default {
+            buffer_bytes = ottla_runtime::fit_memory_limit(buffer_bytes, 8 * threads(&settings));
+        }
         Limits {
             // The last quarter is for the map's growth and for the buffers.
-            map_bytes: share(settings.log_cleaner_dedupe_buffer_size) / 4 * 3,
+            map_bytes: buffer_bytes / 4 * 3,
             load_factor: if load_factor > 0.0 { load_factor } else { DEFAULT_LOAD_FACTOR },
             // One half is read, the other written.
             chunk_bytes: (share(settings.log_cleaner_io_buffer_size.into()) / 2)

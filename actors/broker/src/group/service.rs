@@ -16,12 +16,19 @@ use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
 use crate::share_state::Persister;
 
 /// What the group coordinators of a broker share.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct GroupService {
     /// The memory used by the members of all groups.
     pub(super) member_memory: MemberMemory,
     /// Absent only in tests without share groups.
     pub(super) persister: Option<Persister>,
+}
+
+impl Default for GroupService {
+    fn default() -> Self {
+        let bytes = ottla_runtime::fit_memory_limit(usize::MAX, 4);
+        Self { member_memory: MemberMemory::at_most(bytes), persister: None }
+    }
 }
 
 impl Service for GroupService {

@@ -15,12 +15,13 @@ use super::GroupId;
 const MAX_TOTAL_BYTES: usize = 512 << 20;
 
 /// Members above this size are only admitted while all members together stay within half of
-/// `MAX_TOTAL_BYTES`, so that a few large members cannot lock out many small ones.
+/// the limit, so that a few large members cannot lock out many small ones.
 pub(super) const LARGE_MEMBER_BYTES: usize = 16 << 10;
 
 /// Tracks the memory used by members. Clones share the counter.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct MemberMemory {
+    max_bytes: usize,
     held: Arc<AtomicUsize>,
     /// The number of members whose heartbeat interval the broker chooses.
     members: Arc<AtomicU64>,
@@ -28,10 +29,27 @@ pub struct MemberMemory {
     last_warned: Arc<AtomicU64>,
 }
 
+impl Default for MemberMemory {
+    fn default() -> Self {
+        Self::at_most(MAX_TOTAL_BYTES)
+    }
+}
+
 impl MemberMemory {
+    /// Lowers the usual limit to `bytes`.
+    #[must_use]
+    pub fn at_most(bytes: usize) -> Self {
+        Self {
+            max_bytes: bytes.min(MAX_TOTAL_BYTES),
+            held: Arc::default(),
+            members: Arc::default(),
+            last_warned: Arc::default(),
+        }
+    }
+
     /// Whether a member may grow from `before` to `after` bytes.
     pub(super) fn allows(&self, before: usize, after: usize) -> bool {
-        let limit = if after > LARGE_MEMBER_BYTES { MAX_TOTAL_BYTES / 2 } else { MAX_TOTAL_BYTES };
+        let limit = if after > LARGE_MEMBER_BYTES { self.max_bytes / 2 } else { self.max_bytes };
         let grown = after.saturating_sub(before);
         grown == 0 || self.held.load(Ordering::Relaxed).saturating_add(grown) <= limit
     }
