@@ -65,7 +65,7 @@ impl AccessControl {
     #[must_use]
     pub fn decide<'a>(&self, image: &'a MetadataImage, attempt: Attempt<'_>) -> Verdict<'a> {
         let Attempt { subject, operation, resource } = attempt;
-        self.authorizer.decide(image.acls(), subject, operation, resource)
+        self.authorizer.decide_in(image, subject, operation, resource)
     }
 
     /// Whether `subject` may write to some topic.

@@ -17,12 +17,14 @@ pub const TRANSACTION_STATE: &str = "__transaction_state";
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The topic that holds the connectors of the brokers, and whose rights each has.
 pub const CONNECT_CONFIGS: &str = "__connect-configs";
+/// The topic that holds the schema registry.
+pub(crate) const SCHEMAS: &str = "_schemas";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The topics that the registry and the connectors of the brokers create and use as clients.
 pub const SERVICE_TOPICS: [&str; 4] =
-    ["_schemas", CONNECT_CONFIGS, "__connect-offsets", "__connect-status"];
+    [SCHEMAS, CONNECT_CONFIGS, "__connect-offsets", "__connect-status"];
 
 /// A topic that holds the state of a coordinator.
 #[derive(Clone, Copy, Debug)]

@@ -8,10 +8,15 @@ use ottla_wire::base::Principal;
 use super::binding::{Acl, Resource};
 use super::store::{Acls, Hosts, Rule, Rules};
 use super::terms::{Operation, PatternType, Permission, ResourceKind};
-use crate::names::CONNECT_CONFIGS;
+use crate::MetadataImage;
+use crate::names::{CONNECT_CONFIGS, SCHEMAS};
 
 /// In an ACL, matches every principal.
 const EVERYBODY: &str = "User:*";
+
+/// The settings with which the built-in registry creates its topic, and other registries do not.
+const OWN_REGISTRY_SETTINGS: [(&str, &str); 2] =
+    [("flush.messages", "1"), ("max.message.bytes", "8388608")];
 
 /// Who asks for access.
 #[derive(Clone, Copy, Debug)]
@@ -76,13 +81,54 @@ impl Authorizer {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Verdict<'a> {
-        if subject.principal.is_node() || self.super_users.contains(subject.principal.as_str()) {
-            return Verdict::Privileged;
-        }
         // Whoever writes a connector's record chooses its principal, so no wildcard reaches those.
         let needs_exact_acl = resource.name == CONNECT_CONFIGS
             && resource.kind == ResourceKind::Topic
             && !matches!(operation, Operation::Describe | Operation::DescribeConfigs);
+        self.evaluate(acls, subject, operation, resource, needs_exact_acl)
+    }
+
+    /// Like [`Self::decide`], but a wildcard lets only administrators of the cluster change the
+    /// built-in registry's topic, because that bypasses the rights on all subjects. The topic of an
+    /// external registry has the ordinary rules.
+    #[must_use]
+    pub fn decide_in<'a>(
+        &self,
+        image: &'a MetadataImage,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Verdict<'a> {
+        use Operation::{Alter, AlterConfigs, Delete, Write};
+        let acls = image.acls();
+        let verdict = self.decide(acls, subject, operation, resource);
+        let changes_registry = resource.name == SCHEMAS
+            && resource.kind == ResourceKind::Topic
+            && matches!(operation, Write | Delete | Alter | AlterConfigs);
+        if !changes_registry || !matches!(verdict, Verdict::ByAcl(_)) {
+            return verdict;
+        }
+        let settings = image.topic_config(SCHEMAS);
+        let is_own = OWN_REGISTRY_SETTINGS
+            .into_iter()
+            .all(|(key, value)| settings.get(key).is_some_and(|it| it == value));
+        let is_administrator = [Alter, AlterConfigs]
+            .into_iter()
+            .any(|it| self.decide(acls, subject, it, Resource::CLUSTER).is_allowed());
+        self.evaluate(acls, subject, operation, resource, is_own && !is_administrator)
+    }
+
+    fn evaluate<'a>(
+        &self,
+        acls: &'a Acls,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+        needs_exact_acl: bool,
+    ) -> Verdict<'a> {
+        if subject.principal.is_node() || self.super_users.contains(subject.principal.as_str()) {
+            return Verdict::Privileged;
+        }
         let (mut allowed_by, mut is_protected) = (None, needs_exact_acl);
         for rules in acls.covering(resource) {
             is_protected = true;
