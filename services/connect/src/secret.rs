@@ -35,6 +35,18 @@ static IN_URL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("a valid pattern")
 });
 
+/// The path of the HTTP sink's URL, in which webhooks have their token.
+fn webhook_path(key: &str, url: &str) -> Option<Range<usize>> {
+    let host = url.find("://").filter(|_| matches!(key, "http.api.url" | "http.url"))? + 3;
+    let end = url.find('?').unwrap_or(url.len());
+    Some(host + url.get(host..end)?.find('/')? + 1..end)
+}
+
+/// Whether only a URL's path is masked. Most paths are no secret, so one needs no encryption key.
+pub(crate) fn is_only_path_masked(key: &str, value: &str) -> bool {
+    webhook_path(key, value).is_some() && !IN_URL.is_match(value)
+}
+
 /// Where `value` is secret. A placeholder is not.
 fn secret_parts(settings: &[Setting], key: &str, value: &str) -> Vec<Range<usize>> {
     let is_password = settings.iter().any(|it| it.kind == Kind::Password && it.is_called(key));
@@ -42,6 +54,7 @@ fn secret_parts(settings: &[Setting], key: &str, value: &str) -> Vec<Range<usize
     if is_password || SECRET_NAME.is_match(key) {
         parts.push(0..value.len());
     } else {
+        parts.extend(webhook_path(key, value));
         // Parameters are also searched alone, because an `@` in one looks like the end of a login.
         for start in [Some(0), value.find('?')].into_iter().flatten() {
             let found =
@@ -170,6 +183,8 @@ mod tests {
             ("url", "jdbc:x://db:1/a?password=t;a&ssl=1", "jdbc:x://db:1/a?password=#&ssl=1"),
             ("url", "jdbc:x://db:1/a?password=t@a&ssl=1", "jdbc:x://db:#&ssl=1"),
             ("url", "host=db password='t a'", "host=db password=#"),
+            ("http.url", "https://chat/hooks/tea?b=c&token=d", "https://chat/#?b=c&token=#"),
+            ("http.api.url", "https://chat/?b=/c", "https://chat/?b=/c"),
             ("url", "http://db:80/a?b=c", "http://db:80/a?b=c"),
         ] {
             let stored = Properties::from([(key.to_owned(), value.to_owned())]);

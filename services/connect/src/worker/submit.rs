@@ -87,9 +87,14 @@ impl Worker {
         let (masked, mut all) = (self.shared.masked(properties), properties.clone());
         let password = creator.as_ref().and_then(|it| it.password.clone());
         all.extend(password.map(|it| (CREATOR_PASSWORD.to_owned(), it)));
-        let first_secret = all.keys().find(|key| masked.get(*key) != all.get(*key));
+        let first_secret = all.iter().find(|&(key, value)| {
+            masked.get(key) != Some(value)
+                && (host.secret_key().is_some() || !secret::is_only_path_masked(key, value))
+        });
         let stored = Stored { properties: masked, creator, is_sink, ..Stored::default() };
-        let Some(setting) = first_secret else { return Ok(stored) };
+        let Some((setting, _)) = first_secret else {
+            return Ok(Stored { properties: properties.clone(), ..stored });
+        };
         if host.secret_key().is_none() {
             host.create_secret_key().await?;
         }
