@@ -67,7 +67,10 @@ pub(super) fn options(engine: &Engine) -> Options {
     let listed = settings.ottla_http_allowed_hosts.iter().flat_map(|it| it.split(','));
     let advertised = engine.listeners().iter().map(|it| it.advertised_host.as_str());
     let own = settings.http_listener.iter().map(|it| it.host.as_str());
+    let url = settings.ottla_http_advertised_url.as_deref().filter(|it| !it.is_empty());
+    let own = own.chain(url.and_then(|it| it.split('/').nth(2)));
     Options {
+        advertised_url: url.map(|it| it.trim_end_matches('/').to_owned()),
         read_only: settings.ottla_http_read_only,
         export: settings.ottla_http_export_enable,
         max_body_bytes: settings.ottla_http_max_body_bytes.unsigned_abs() as usize,

@@ -148,6 +148,7 @@ settings! {
         ottla_cores_min_active: i32 = "ottla.cores.min.active",
         ottla_disk_min_free_bytes: i64 = "ottla.disk.min.free.bytes",
         ottla_disk_reserve_bytes: i64 = "ottla.disk.reserve.bytes",
+        ottla_http_advertised_url: Option<String> = "ottla.http.advertised.url",
         ottla_http_allowed_hosts: Option<String> = "ottla.http.allowed.hosts",
         ottla_http_export_enable: bool = "ottla.http.export.enable",
         ottla_http_listener_required: bool = "ottla.http.listener.required",

@@ -69,10 +69,17 @@ pub(super) static KEYS: &[Definition] = &[
     .default("8388608")
     .at_least(0),
     key(
+        "ottla.http.advertised.url",
+        Kind::String,
+        "The URL at which clients reach this node's HTTP server, with a proxy's prefix, for the \
+         base_uri of consumer instances. If not set: taken from each request.",
+    ),
+    key(
         "ottla.http.allowed.hosts",
         Kind::String,
         "Further names by which HTTP clients address this node, separated by commas; * allows \
-         all. IP addresses, names without a dot and the node's own names are always allowed.",
+         all. IP addresses, names without a dot and the node's own names are always allowed, \
+         and with logins every name is.",
     ),
     key(
         "ottla.http.export.enable",

@@ -16,7 +16,7 @@ use crate::origin::{check_host, check_origin};
 use crate::route::Rules;
 use crate::state::State;
 use crate::unsent::Unsent;
-use crate::{Access, ApiError, ApiResult, Caller, Resource};
+use crate::{Access, ApiError, ApiResult, Caller, Resource, User};
 
 /// A name that no Kafka request can hold would be retried until the timeout.
 const MAX_PATH_BYTES: usize = 8192;
@@ -47,7 +47,10 @@ async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiRe
     if request.path().len() > MAX_PATH_BYTES {
         return Err(ApiError::new(414, format!("the path exceeds {MAX_PATH_BYTES} bytes")));
     }
-    check_host(request, &state.options.allowed_hosts)?;
+    // A page that rebinds a name has no login, but a host application might vouch for it.
+    if !state.node.requires_login() || request.extensions().contains::<User>() {
+        check_host(request, &state.options.allowed_hosts)?;
+    }
     if rules.access == Access::Public {
         // A link on another site may open the console.
         return if request.method() == Method::GET { Ok(()) } else { check_origin(request) };

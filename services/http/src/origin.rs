@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
-use actix_web::HttpRequest;
-use actix_web::http::header::{AsHeaderName, HOST, ORIGIN};
+use actix_web::http::header::{AsHeaderName, CONTENT_TYPE, HOST, ORIGIN};
+use actix_web::{HttpRequest, web};
 
 use crate::error::{ApiError, ApiResult};
+use crate::state::State;
 
 /// A header's value. One that is not text is present, and equal to nothing that is expected.
 pub(crate) fn header(request: &HttpRequest, name: impl AsHeaderName) -> Option<&str> {
@@ -19,9 +20,16 @@ fn authority(request: &HttpRequest) -> &str {
     header(request, HOST).or_else(in_uri).unwrap_or_default()
 }
 
-/// The request's URL without its query, as the client has written it.
+/// The URL at which the client reaches the request's path on this node. Forwarding headers count
+/// here, because only their sender gets the result.
 pub(crate) fn own_url(request: &HttpRequest) -> String {
-    format!("{}://{}{}", request.connection_info().scheme(), authority(request), request.path())
+    let state = request.app_data::<web::Data<State>>();
+    let base = state.and_then(|it| it.options.advertised_url.clone()).unwrap_or_else(|| {
+        let prefix = header(request, "x-forwarded-prefix").unwrap_or_default();
+        let connection = request.connection_info();
+        format!("{}://{}{}", connection.scheme(), connection.host(), prefix.trim_end_matches('/'))
+    });
+    base + request.path()
 }
 
 fn without_port(authority: &str) -> &str {
@@ -52,12 +60,23 @@ pub(crate) fn check_origin(request: &HttpRequest) -> ApiResult<()> {
     let is_own = match (header(request, "sec-fetch-site"), header(request, ORIGIN)) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         (None, Some(origin)) => {
-            origin.split_once("://").is_some_and(|it| it.1.eq_ignore_ascii_case(authority(request)))
+            origin.split_once("://").is_some_and(|it| is_own_origin(request, it.1))
         }
         (None, None) => true,
     };
     let why = "requests from other web sites are rejected; a proxy must pass on the Host header";
     if is_own { Ok(()) } else { Err(ApiError::forbidden(why)) }
+}
+
+/// Proxies often drop the port from `Host`. Then the name is enough for a request that a page on
+/// another port could send only after a CORS preflight, which is never granted.
+fn is_own_origin(request: &HttpRequest, origin: &str) -> bool {
+    let host = authority(request);
+    let needs_preflight = header(request, CONTENT_TYPE).is_some_and(|it| {
+        it == "application/json" || it.starts_with("application/vnd.") && !it.contains(',')
+    });
+    let has_same_name = origin.rsplit_once(':').is_some_and(|it| it.0.eq_ignore_ascii_case(host));
+    origin.eq_ignore_ascii_case(host) || needs_preflight && has_same_name
 }
 
 #[cfg(test)]

@@ -36,11 +36,19 @@ pub struct Options {
     pub max_body_bytes: usize,
     /// The names that `Host` may have besides addresses and names without a dot; `*` allows all.
     pub allowed_hosts: Vec<String>,
+    /// The URL at which clients reach this server, without a slash at its end.
+    pub advertised_url: Option<String>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { read_only: false, export: true, max_body_bytes: 16 << 20, allowed_hosts: Vec::new() }
+        Self {
+            read_only: false,
+            export: true,
+            max_body_bytes: 16 << 20,
+            allowed_hosts: Vec::new(),
+            advertised_url: None,
+        }
     }
 }
 

@@ -34,12 +34,22 @@ fn the_switches_and_the_checks_for_browsers_apply() {
     assert_refused(http.delete("/topics"), 405, "GET");
     assert!(http.get("/topics").header("Content-Security-Policy").is_some());
 
+    let proxied = http.header("Host", "a.example").header("Origin", "http://a.example:8080");
+    let proxied = proxied.header("X-Forwarded-Prefix", "/kafka/");
+    let instance = proxied.post("/consumers/g", &json!({"name": "i"})).ok();
+    assert_eq!(instance["base_uri"], "http://a.example/kafka/consumers/g/instances/i");
+    let form = proxied.header("Content-Type", "text/plain");
+    assert_refused(form.post("/consumers/g", &json!({})), 403, "web sites");
+
+    broker.set("ottla.http.advertised.url", "https://d.example/one/");
     broker.set("ottla.http.read.only", true);
     broker.set("ottla.http.export.enable", false);
     broker.restart();
     let http = broker.http();
     assert_refused(http.post("/topics/t", &json!({"records": [{}]})), 403, "read-only");
     assert_refused(http.get("/api/topics/t/export"), 403, "export.enable");
+    let clusters = http.header("Host", "d.example").get("/v3/clusters").ok();
+    assert_eq!(clusters["metadata"]["self"], "https://d.example/one/v3/clusters");
     assert_eq!(search(&http, "t", "").len(), 1);
 }
 

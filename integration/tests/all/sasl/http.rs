@@ -164,7 +164,7 @@ fn a_token_logs_in_and_nobody_is_anonymous_without_an_authorizer() {
     let broker = provider.trusted_by(options("OAUTHBEARER")).with_http().start();
     let http = broker.http();
     let bearer = |audience| http.header("Authorization", &format!("Bearer {}", token(1, audience)));
-    bearer("kafka").get("/topics").ok();
+    bearer("kafka").header("Host", "registry.kafka.svc").get("/topics").ok();
     for refused in [http.clone(), bearer("another-service"), http.login("admin", SECRET)] {
         assert_eq!(refused.get("/topics").status, 401);
     }
