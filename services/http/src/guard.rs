@@ -12,10 +12,10 @@ use actix_web::{HttpMessage, HttpRequest, ResponseError};
 use percent_encoding::percent_decode_str;
 
 use crate::body::allow_large_body;
+use crate::in_flight::InFlight;
 use crate::origin::{check_host, check_origin};
 use crate::route::Rules;
 use crate::state::State;
-use crate::unsent::Unsent;
 use crate::{Access, ApiError, ApiResult, Caller, Resource, User};
 
 /// A name that no Kafka request can hold would be retried until the timeout.
@@ -29,18 +29,28 @@ pub(crate) async fn guard(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
-    // The console's files take no memory, and strangers must not use up the limit.
-    let unsent =
-        if rules.access == Access::Public { Unsent::default() } else { state.unsent.clone() };
-    let mut response = match admit(state, &rules, request.request()).await {
-        Ok(()) => next.call(request).await?,
+    let admitted = admit(Arc::clone(&state), &rules, request.request()).await;
+    let mut response = match admitted {
         Err(error) => request.into_response(error.error_response()),
+        // Strangers must not use up the connections or the memory for responses.
+        Ok(()) if rules.access == Access::Public => next.call(request).await?,
+        Ok(()) => {
+            let head = request.request().clone();
+            let mut in_flight = InFlight::begin(Arc::clone(&state), head.clone());
+            let outcome = in_flight.run(next.call(request)).await;
+            match outcome {
+                Ok(response) => {
+                    response?.map_body(|head, body| in_flight.send(head, state.unsent.count(body)))
+                }
+                Err(error) => ServiceResponse::new(head, error.error_response()),
+            }
+        }
     };
     if rules.is_audited && response.status().is_success() {
         audit(response.request());
     }
     add_headers(&mut response, &rules);
-    Ok(response.map_body(|_, body| unsent.count(body)))
+    Ok(response)
 }
 
 async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiResult<()> {

@@ -15,9 +15,11 @@ mod caller;
 mod cluster;
 #[cfg(feature = "connect")]
 pub mod connect;
+mod connections;
 mod console;
 mod error;
 mod guard;
+mod in_flight;
 mod login;
 mod node;
 mod openapi;

@@ -20,7 +20,7 @@ use crate::node::{Identity, Node, User};
 use crate::origin::header;
 
 /// How long a successful check is remembered, because hashing a password takes milliseconds.
-const REMEMBER: Duration = Duration::from_secs(5);
+const REMEMBER: Duration = Duration::from_secs(4);
 const MAX_REMEMBERED: usize = 4096;
 /// Every failure takes this long, whether or not the user exists.
 const FAILURE_TIME: Duration = Duration::from_millis(100);

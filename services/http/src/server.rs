@@ -8,7 +8,6 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,12 +22,10 @@ use ottla_runtime::{Clock, SideThread};
 use ottla_wire::base::Principal;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 
+use crate::connections::{Connections, IdleSince};
 use crate::{Api, User};
 
-/// Further connections wait in the accept queue.
-const MAX_CONNECTIONS: usize = 1024;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the 60 s for which load balancers keep an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
@@ -56,6 +53,7 @@ pub fn handshakes(
 struct Connection {
     stream: Box<dyn ByteStream + Send>,
     principal: Option<Principal>,
+    idle_since: IdleSince,
 }
 
 /// A running listener. It stops when dropped.
@@ -108,6 +106,7 @@ async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()
         // A search or a tail ends as soon as its client has gone.
         .h1_allow_half_closed(false)
         .on_connect_ext(|connection: &Connection, data| {
+            data.insert(connection.idle_since.clone());
             if let Some(principal) = &connection.principal {
                 data.insert(User::new(principal.name()));
             }
@@ -115,23 +114,26 @@ async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()
         .h1(map_config(app, move |()| config.clone()));
     let service = factory.new_service(()).await;
     let service = Rc::new(service.map_err(|()| io::Error::other("cannot build the routes"))?);
-    let (tls, slots) = (Rc::new(tls), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+    let tls = Rc::new(tls);
+    let mut connections = Connections::default();
     loop {
-        let slot = Arc::clone(&slots).acquire_owned().await;
+        connections.make_room().await;
+        let idle_since = IdleSince::now();
+        let observed = idle_since.clone();
         let ((stream, peer), service, tls) = (next, Rc::clone(&service), Rc::clone(&tls));
-        rt::spawn(async move {
+        let task = rt::spawn(async move {
             let connection = match &*tls {
                 Some(handshake) => handshake(stream, peer).await,
                 None => Some((Box::new(stream) as _, None)),
             };
             if let Some((stream, principal)) = connection
                 && let Err(error) =
-                    service.call((Connection { stream, principal }, Some(peer))).await
+                    service.call((Connection { stream, principal, idle_since }, Some(peer))).await
             {
                 tracing::debug!(%peer, %error, "HTTP connection failed");
             }
-            drop(slot);
         });
+        connections.add(observed, task);
         next = accept(&socket).await;
     }
 }

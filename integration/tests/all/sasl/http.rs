@@ -1,8 +1,10 @@
 //! Logins and rights over HTTP, for every route of the OpenAPI description.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::Command;
 
-use ottla_integration::http::Http;
+use ottla_integration::http::{Http, Response};
 use ottla_integration::{OttlaCluster, wait_for};
 use serde_json::{Value, json};
 
@@ -148,11 +150,23 @@ fn no_route_of_any_node_serves_a_caller_without_the_right() {
     let foreign = format!("/consumers/{NAME}/instances/{CONTENT}/subscription");
     assert!(curl(&nodes[0], &foreign, "").contains("40403"));
 
+    let rights =
+        format!("--allow-principal User:bob --operation Read --operation Write --topic {NAME}");
+    home.ottla(&format!("acls --add {rights} {admin}")).unwrap();
+    let bob = nodes[0].login("bob", SECRET);
+    wait_for("the ACL", LIMIT, || (bob.get(&records).status == 200).then_some(()));
+    let mut tail = bob.open("GET", &format!("/api/topics/{NAME}/tail"), b"").unwrap();
+    let mut upload = TcpStream::connect(tail.get_ref().peer_addr().unwrap()).unwrap();
+    upload.write_all(bob.encode("POST", &records, b"{}").strip_suffix(b"}").unwrap()).unwrap();
+    tail.fill_buf().unwrap();
+
     let change = "--alter --user bob --add-config SCRAM-SHA-256=[password=another]";
     home.ottla(&format!("configs {change} {admin}")).unwrap();
     wait_for("the session's end", LIMIT, || {
         curl(&nodes[1], "/brokers", "").contains("40101").then_some(())
     });
+    assert!(Response::read(&mut tail).unwrap().body.contains("40101"));
+    assert_eq!(Response::read(&mut BufReader::new(upload)).unwrap().status, 401);
     let log = cluster.node(1).log();
     assert!(log.contains("access denied") && log.contains("authentication failed"));
     assert!(!log.contains(SECRET));

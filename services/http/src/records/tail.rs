@@ -20,7 +20,7 @@ use crate::{ApiError, ApiResult, Caller};
 
 /// The longest silence, so that proxies keep the connection.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// With logins, a tail ends after this time, and its client logs in again to resume.
+/// With logins, a tail ends after this time: a host application checks its users only per request.
 const LOGIN_TIME: Duration = Duration::from_secs(15 * 60);
 const BUFFER_BYTES: i32 = 1 << 20;
 
