@@ -8,7 +8,7 @@ use ottla_broker::validation::{RecordValidator, Violation};
 use ottla_client::Client;
 use ottla_config::SchemaRules;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_registry::{Checker, Part, Registry, Rights};
+use ottla_registry::{Checker, Part, Registry, Rights, budget};
 use ottla_wire::record::{Record, RecordIter};
 
 use super::Engine;
@@ -54,6 +54,7 @@ pub(super) struct Schemas(Registry);
 
 impl Schemas {
     pub(super) fn install(node: &Node, client: &Client) -> Arc<Self> {
+        budget::lower_limit(ottla_runtime::fit_memory_limit(budget::limit(), 16));
         let schemas = Arc::new(Self(Registry::embedded(client)));
         node.partitions.validation().install(Some(Arc::<Self>::downgrade(&schemas)));
         schemas
@@ -61,7 +62,12 @@ impl Schemas {
 }
 
 impl RecordValidator for Schemas {
-    fn check(&self, topic: &str, rules: SchemaRules, records: RecordIter) -> Vec<Violation> {
+    fn check(
+        &self,
+        topic: &str,
+        rules: SchemaRules,
+        records: RecordIter,
+    ) -> Result<Vec<Violation>, &'static str> {
         let mut keys = rules.key.map(|rule| self.0.checker(topic, Part::Key, rule));
         let mut values = rules.value.map(|rule| self.0.checker(topic, Part::Value, rule));
         let violations = records.zip(0..).filter_map(|(record, index)| match record {
@@ -71,7 +77,7 @@ impl RecordValidator for Schemas {
                 Some(Violation { index, reason: error.to_string(), is_unknown_schema: false })
             }
         });
-        violations.take(MAX_VIOLATIONS).collect()
+        budget::metered(|| violations.take(MAX_VIOLATIONS).collect()).map_err(|cause| cause.0)
     }
 
     fn refresh(&self) -> BoxFuture<'_, Result<(), String>> {

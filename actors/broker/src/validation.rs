@@ -33,7 +33,15 @@ pub struct Violation {
 /// The schema registry, as the broker needs it.
 pub trait RecordValidator: Send + Sync {
     /// Returns the first few violations, by the schemas known now. Called on a worker thread.
-    fn check(&self, topic: &str, rules: SchemaRules, records: RecordIter) -> Vec<Violation>;
+    ///
+    /// # Errors
+    /// The records cannot be checked now, and the producer should retry.
+    fn check(
+        &self,
+        topic: &str,
+        rules: SchemaRules,
+        records: RecordIter,
+    ) -> Result<Vec<Violation>, &'static str>;
 
     /// Learns of every schema that was registered before this call.
     fn refresh(&self) -> BoxFuture<'_, Result<(), String>>;
@@ -147,7 +155,9 @@ impl Rules {
         };
         if let Ok(batch) = &checked {
             let records = self.unpack(batch).map_err(Refusal::invalid)?;
-            let violations = validator.check(&self.topic, self.schemas, records);
+            let violations = validator
+                .check(&self.topic, self.schemas, records)
+                .map_err(Refusal::unavailable)?;
             if let Some(Violation { index, reason, .. }) = violations.first() {
                 let refusal = Refusal::invalid(format!("record {index} of the batch: {reason}"));
                 let is_final = !violations.iter().any(|it| it.is_unknown_schema);

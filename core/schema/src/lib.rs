@@ -5,6 +5,7 @@
 //! Internal to Ottla: only what `ottla::schemas` re-exports is a stable API.
 
 mod avro;
+pub mod budget;
 #[cfg(test)]
 mod conversion_tests;
 mod definition;
@@ -21,7 +22,7 @@ mod tests;
 pub use definition::{Definition, Format, Import, JsonStyle, Reference};
 pub use error::SchemaError;
 pub use framing::{Framed, Part, SchemaId};
-pub use memory::{MAX_PARSED_BYTES, check_memory, json_memory, parse_value};
+pub use memory::{check_memory, json_memory, parse_value};
 pub use schema::{Schema, fingerprint};
 
 /// How deeply the types of a schema may nest.

@@ -4,17 +4,21 @@
 use serde_json::Value;
 
 use crate::error::{Result, fail};
+use crate::{Definition, Format, Import, budget};
 
-/// The most memory that one parsed value may take, in bytes.
-pub const MAX_PARSED_BYTES: usize = 128 << 20;
-const MAX_FULL_NAME_BYTES: usize = MAX_PARSED_BYTES / 2;
+/// The most memory that one parsed value may take in a process without a memory limit, in bytes.
+pub(crate) const MAX_PARSED_BYTES: usize = 128 << 20;
 
 /// The first node of the B-tree that holds an object's fields.
 pub(crate) const OBJECT_BYTES: usize = 640;
 /// An element or a field name, with the spare capacity of its container.
 pub(crate) const ELEMENT_BYTES: usize = 64;
+/// How much larger a descriptor is than its `.proto` text.
+const PROTO_EXPANSION: usize = 14;
+/// A parsed schema holds its document in about this many forms.
+const SCHEMA_COPIES: usize = 3;
 /// An input of this size is within the limit whatever it holds, and is not examined.
-pub(crate) const SMALL_INPUT_BYTES: usize = MAX_PARSED_BYTES / 1024;
+pub(crate) const SMALL_INPUT_BYTES: usize = 16 << 10;
 
 /// Estimates the bytes that `json` takes as a [`Value`].
 #[must_use]
@@ -58,12 +62,23 @@ pub(crate) fn full_name_bytes(schema: &Value, scope: usize) -> usize {
     scope + inner
 }
 
+/// Checks the size of a schema with its imports, and reserves the memory to parse them.
+pub(crate) fn check_schema(definition: &Definition, imports: &[Import]) -> Result<()> {
+    let texts = imports.iter().map(|import| &import.text).chain([&definition.text]);
+    let memory: usize = match definition.format {
+        Format::Protobuf => texts.map(|text| text.len() * PROTO_EXPANSION).sum(),
+        _ => texts.map(|text| json_memory(text.as_bytes())).sum(),
+    };
+    check_memory(memory)?;
+    budget::reserve(SCHEMA_COPIES * memory)
+}
+
 /// Checks the total length of a schema's full names, of which the parsers keep several copies.
 pub(crate) fn check_full_names(bytes: usize) -> Result<()> {
-    if bytes <= MAX_FULL_NAME_BYTES {
-        return Ok(());
+    if bytes <= budget::limit() / 2 {
+        return budget::reserve(2 * bytes);
     }
-    let limit = MAX_FULL_NAME_BYTES >> 20;
+    let limit = (budget::limit() / 2) >> 20;
     fail(format!("the names are too long: spelled in full, they would take over {limit} MiB"))
 }
 
@@ -73,22 +88,22 @@ pub(crate) fn children(json: &Value) -> impl Iterator<Item = &Value> {
     values.chain(json.as_array().into_iter().flatten())
 }
 
-/// Checks an estimate, in bytes.
+/// Checks an estimate, in bytes, and reserves that much of the [`budget`].
 ///
 /// # Errors
-/// It exceeds [`MAX_PARSED_BYTES`].
+/// It exceeds [`budget::limit`].
 pub fn check_memory(memory: usize) -> Result<()> {
-    if memory <= MAX_PARSED_BYTES {
-        return Ok(());
+    if memory <= budget::limit() {
+        return budget::reserve(memory);
     }
-    let limit = MAX_PARSED_BYTES >> 20;
+    let limit = budget::limit() >> 20;
     fail(format!("too many elements: parsing them would take over {limit} MiB of memory"))
 }
 
 /// Parses JSON from an untrusted source.
 ///
 /// # Errors
-/// It is invalid, or would take more than [`MAX_PARSED_BYTES`].
+/// It is invalid, or would take more than [`budget::limit`].
 pub fn parse_value(json: &[u8]) -> Result<Value> {
     if json.len() > SMALL_INPUT_BYTES {
         check_memory(json_memory(json))?;

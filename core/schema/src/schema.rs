@@ -11,7 +11,7 @@ use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
-use crate::memory::{check_full_names, check_memory, full_name_bytes, json_memory, parse_value};
+use crate::memory::{check_full_names, check_schema, full_name_bytes, parse_value};
 use crate::numbers::RoundedNumbers;
 use crate::protobuf::{Longs, Protobuf};
 use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
@@ -31,6 +31,7 @@ enum Parsed {
 /// A digest that all spellings of a schema share. Unlike Avro's canonical form, it covers defaults,
 /// documentation and logical types. Only Protobuf needs the imports.
 pub fn fingerprint(definition: &Definition, imports: &[Import]) -> Result<[u8; 16]> {
+    check_schema(definition, imports)?;
     let sorted = |mut json: Value| {
         json.sort_all_objects();
         json.to_string()
@@ -49,10 +50,10 @@ impl Schema {
     /// Parses a schema. `imports` holds its direct and indirect references.
     #[doc(hidden)]
     pub fn parse(mut definition: Definition, imports: &[Import]) -> Result<Self> {
+        check_schema(&definition, imports)?;
         let text = &definition.text;
         if definition.format != Format::Protobuf {
             let texts = imports.iter().map(|import| &import.text).chain([text]);
-            check_memory(texts.clone().map(|text| json_memory(text.as_bytes())).sum())?;
             let documents = texts.filter_map(|text| parse_json(text).ok());
             check_full_names(documents.map(|json| full_name_bytes(&json, 0)).sum())?;
         }

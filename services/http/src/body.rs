@@ -22,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The largest body that is read before any right is checked. It is outside the budgets, which
 /// users without rights must not use up.
 const MAX_UNAUTHORIZED_BYTES: usize = 16 << 10;
+/// A body is in memory as it has arrived, parsed, and in the batches that are made of it.
+pub(crate) const BODY_COPIES: usize = 3;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A JSON body of any media type. An empty body counts as `{}`.
@@ -40,7 +42,7 @@ impl<T: DeserializeOwned + 'static> FromRequest for Body<T> {
             if let Some(Allowance { caller, permits }) = request.extensions_mut().get_mut() {
                 let memory = json_memory(&body.0);
                 check_memory(memory).map_err(|error| ApiError::new(413, error))?;
-                permits.push(caller.state.parsed_bytes.take(memory)?);
+                permits.push(caller.state.memory.take(memory)?);
             }
             body.parse().map(Self)
         })
@@ -103,13 +105,13 @@ async fn read(request: HttpRequest, mut payload: Payload) -> ApiResult<RawBody> 
     if header(&request, CONTENT_ENCODING).is_some_and(|it| it != "identity") {
         return Err(ApiError::new(415, "send the body without Content-Encoding"));
     }
-    let budget = caller.as_ref().map(|it| &it.state.body_bytes);
+    let budget = caller.as_ref().map(|it| &it.state.memory);
     let (mut bytes, mut permit) = (BytesMut::new(), budget.map(|it| it.take(0)).transpose()?);
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(ApiError::bad_request)?;
         check(bytes.len() + chunk.len())?;
         if let Some((budget, permit)) = budget.zip(permit.as_mut()) {
-            permit.merge(budget.take(chunk.len())?);
+            permit.merge(budget.take(BODY_COPIES * chunk.len())?);
         }
         bytes.extend_from_slice(&chunk);
     }

@@ -77,10 +77,10 @@ impl Caller {
         found.ok_or_else(|| ApiError::not_found("this server does not offer that feature"))
     }
 
-    /// Runs `work` on one of a bounded number of workers.
+    /// Runs `work` on one of a bounded number of workers, within the budget for parsing.
     ///
     /// # Errors
-    /// The work has panicked.
+    /// The work has panicked, or has waited too long for memory.
     pub async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -88,9 +88,9 @@ impl Caller {
         let turn = Arc::clone(&self.state.workers).acquire_owned().await;
         let result = web::block(move || {
             let _turn = turn;
-            work()
+            ottla_schema::budget::metered(work)
         });
-        Ok(result.await?)
+        result.await?.map_err(|cause| ApiError::unavailable(cause.0))
     }
 
     /// The settings of the API.

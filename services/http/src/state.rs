@@ -5,18 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{Client, ClientConfig};
-use ottla_schema::MAX_PARSED_BYTES;
+use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::body::BODY_COPIES;
 use crate::error::{ApiError, ApiResult};
 use crate::login::Logins;
 use crate::node::{Identity, Node};
 use crate::route::Route;
 use crate::unsent::Unsent;
 
+const MEMORY_BYTES: usize = 512 << 20;
+/// What a worker may hold outside the budgets, such as decoded texts.
+const WORKER_BYTES: usize = 32 << 20;
 const MAX_SEARCHES: usize = 32;
 const MAX_TAILS: usize = 64;
 /// The most clients that are kept for further requests of the same user and address.
@@ -55,13 +59,19 @@ impl Default for Options {
 /// A bound on something that requests hold. Beyond it they fail at once, with status 429.
 pub(crate) struct Limit {
     free: Arc<Semaphore>,
-    most: usize,
+    pub(crate) most: usize,
     what: &'static str,
 }
 
 impl Limit {
     pub(crate) fn new(most: usize, what: &'static str) -> Self {
         Self { free: Arc::new(Semaphore::new(most)), most, what }
+    }
+
+    /// A limit on things that each have a consumer. It follows the memory limit.
+    pub(crate) fn of_consumers(most: usize, what: &'static str) -> Self {
+        const CONSUMER_BYTES: usize = 2 << 20;
+        Self::new(fit_memory_limit(most * CONSUMER_BYTES, 8) / CONSUMER_BYTES, what)
     }
 
     pub(crate) fn take(&self, count: usize) -> ApiResult<OwnedSemaphorePermit> {
@@ -79,9 +89,8 @@ pub(crate) struct State {
     pub(crate) routes: Vec<Route>,
     pub(crate) parts: Vec<Box<dyn Any + Send + Sync>>,
     pub(crate) logins: Logins,
-    pub(crate) body_bytes: Limit,
-    /// The estimated memory of what bodies have been parsed into.
-    pub(crate) parsed_bytes: Limit,
+    /// The estimated bytes that requests hold: bodies, what those are parsed into, and matches.
+    pub(crate) memory: Limit,
     pub(crate) unsent: Unsent,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
@@ -93,21 +102,21 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(node: Arc<dyn Node>, options: Options) -> Self {
-        let budget = options.max_body_bytes.saturating_mul(2).max(128 << 20);
-        let body_bytes = Limit::new(budget, "bytes in request bodies");
+        let two_bodies = options.max_body_bytes.saturating_mul(2 * BODY_COPIES);
+        let memory = fit_memory_limit(MEMORY_BYTES, 4).max(two_bodies);
         let (routes, parts, logins, unsent, clients) = Default::default();
         let (searches, tails) =
-            (Limit::new(MAX_SEARCHES, "searches"), Limit::new(MAX_TAILS, "tails"));
+            (Limit::new(MAX_SEARCHES, "searches"), Limit::of_consumers(MAX_TAILS, "tails"));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let workers = Arc::new(Semaphore::new((cores / 2).max(2)));
+        let workers = fit_memory_limit(cores / 2 * WORKER_BYTES, 8) / WORKER_BYTES;
+        let workers = Arc::new(Semaphore::new(workers.max(2)));
         Self {
             node,
             options,
             routes,
             parts,
             logins,
-            body_bytes,
-            parsed_bytes: Limit::new(MAX_PARSED_BYTES, "bytes in parsed request bodies"),
+            memory: Limit::new(memory, "bytes for HTTP requests"),
             unsent,
             searches,
             tails,

@@ -29,7 +29,7 @@ struct Chunks {
 
 impl Unsent {
     pub(crate) fn check(&self) -> ApiResult<()> {
-        match self.0.load(Ordering::Relaxed) < MAX_BYTES {
+        match self.0.load(Ordering::Relaxed) < ottla_runtime::fit_memory_limit(MAX_BYTES, 16) {
             true => Ok(()),
             false => Err(ApiError::new(429, "too many responses are still unread: retry later")),
         }

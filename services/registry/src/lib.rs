@@ -13,6 +13,7 @@
 //! ```
 
 pub mod api;
+mod cache;
 mod codec;
 mod error;
 mod imports;
@@ -29,7 +30,7 @@ mod worker;
 pub use codec::Registered;
 pub use error::RegistryError;
 pub use ottla_schema::{
-    Definition, Format, Framed, JsonStyle, Part, Reference, Schema, SchemaError, SchemaId,
+    Definition, Format, Framed, JsonStyle, Part, Reference, Schema, SchemaError, SchemaId, budget,
 };
 pub use registry::{Registry, SubjectVersion};
 pub use rights::{Operation, Rights};

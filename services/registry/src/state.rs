@@ -2,15 +2,17 @@
 //! Schemas are parsed at first use, so one that this registry cannot parse is still served.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_schema::{Definition, Format, Import, Schema, SchemaId, fingerprint};
+use ottla_schema::{Definition, Format, Import, Schema, SchemaId, budget, fingerprint};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
+use crate::cache::Cache;
 use crate::error::{Result, invalid_schema};
 use crate::imports::Imports;
 use crate::record::{self, Key, KeyType, MAX_ID, Record};
@@ -26,7 +28,7 @@ type Place = (String, i32);
 type Index<K> = BTreeMap<K, BTreeSet<Place>>;
 
 /// One version of a subject.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(crate) struct Version {
     #[serde(default)]
     pub(crate) subject: String,
@@ -43,7 +45,7 @@ pub(crate) struct Version {
     #[serde(skip)]
     guid: [u8; 16],
     #[serde(skip)]
-    parsed: OnceLock<Arc<Schema>>,
+    parsed: Arc<Mutex<Weak<Schema>>>,
     #[serde(skip)]
     fingerprint: OnceLock<Option<[u8; 16]>>,
 }
@@ -104,18 +106,19 @@ impl Version {
 }
 
 /// The ids of one context.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Ids {
     highest: i32,
     /// The highest that a record of its own protects from compaction.
     marked: i32,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct State {
+    cache: Arc<Mutex<Cache>>,
     /// The offset before which every record is applied; `None` until the topic is loaded.
     pub(crate) position: Option<i64>,
-    subjects: BTreeMap<String, BTreeMap<i32, Version>>,
+    subjects: BTreeMap<String, BTreeMap<i32, Arc<Version>>>,
     by_id: Index<SchemaId>,
     referrers: Index<Place>,
     settings: BTreeMap<(KeyType, String), Fields>,
@@ -138,7 +141,7 @@ impl State {
         let value = match key.seq {
             _ if value.is_empty() || key.keytype == KeyType::Other => Value::Null,
             Some(seq) if seq != offset => return Err(format!("it was meant for offset {seq}")),
-            _ => serde_json::from_slice(value).map_err(|error| error.to_string())?,
+            _ => record::parse_value(value)?,
         };
         let own_key = record::key(key.keytype, subject, key.version);
         if own_key != raw_key && !value.is_null() {
@@ -169,7 +172,8 @@ impl State {
             (KeyType::DeleteSubject, Some(_)) => {
                 let last = number("version").unwrap_or(i32::MAX);
                 let all = self.subjects.get_mut(subject).into_iter();
-                all.flat_map(|it| it.range_mut(..=last)).for_each(|(_, it)| it.deleted = true);
+                all.flat_map(|it| it.range_mut(..=last))
+                    .for_each(|(_, it)| Arc::make_mut(it).deleted = true);
             }
             (KeyType::ClearSubject, Some(_)) => {
                 let cleared = self.within(subject).filter(|it| it.deleted).map(Version::place);
@@ -184,7 +188,7 @@ impl State {
 
     fn insert(&mut self, new: Version) {
         self.update_indexes(&new, true);
-        self.subjects.entry(new.subject.clone()).or_default().insert(new.version, new);
+        self.subjects.entry(new.subject.clone()).or_default().insert(new.version, Arc::new(new));
     }
 
     fn remove(&mut self, subject: &str, version: i32) {
@@ -214,7 +218,7 @@ impl State {
 
     /// All versions, by subject and number. Like every list here, it includes soft-deleted ones.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Version> {
-        self.subjects.values().flat_map(BTreeMap::values)
+        self.subjects.values().flat_map(BTreeMap::values).map(Arc::as_ref)
     }
 
     /// The versions of a subject, or of a whole context.
@@ -226,11 +230,11 @@ impl State {
         &self,
         subject: &str,
     ) -> impl DoubleEndedIterator<Item = &Version> + use<'_> {
-        self.subjects.get(subject).into_iter().flat_map(BTreeMap::values)
+        self.subjects.get(subject).into_iter().flat_map(BTreeMap::values).map(Arc::as_ref)
     }
 
     pub(crate) fn version(&self, subject: &str, version: i32) -> Option<&Version> {
-        self.subjects.get(subject)?.get(&version)
+        self.subjects.get(subject)?.get(&version).map(Arc::as_ref)
     }
 
     fn at<'a>(&'a self, places: Option<&'a BTreeSet<Place>>) -> impl Iterator<Item = &'a Version> {
@@ -289,18 +293,21 @@ impl State {
     }
 
     pub(crate) fn parsed(&self, it: &Version) -> Result<Arc<Schema>> {
-        if let Some(schema) = it.parsed.get() {
-            return Ok(Arc::clone(schema));
+        if let Some(schema) = it.parsed.lock().upgrade() {
+            return Ok(schema);
         }
         let imports = self.imports(&it.subject, &it.definition)?;
-        let schema = Schema::parse(it.definition.clone(), &imports).map_err(invalid_schema)?;
-        Ok(Arc::clone(it.parsed.get_or_init(|| Arc::new(schema))))
+        let (schema, bytes) = budget::measure(|| Schema::parse(it.definition.clone(), &imports));
+        let schema = Arc::new(schema.map_err(invalid_schema)?);
+        *it.parsed.lock() = Arc::downgrade(&schema);
+        self.cache.lock().insert(Arc::clone(&schema), bytes);
+        Ok(schema)
     }
 
     /// Whether two versions have the same schema, however it is spelled.
     pub(crate) fn is_same(&self, one: &Version, other: &Version) -> bool {
         let of = |it: &Version| {
-            *it.fingerprint.get_or_init(|| {
+            memoized(&it.fingerprint, || {
                 let imports = match it.definition.format {
                     Format::Protobuf => self.imports(&it.subject, &it.definition).ok()?,
                     _ => Vec::new(),
@@ -312,4 +319,16 @@ impl State {
         one.definition == other.definition
             || shape(one) == shape(other) && of(one).is_some_and(|it| Some(it) == of(other))
     }
+}
+
+/// Like `get_or_init`, but holds no lock while `compute` waits for memory, and forgets a result
+/// for which there was none.
+fn memoized<T: Clone>(cell: &OnceLock<T>, compute: impl FnOnce() -> T) -> T {
+    cell.get().cloned().unwrap_or_else(|| {
+        let value = compute();
+        if !budget::is_overloaded() {
+            _ = cell.set(value.clone());
+        }
+        value
+    })
 }

@@ -11,8 +11,6 @@ use crate::error::{Result, fail};
 use crate::framing::take_long;
 use crate::{JsonStyle, MAX_VALUE_DEPTH};
 
-const MAX_JSON_BYTES: usize = 128 << 20;
-
 struct Reader<'a, const PRINTS: bool> {
     model: &'a Model,
     style: JsonStyle,
@@ -31,7 +29,7 @@ pub(super) fn read<const PRINTS: bool>(
 ) -> Result<Vec<u8>> {
     let out = Vec::with_capacity(if PRINTS { bytes.len() * 2 + 64 } else { 0 });
     let values_left = bytes.len() * 16 + 1024;
-    let max_output = MAX_JSON_BYTES.min(values_left * 32);
+    let max_output = crate::budget::limit().min(values_left * 32);
     let mut reader = Reader::<PRINTS> { model, style, rest: bytes, values_left, max_output, out };
     match &model.root {
         // Confluent's serializers write a value of the schema "bytes" without its length.

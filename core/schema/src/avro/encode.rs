@@ -14,7 +14,6 @@ use crate::{JsonStyle, MAX_VALUE_DEPTH};
 
 /// Nested defaults, and trying the branches of nested unions, can take exponential time.
 const MAX_VALUES: usize = 4 << 20;
-const MAX_BYTES: usize = 128 << 20;
 
 /// How well a branch of a union suits a value, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +61,10 @@ impl<'a> Writer<'a> {
 
     pub(super) fn write(&mut self, kind: &Type, value: &Value, depth: usize) -> Result<()> {
         self.values += 1;
-        if depth > MAX_VALUE_DEPTH || self.values > MAX_VALUES || self.out.len() > MAX_BYTES {
+        if depth > MAX_VALUE_DEPTH
+            || self.values > MAX_VALUES
+            || self.out.len() > crate::budget::limit()
+        {
             return fail("the value nests too deeply or expands too much");
         }
         match (kind, value) {

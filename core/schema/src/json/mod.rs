@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use crate::definition::compact_json;
 use crate::error::{Result, fail};
-use crate::memory::{MAX_PARSED_BYTES, children, value_memory};
-use crate::{Import, SchemaError};
+use crate::memory::{check_memory, children, value_memory};
+use crate::{Import, SchemaError, budget};
 
 /// How often the explanation of an invalid value may visit one part of it.
 const MAX_VISITS: usize = 100_000;
@@ -35,7 +35,7 @@ impl JsonSchema {
         let document = Document::parse(text, imports)?;
         let growth = references::check(&document)?;
         let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
-        patterns::check(documents(), MAX_PARSED_BYTES)?;
+        patterns::check(documents(), budget::limit())?;
         let options = jsonschema::options().with_draft(document.draft);
         let validator = options.with_retriever(document.imports.clone()).build(&document.json);
         let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
@@ -59,7 +59,7 @@ impl JsonSchema {
         }
         if recursion > MAX_EXPLAINED_RECURSION
             || self.growth.fan_out.saturating_pow(depth as u32) > MAX_VISITS
-            || self.explained_copies.saturating_mul(value_memory(value)) > MAX_PARSED_BYTES
+            || check_memory(self.explained_copies.saturating_mul(value_memory(value))).is_err()
         {
             return fail("it does not match the schema");
         }
@@ -69,8 +69,10 @@ impl JsonSchema {
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
-        let (reader, writer) = (self.document.clone(), writer.document.clone());
-        let problems = deadline::run(move || compatibility::problems(&reader, &writer, is_new));
+        let problems =
+            deadline::run([&self.document, &writer.document], move |[reader, writer]| {
+                compatibility::problems(&reader, &writer, is_new)
+            });
         problems.unwrap_or_else(|why| {
             vec![format!("cannot compare the schemas, because {why}: use the level NONE")]
         })

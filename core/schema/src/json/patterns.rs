@@ -20,15 +20,14 @@ pub(super) fn check<'a>(
 ) -> Result<()> {
     let mut patterns = BTreeSet::new();
     documents.for_each(|json| collect(json, &mut patterns));
-    if patterns.len() <= max_bytes / MAX_PATTERN_BYTES {
-        return Ok(());
-    }
     let mut bytes = 0;
     for pattern in patterns {
         bytes += min_compiled_bytes(pattern);
         if bytes > max_bytes {
             return fail("the patterns are invalid or too large: use maxLength instead of {1,n}");
         }
+        // A pattern takes up to twice its lower bound, and is compiled for both directions.
+        crate::budget::reserve(4 * bytes)?;
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use crate::definition::without_bom;
 use crate::error::{Result, fail};
 use crate::framing::{put_long, take_long};
 use crate::numbers::RoundedNumbers;
-use crate::{Framed, Import, MAX_PARSED_BYTES, SchemaError};
+use crate::{Framed, Import, SchemaError};
 
 /// Protobuf's usual limit on nested messages.
 const MAX_MESSAGE_DEPTH: usize = 100;
@@ -186,7 +186,7 @@ struct SizeLimit(Vec<u8>);
 
 impl io::Write for SizeLimit {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > MAX_PARSED_BYTES {
+        if crate::check_memory(self.0.len() + bytes.len()).is_err() {
             return Err(io::Error::other("the value expands too much"));
         }
         self.0.write(bytes)

@@ -42,7 +42,10 @@ pub(super) struct Instance {
 
 impl Default for Instances {
     fn default() -> Self {
-        Self { table: Arc::default(), limit: Limit::new(MAX_INSTANCES, "consumer instances") }
+        Self {
+            table: Arc::default(),
+            limit: Limit::of_consumers(MAX_INSTANCES, "consumer instances"),
+        }
     }
 }
 

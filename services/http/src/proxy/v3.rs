@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 use super::format::{Embedded, parse_time};
 use super::produce::{Codec, auto_create, encode_headers};
-use crate::body::check_size;
+use crate::body::{BODY_COPIES, check_size};
 use crate::origin::own_url;
 use crate::records::encode::{Encoder, HeaderInput, Json, SchemaChoice, invalid, parse};
 use crate::records::scan::unknown_partition;
@@ -151,7 +151,7 @@ async fn produce(
         return Err(ApiError::not_found("no such cluster: /v3/clusters has the id"));
     }
     auto_create(&caller, &topic).await?;
-    let reserved = caller.state.body_bytes.take(0)?;
+    let reserved = caller.state.memory.take(0)?;
     let mut upload = Upload { caller, topic, payload, buffer: BytesMut::new(), reserved };
     // The status can still report a failure of the first records.
     let first = upload.next_results().await?.ok_or_else(|| invalid("the body has no record"))?;
@@ -170,6 +170,8 @@ impl Upload {
     /// Writes the next records, and returns a line for each; `None` at the end of the body.
     async fn next_results(&mut self) -> ApiResult<Option<String>> {
         let inputs = self.next_inputs().await?;
+        let used = self.reserved.num_permits() - BODY_COPIES * self.buffer.len();
+        let _reserved = self.reserved.split(used);
         if inputs.is_empty() {
             return Ok(None);
         }
@@ -210,7 +212,6 @@ impl Upload {
                     let inputs = [first].into_iter().chain(rest).collect();
                     let used = values.byte_offset();
                     self.buffer.advance(used);
-                    drop(self.reserved.split(used));
                     return Ok(inputs);
                 }
                 Some(Err(error)) if has_ended || !error.is_eof() => {
@@ -232,7 +233,7 @@ impl Upload {
             let Some(chunk) = next.transpose().map_err(ApiError::bad_request)? else {
                 return Ok(false);
             };
-            self.reserved.merge(self.caller.state.body_bytes.take(chunk.len())?);
+            self.reserved.merge(self.caller.state.memory.take(BODY_COPIES * chunk.len())?);
             self.buffer.extend_from_slice(&chunk);
             if chunk.trim_ascii_end().ends_with(b"}") || self.buffer.len() >= 2 * before {
                 return Ok(true);

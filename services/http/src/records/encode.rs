@@ -238,7 +238,7 @@ impl Encoder {
         check_size(self.encoded_bytes, limit).map_err(|error| error.at("once encoded"))?;
         let bytes = encode().map_err(invalid)?;
         self.encoded_bytes += bytes.len();
-        let permit = self.caller.state.body_bytes.take(bytes.len())?;
+        let permit = self.caller.state.memory.take(bytes.len())?;
         Ok(Bytes::from_owner(Counted { bytes, _permit: permit }))
     }
 

@@ -19,12 +19,12 @@ use utoipa::{IntoParams, ToSchema};
 use super::filter::Filter;
 pub(crate) use super::lane::size_of_record;
 use super::lane::{Lane, Window};
+use crate::state::Limit;
 use crate::{ApiError, ApiResult, Caller};
 
-/// The memory for the matches that wait in all lanes, for one page, and for the keys of `latest`.
+/// The memory for the matches that wait in all lanes, and for one page.
 const MATCH_BYTES: usize = 16 << 20;
 const PAGE_BYTES: usize = 8 << 20;
-const KEY_BYTES: usize = 128 << 20;
 const FETCH_BYTES: RangeInclusive<u64> = 16 << 10..=1 << 20;
 const SLOW_WINDOW: Duration = Duration::from_millis(200);
 /// The longest timeout of a request, and the longest time for one window.
@@ -173,6 +173,9 @@ struct Work {
     /// For `latest`: the highest offset of each key, by lane.
     latest: Vec<HashMap<Box<[u8]>, i64>>,
     key_bytes: usize,
+    /// The bytes of all matches so far.
+    match_bytes: usize,
+    reserved: OwnedSemaphorePermit,
     scanned: Scanned,
 }
 
@@ -218,6 +221,7 @@ impl Work {
             let is_candidate = self.filter.has_key(&record) && self.note_key(lane, &record)?;
             if let Pass::Search(window) = pass {
                 let is_match = is_candidate && record.timestamp >= self.since && matches(&record)?;
+                self.match_bytes += if is_match { size_of_record(&record) } else { 0 };
                 if !self.lanes[lane].on_record(window, record, is_match) {
                     return Ok(false);
                 }
@@ -225,6 +229,15 @@ impl Work {
         }
         pass.rest().start = fetched.next_offset().0;
         Ok(pass.rest().start < end)
+    }
+
+    /// Raises the reservation to what the keys, the lanes and a page may hold by now.
+    fn reserve(&mut self, memory: &Limit) -> ApiResult<()> {
+        let in_lanes = MATCH_BYTES.min(self.lanes.len() * PAGE_BYTES / 2);
+        // A page is also held as text, and a hash map has spare capacity.
+        let needed = 2 * (self.key_bytes + self.match_bytes.min(in_lanes / 2 + PAGE_BYTES));
+        self.reserved.merge(memory.take(needed - self.reserved.num_permits())?);
+        Ok(())
     }
 
     /// Returns false if `latest` rules the record out.
@@ -236,7 +249,7 @@ impl Work {
             return Ok(*highest == record.offset.0);
         }
         self.key_bytes += key.len() + 48;
-        if self.key_bytes > KEY_BYTES {
+        if self.key_bytes > ottla_schema::budget::limit() {
             return Err(ApiError::new(
                 422,
                 "too many keys for latest: select a partition or a key",
@@ -295,6 +308,8 @@ impl Scan {
             latest: vec![HashMap::default(); if selection.latest { lanes.len() } else { 0 }],
             lanes,
             key_bytes: 0,
+            match_bytes: 0,
+            reserved: caller.state.memory.take(0)?,
             scanned: Scanned::default(),
         };
         let (caller, work) = (caller.clone(), Arc::new(work.into()));
@@ -363,6 +378,7 @@ impl Scan {
             let examine = move || (work.lock().on_fetch(index, &mut pass, fetched), pass);
             let goes_on;
             (goes_on, pass) = self.caller.compute(examine).await?;
+            self.work.lock().reserve(&self.caller.state.memory)?;
             if !goes_on? {
                 return Ok(pass);
             }

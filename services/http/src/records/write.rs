@@ -6,7 +6,6 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
-use ottla_schema::MAX_PARSED_BYTES;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
@@ -97,10 +96,13 @@ pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<(
     Ok(())
 }
 
-/// Reserves memory for `records`. The largest request takes the whole budget.
+/// Reserves memory for `records`. The largest request takes half of the budget.
 pub(crate) fn reserve(caller: &Caller, records: &[NewRecord]) -> ApiResult<OwnedSemaphorePermit> {
     let memory = |it: &NewRecord| RECORD_BYTES + it.topic.len() + it.headers.len() * HEADER_BYTES;
-    caller.state.parsed_bytes.take(records.iter().map(memory).sum::<usize>().min(MAX_PARSED_BYTES))
+    caller
+        .state
+        .memory
+        .take(records.iter().map(memory).sum::<usize>().min(caller.state.memory.most / 2))
 }
 
 /// Writes the records in order, with `acks=all`, and returns what became of each.

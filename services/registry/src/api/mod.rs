@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use crate::Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 use crate::Rights;
-use crate::error::Result;
-use crate::record::Record;
+use crate::error::{Result, TOO_LARGE, fail};
+use crate::record::{MAX_VALUE_MEMORY, Record};
 use crate::state::State;
 
 /// What an endpoint does, which decides where it runs and how current the state must be.
@@ -199,6 +199,11 @@ impl Call {
         rights: Option<&dyn Rights>,
     ) -> Result<(Value, Vec<Record>)> {
         let mut context = self.context(state, rights)?;
-        Ok(((self.endpoint.run)(&mut context)?, context.records))
+        let response = (self.endpoint.run)(&mut context)?;
+        let mut values = context.records.iter().filter_map(|it| it.value.as_deref());
+        if values.any(|it| ottla_schema::json_memory(it.as_bytes()) > MAX_VALUE_MEMORY) {
+            return fail(TOO_LARGE, "the metadata and the rules have too many elements");
+        }
+        Ok((response, context.records))
     }
 }

@@ -5,6 +5,7 @@ mod replica;
 mod topic;
 mod writer;
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use ottla_client::task::StopSignal;
 use ottla_client::{Client, ClientConfig};
-use parking_lot::RwLockReadGuard;
+use ottla_schema::budget;
 use replica::Replica;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
@@ -20,7 +21,7 @@ use writer::Writer;
 
 use crate::Rights;
 use crate::api::{Call, Kind};
-use crate::error::{BUSY, Result, TIMED_OUT, error, fail};
+use crate::error::{BUSY, Result, STORE_FAILED, TIMED_OUT, UNREACHABLE, error, fail};
 use crate::state::State;
 use crate::worker::{Main, Worker};
 
@@ -28,11 +29,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many calls with a body may wait for the registry's thread.
 const MAX_QUEUED: usize = 1024;
+/// How many of those parse and compare at once.
+const MAX_DECIDING: usize = 4;
 
 pub(crate) struct Store {
     pub(crate) worker: Worker,
     shared: Arc<Shared>,
     queue: Arc<Semaphore>,
+    turns: Arc<Semaphore>,
     /// Concurrent callers share one round of catching up. This counts the rounds that have begun.
     rounds: AtomicU64,
     /// The number and the result of the last round that has ended.
@@ -56,12 +60,13 @@ impl Store {
             Box::new(move |client, stop| shared.run(client, stop, takes_over).boxed_local())
         });
         let (queue, last_round) = (Arc::new(Semaphore::new(MAX_QUEUED)), Mutex::new((0, Ok(()))));
-        Self { worker, shared, queue, rounds: AtomicU64::new(0), last_round }
+        let turns = Arc::new(Semaphore::new(MAX_DECIDING));
+        Self { worker, shared, queue, turns, rounds: AtomicU64::new(0), last_round }
     }
 
     /// The state, which may lag.
-    pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
-        self.shared.replica.state.read()
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.shared.replica.snapshot()
     }
 
     /// Waits until the state has every change that was acknowledged before this call.
@@ -105,11 +110,19 @@ impl Store {
         }
         let permit = Arc::clone(&self.queue).try_acquire_owned();
         let permit = permit.map_err(|_| error(BUSY, "the schema registry is busy: try again"))?;
+        budget::release();
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
         let shared = Arc::clone(&self.shared);
+        let decide = Arc::new(decide);
+        let decide = move |state: Arc<State>| {
+            let decide = Arc::clone(&decide);
+            compute(move || decide(&state))
+        };
         let job = move |client| async move {
             let _permit = permit;
             // Most registrations find their schema, and need not queue behind a slow write.
-            let (response, records) = decide(&shared.replica.state.read())?;
+            let (response, records) = decide(shared.replica.snapshot()).await?;
+            drop(turn);
             if records.is_empty() {
                 return Ok(response);
             }
@@ -119,6 +132,15 @@ impl Store {
         };
         self.worker.run(job).await
     }
+}
+
+/// Runs `work` within the memory budget, and off the registry's thread, which every call needs.
+async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let done = ottla_runtime::blocking(move || budget::metered(work)).await;
+    done.map_err(|cause| error(STORE_FAILED, cause))?
+        .map_err(|cause| error(UNREACHABLE, cause.0))?
 }
 
 impl Shared {
@@ -141,7 +163,9 @@ impl Shared {
 
     async fn protect(&self, client: &Client) -> Result<()> {
         topic::stop_retention(client).await?;
-        self.writer.change(client, &self.replica, |state| Ok(((), state.missing_marks()))).await
+        self.writer
+            .change(client, &self.replica, |state| ready(Ok(((), state.missing_marks()))))
+            .await
     }
 
     async fn within<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {

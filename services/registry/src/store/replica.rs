@@ -2,6 +2,7 @@
 //! here runs on the registry's thread. After a failure the task loads the topic again, and the old
 //! copy answers lookups by id meanwhile.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::task::{Backoff, StopSignal, TableReader, supervise};
@@ -20,7 +21,8 @@ const RECHECK: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Replica {
-    pub(super) state: RwLock<State>,
+    /// Readers take a snapshot, so that a slow one delays nobody. A change then copies the state.
+    pub(super) state: RwLock<Arc<State>>,
     /// Signals each change of the state's position, and holds the reader's last error.
     pub(super) progress: watch::Sender<Option<Error>>,
     /// Signals the end of each load.
@@ -30,6 +32,10 @@ pub(super) struct Replica {
 }
 
 impl Replica {
+    pub(super) fn snapshot(&self) -> Arc<State> {
+        Arc::clone(&self.state.read())
+    }
+
     fn position(&self) -> Option<i64> {
         self.state.read().position
     }
@@ -62,7 +68,7 @@ impl Replica {
     pub(super) async fn run(&self, client: &Client, stop: &StopSignal) {
         let report = |error: &Error| {
             tracing::warn!(%error, "the schema registry will load {} again", topic::NAME);
-            self.state.write().position = None;
+            Arc::make_mut(&mut *self.state.write()).position = None;
             self.progress.send_replace(Some(error.clone()));
         };
         while !stop.is_requested() {
@@ -79,7 +85,7 @@ impl Replica {
     /// Loads the topic and applies its new records. Returns when the topic is created or deleted.
     async fn follow(&self, client: &Client) -> Result<(), Error> {
         let Some(id) = topic::id(client).await? else {
-            *self.state.write() = State::default();
+            *self.state.write() = Arc::default();
             self.wake.notified().await;
             return Ok(());
         };
@@ -93,15 +99,15 @@ impl Replica {
                 () = self.wake.notified() => Vec::new(),
             };
             if topic::id(client).await? != Some(id) {
-                *self.state.write() = State::default();
+                *self.state.write() = Arc::default();
                 return Ok(());
             }
             let mut current = self.state.write();
-            let state = loading.as_mut().unwrap_or(&mut current);
+            let state = loading.as_mut().unwrap_or_else(|| Arc::make_mut(&mut *current));
             records.iter().for_each(|record| apply(state, record));
             state.position = reader.position(&topic::partition()).map(|offset| offset.0);
             if let Some(loaded) = loading.take_if(|it| it.position >= Some(end)) {
-                *current = loaded;
+                *current = Arc::new(loaded);
                 self.loaded.notify_one();
             }
             drop(current);

@@ -1,6 +1,8 @@
 //! Changes `_schemas` without a leader: catch up, decide, and append only if the topic still ends
 //! where the decision was made. A writer that loses a race decides again.
 
+use std::sync::Arc;
+
 use ottla_client::{AppendAtError, Client, Error, NewRecord, Offset, Producer};
 use tokio::sync::Mutex;
 
@@ -16,19 +18,18 @@ pub(super) struct Writer(Mutex<Option<Producer>>);
 
 impl Writer {
     /// Runs without a time limit. Dropping it is safe: a late append still has its condition.
-    pub(super) async fn change<T>(
+    pub(super) async fn change<T, F: Future<Output = Result<(T, Vec<Record>)>>>(
         &self,
         client: &Client,
         replica: &Replica,
-        decide: impl Fn(&State) -> Result<(T, Vec<Record>)>,
+        decide: impl Fn(Arc<State>) -> F,
     ) -> Result<T> {
         let mut slot = self.0.lock().await;
         loop {
             replica.catch_up(client).await?;
-            let ((response, records), position) = {
-                let state = replica.state.read();
-                (decide(&state)?, state.position)
-            };
+            let state = replica.snapshot();
+            let position = state.position;
+            let (response, records) = decide(state).await?;
             if records.is_empty() {
                 return Ok(response);
             }
