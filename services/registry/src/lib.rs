@@ -17,6 +17,7 @@ mod cache;
 mod codec;
 mod error;
 mod imports;
+pub mod migration;
 mod record;
 mod registry;
 mod remote;

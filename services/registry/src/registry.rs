@@ -247,7 +247,7 @@ pub(crate) fn framed<'a>(bytes: &'a [u8], header: Option<&'a [u8]>) -> Result<Fr
     Framed::parse(bytes, header).ok_or_else(|| error(INVALID_VALUE, text))
 }
 
-fn typed<T: DeserializeOwned>(response: Value) -> Result<T> {
+pub(crate) fn typed<T: DeserializeOwned>(response: Value) -> Result<T> {
     serde_json::from_value(response).map_err(|cause| {
         error(UNREACHABLE, format!("unexpected response of the registry: {cause}"))
     })

@@ -6,7 +6,7 @@ use ottla_client::Client;
 use ottla_registry::{Definition, Format, Reference, Registry};
 use serde_json::Value;
 
-use crate::kit::{Kind, ParsedArgs, Spec, Stop};
+use crate::kit::{Kind, ParsedArgs, Properties, Spec, Stop};
 
 const URL: &str = "schema.registry.url";
 
@@ -24,9 +24,14 @@ impl ParsedArgs {
         let Some(url) = self.value("schema-registry")?.or(properties.get(URL)) else {
             return Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?)));
         };
-        let resolved = properties.iter().filter_map(|(key, _)| Some((key, properties.get(key)?)));
-        Registry::from_properties(resolved.chain([(URL, url)])).map_err(Stop::error)
+        remote(url, &properties)
     }
+}
+
+/// The registry at `url`, with the login and the TLS settings in `properties`.
+pub(super) fn remote(url: &str, properties: &Properties) -> Result<Registry, Stop> {
+    let resolved = properties.iter().filter_map(|(key, _)| Some((key, properties.get(key)?)));
+    Registry::from_properties(resolved.chain([(URL, url)])).map_err(Stop::error)
 }
 
 /// The format that a file's name stands for.

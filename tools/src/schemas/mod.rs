@@ -3,9 +3,11 @@
 //! | file | provides |
 //! |---|---|
 //! | `connection` | which registry a command uses, and schemas from files |
+//! | `import` | moving another registry in |
 //! | `records` | encoding and decoding records |
 
 mod connection;
+mod import;
 mod records;
 
 use ottla_registry::api::{self, Call};
@@ -19,10 +21,10 @@ use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 pub const TOOL: Tool =
     Tool { name: "schemas", about: "Register, check, show and delete schemas", spec, run };
 
-const ACTIONS: &[&str] = &["list", "describe", "register", "check", "delete", "config"];
+const ACTIONS: &[&str] = &["list", "describe", "register", "check", "delete", "config", "import"];
 
 /// The options that only some actions take.
-const OPTIONS: [(&str, &[&str]); 9] = [
+const OPTIONS: [(&str, &[&str]); 12] = [
     ("file", &["register", "check"]),
     ("type", &["register", "check"]),
     ("reference", &["register", "check"]),
@@ -32,6 +34,9 @@ const OPTIONS: [(&str, &[&str]); 9] = [
     ("permanent", &["delete"]),
     ("compatibility", &["config"]),
     ("mode", &["config"]),
+    ("from", &["import"]),
+    ("from-config", &["import"]),
+    ("dry-run", &["import"]),
 ];
 
 fn spec() -> Spec {
@@ -45,6 +50,7 @@ fn spec() -> Spec {
         .flag("check", "Fail unless the subject would accept the schema in --file.")
         .flag("delete", "Delete the subject, or one version. Records can still be decoded.")
         .flag("config", "Show or set the level and the mode; without a subject, the defaults.")
+        .flag("import", "Copy the registry at --from with its ids, and verify it. Repeatable.")
         .value("subject", Kind::Text, "name", "The subject, such as TOPIC-value.")
         .value("file", Kind::File, "path", "A .avsc, .proto or .json file.")
         .value("type", Kind::Text, "avro|protobuf|json", "The format, if the name does not tell.")
@@ -56,6 +62,9 @@ fn spec() -> Spec {
         .value("compatibility", Kind::Text, "level", "BACKWARD, FORWARD, FULL, NONE or default.")
         .more("The first three also with _TRANSITIVE, which checks all versions.")
         .value("mode", Kind::Text, "mode", "READWRITE, READONLY, IMPORT or default.")
+        .value("from", Kind::Text, "url", "The registry to import. It is only read.")
+        .value("from-config", Kind::File, "path", "Its login and TLS settings, as a client's.")
+        .flag("dry-run", "Only show what an import would change.")
         .schema_registry()
         .bootstrap()
         .command_config()
@@ -70,7 +79,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         given.exclude(action, &[option])?;
     }
     given.exclude("id", &["subject", "schema-version"])?;
-    if !["list", "config"].contains(&action) && !given.has("id") {
+    given.exclude("import", &["subject"])?;
+    if !["list", "config", "import"].contains(&action) && !given.has("id") {
         given.require(&["subject"])?;
     }
     given.output()?;
@@ -84,11 +94,13 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             "register" => command.register().await,
             "check" => command.check().await,
             "delete" => command.delete().await,
+            "import" => import::run(given, &command.registry).await,
             _ => command.config().await,
         }
     })?;
     given.report(&value, text.trim_end(), out)?;
-    if value["is_compatible"] == false { Err(Stop::Exit(1)) } else { Ok(()) }
+    let has_failed = value["is_compatible"] == false || value["problems"].get(0).is_some();
+    if has_failed { Err(Stop::Exit(1)) } else { Ok(()) }
 }
 
 /// The result for `--output`, and as text.

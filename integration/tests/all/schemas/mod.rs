@@ -4,6 +4,7 @@ mod clients;
 mod cluster;
 mod commands;
 mod engine;
+mod migration;
 mod round_trip;
 mod takeover;
 mod verdicts;

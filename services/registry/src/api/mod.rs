@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 pub(crate) use context::Context;
 pub use context::{Arguments, Need};
 use serde_json::{Value, json};
+pub(crate) use settings::UNSUPPORTED;
 
 use crate::Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 use crate::Rights;

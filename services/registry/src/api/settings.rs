@@ -49,7 +49,7 @@ pub(super) const MODE: Setting = Setting {
 const OVERRIDE: &str = "READONLY_OVERRIDE";
 
 /// Confluent's settings that would have no effect here.
-const UNSUPPORTED: [&str; 6] = [
+pub(crate) const UNSUPPORTED: [&str; 6] = [
     "alias",
     "compatibilityGroup",
     "defaultMetadata",
@@ -163,6 +163,12 @@ pub(super) fn set_mode(cx: &mut Context<'_>) -> Result<Value> {
             && cx.state.within(cx.subject).any(|it| !it.deleted)
         {
             return fail(NOT_PERMITTED, "schemas already exist: the mode IMPORT needs force=true");
+        }
+        // Records may carry the ids that the source of an import has erased.
+        let context = subject::split(cx.subject).0;
+        let highest = cx.body["maxId"].as_i64().and_then(|it| i32::try_from(it).ok());
+        if let Some(id) = highest.filter(|it| *it > cx.state.highest_id(context)) {
+            cx.records.push(Record::max_id(context, id));
         }
     }
     MODE.set(cx, Some(mode), None)?;
