@@ -166,6 +166,7 @@ settings! {
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
         ottla_scrub_bytes_per_second: i64 = "ottla.scrub.bytes.per.second",
         ottla_scrub_interval_ms: i64 = "ottla.scrub.interval.ms",
+        ottla_share_memory_bytes: i64 = "ottla.share.memory.bytes",
         ottla_share_partition_max_delayed_records: i32 =
             "ottla.share.partition.max.delayed.records",
         ottla_transaction_in_doubt_resolution: String = "ottla.transaction.in.doubt.resolution",

@@ -229,6 +229,14 @@ pub(super) static KEYS: &[Definition] = &[
          cluster has never had any.",
     ),
     key(
+        "ottla.share.memory.bytes",
+        Kind::Long,
+        "Memory budget in bytes for the unfinished records that the queues of a broker track.",
+    )
+    .default("268435456")
+    .at_least(1)
+    .cluster_wide(),
+    key(
         "ottla.share.partition.max.delayed.records",
         Kind::Int,
         "How many delayed records a share group tracks per partition before it stops reading.",
