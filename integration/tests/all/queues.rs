@@ -163,3 +163,22 @@ fn a_few_records_of_a_large_batch_travel_without_the_rest() {
     let records = RecordBatchDecoder::decode(&mut bytes).unwrap().records;
     assert_eq!(records.iter().map(|it| it.offset).collect::<Vec<_>>(), [2, 3]);
 }
+
+#[test]
+fn a_stop_of_the_broker_costs_no_delivery() {
+    let mut broker = start(OttlaOptions::default());
+    produce(&broker, 1);
+    let mut member = Member::join(&broker, "one");
+    assert_eq!(member.acquire(), [(0, 0, 1)]);
+    broker.restart();
+    assert_eq!(Member::join(&broker, "two").acquire(), [(0, 0, 1)]);
+}
+
+#[test]
+fn a_large_batch_is_cut_to_the_quota() {
+    let broker = start(OttlaOptions::default());
+    configure(&broker, "--client raw", "consumer_byte_rate=2000");
+    produce(&broker, 200);
+    let acquired = Member::join(&broker, "one").acquire();
+    assert!(matches!(acquired[..], [(0, 0..20, 1)]), "{acquired:?}");
+}

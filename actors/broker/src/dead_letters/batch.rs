@@ -17,6 +17,8 @@ pub(crate) struct DeadLetter {
     pub(crate) delivery_count: i16,
     /// Why the group has given up.
     pub(crate) reason: &'static str,
+    /// Whether the record is from an aborted transaction.
+    pub(crate) is_aborted: bool,
     /// `None` if the log no longer has the record.
     pub(crate) record: Option<Record>,
 }
@@ -72,8 +74,11 @@ fn encode(route: &DeadLetterRoute, letter: &DeadLetter, now_ms: i64) -> BatchBui
         ("group", route.group.clone()),
         ("delivery.count", letter.delivery_count.to_string()),
         ("message", letter.reason.to_owned()),
-    ]
-    .map(|(name, value)| (format!("{PREFIX}{name}"), value));
+    ];
+    // Not in KIP-1191 either. A redrive must not turn an aborted record into a committed one.
+    let aborted = letter.is_aborted.then(|| ("aborted", "true".to_owned()));
+    let context = context.into_iter().chain(aborted);
+    let context: Vec<_> = context.map(|(name, value)| (format!("{PREFIX}{name}"), value)).collect();
     // A producer's own context headers could send a redrive to another topic.
     let is_kept = |key: &[u8]| {
         !key.starts_with(PREFIX.as_bytes()) && key != EXPECTED_OFFSET_HEADER.as_bytes()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use ottla_coordinator::group::{GroupType, GroupView};
-use ottla_coordinator::share_partition::QueueStatistics;
+use ottla_coordinator::share_partition::{Exits, QueueStatistics};
 use ottla_runtime::now;
 
 use crate::node::Node;
@@ -24,6 +24,8 @@ pub(super) struct QueueView {
     pub(super) oldest_seconds: i64,
     pub(super) dead_letters: i64,
     pub(super) dead_letters_pending: i64,
+    pub(super) exits: Exits,
+    pub(super) dropped_at_ms: i64,
 }
 
 /// Adds the queues as their leaders answer, so that a timeout loses only the slow ones.
@@ -51,6 +53,8 @@ impl QueueView {
     fn add(&mut self, partition: &QueueStatistics) {
         let age_ms = partition.oldest_ms.map_or(0, |since_ms| now().wall_ms - since_ms);
         self.oldest_seconds = self.oldest_seconds.max(age_ms / 1_000);
+        self.exits += partition.exits;
+        self.dropped_at_ms = self.dropped_at_ms.max(partition.dropped_at_ms);
         self.depth += partition.depth;
         self.in_flight += partition.in_flight;
         self.delayed += partition.delayed;

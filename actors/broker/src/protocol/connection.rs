@@ -481,9 +481,15 @@ impl Actor for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        match self.close.as_ref().unwrap_or(&CloseReason::Stopping) {
-            _ if self.first_requests.is_none() => {}
-            CloseReason::Stopping | CloseReason::Unanswered(_) => self.with_socket(reset),
+        let is_interrupted =
+            matches!(self.close, None | Some(CloseReason::Stopping | CloseReason::Unanswered(_)));
+        let on_close = self.info.on_close.lock().take_if(|_| is_interrupted);
+        if let Some(port) = on_close {
+            port.send(Some(()));
+        }
+        match self.first_requests {
+            None => {}
+            _ if is_interrupted => self.with_socket(reset),
             _ => self.with_socket(|socket| reset_on_close(socket, false)),
         }
         self.outbox.close();

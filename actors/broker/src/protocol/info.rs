@@ -78,8 +78,9 @@ pub(crate) struct ConnectionInfo {
     throttled_until_ms: AtomicU64,
     /// The time before which no fetch that may wait is read, in monotonic milliseconds; 0 if none.
     pub(crate) next_fetch_ms: AtomicU64,
-    /// Completed when the connection has closed and its last request has ended.
-    pub(crate) on_close: Mutex<Option<ReplyPort<()>>>,
+    /// Completed when the connection has closed and its last request has ended; or earlier, with
+    /// `Some`, if the broker is the cause.
+    pub(crate) on_close: Mutex<Option<ReplyPort<Option<()>>>>,
     /// How much longer than `connections.max.idle.ms` the client may be silent.
     extra_idle_ms: AtomicU64,
     /// Whether a permanent rejection of this client has been logged.

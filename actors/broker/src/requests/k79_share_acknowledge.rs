@@ -5,7 +5,7 @@
 //! | 2 | renewal (KIP-1222) |
 
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::OPEN_EPOCH;
+use ottla_coordinator::share_partition::{BACKLOG_EPOCH, OPEN_EPOCH};
 use ottla_wire::messages::share_acknowledge_response::{
     PartitionData, ShareAcknowledgeTopicResponse as TopicData,
 };
@@ -18,11 +18,19 @@ use super::share_session::{Confirmations, Named, Redirects, Turn, identify};
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ShareAcknowledgeRequest>() else { return };
     let key = identify(&request, body.group_id.as_ref(), body.member_id.as_ref());
+    let response = ShareAcknowledgeResponse::default();
+    if body.share_session_epoch == BACKLOG_EPOCH
+        && let Ok(key) = &key
+    {
+        if let Some(member) = request.node.shares.sessions().member(key) {
+            member.on_backlog_elsewhere(ottla_runtime::monotonic_ms());
+        }
+        return request.respond(&response);
+    }
     let turn = key.and_then(|key| match body.share_session_epoch {
         OPEN_EPOCH => Err(ResponseError::InvalidShareSessionEpoch),
         epoch => Turn::begin(&request, key, epoch),
     });
-    let response = ShareAcknowledgeResponse::default();
     let turn = match turn {
         Ok(turn) => turn,
         Err(error) => return request.respond(&response.with_error_code(error.code())),

@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, future, stream};
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::group::{Caller, ClientLibrary, ShareRequest};
+use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::Isolation;
 use ottla_metadata::acl::Resource;
@@ -204,10 +205,14 @@ async fn describe(node: &Node, key: ShareKey, at: TopicPartition, result: &mut P
         }
     };
     (result.start_offset, result.leader_epoch) = (summary.start_offset.0, summary.leader_epoch.0);
-    if summary.start_offset != Offset::NONE
-        && let Some(log_start) = offset(node, &at, EARLIEST).await
-        && let Some(end) = offset(node, &at, LATEST).await
-    {
+    if summary.start_offset == Offset::NONE {
+        return;
+    }
+    let Some(end) = offset(node, &at, LATEST).await else { return };
+    if end == result.start_offset && !node.shares.is_active(&key) {
+        result.lag = 0;
+        result.statistics = QueueStatistics::default().encode();
+    } else if let Some(log_start) = offset(node, &at, EARLIEST).await {
         let unfinished = (end - result.start_offset).saturating_sub(summary.finished);
         // Retention may have overtaken an idle group.
         result.lag = unfinished.min(end - log_start).max(0);

@@ -8,7 +8,8 @@ use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::group_number;
 use ottla_coordinator::share_partition::{
-    CLOSE_EPOCH, Holder, OPEN_EPOCH, PartitionId, SessionKey, parse_acknowledgements,
+    Acknowledgement, CLOSE_EPOCH, FetchStyle, Member, OPEN_EPOCH, PartitionId, SessionEnd,
+    SessionKey, parse_acknowledgements,
 };
 use ottla_coordinator::share_state::ShareKey;
 use ottla_metadata::MetadataImage;
@@ -48,7 +49,7 @@ pub(super) fn identify(
 /// A request that its session has admitted.
 pub(super) struct Turn {
     pub(super) key: SessionKey,
-    pub(super) holder: Holder,
+    pub(super) member: Arc<Member>,
     /// The group's lock duration.
     pub(super) lock_ms: i32,
     closes: bool,
@@ -64,14 +65,14 @@ impl Turn {
         if epoch == OPEN_EPOCH {
             open(request, &key)?;
         }
-        let holder = node.shares.sessions().advance(&key, epoch)?;
+        let member = node.shares.sessions().advance(&key, epoch)?;
         let overrides = node.image.load().group_config(&key.group);
         let lock_ms =
             group_number(&node.dynamic.load(), &overrides, "share.record.lock.duration.ms");
         let lock_ms = lock_ms.map_or(DEFAULT_LOCK_MS, |ms| ms as i32);
         // A worker may be silent for as long as its locks last, and a disconnect would end them.
         request.session.extend_idle_timeout(lock_ms.unsigned_abs().into());
-        Ok(Self { key, holder, lock_ms, closes: epoch == CLOSE_EPOCH })
+        Ok(Self { key, member, lock_ms, closes: epoch == CLOSE_EPOCH })
     }
 
     pub(super) fn share_key(&self, (topic_id, partition): PartitionId) -> ShareKey {
@@ -93,14 +94,18 @@ impl Turn {
             match (resolve(request, &image, *id), parse_acknowledgements(batches, may_renew)) {
                 (Err(error), _) | (_, Err(error)) => reply.send(Err(error)),
                 _ if batches.is_empty() => reply.send(Ok(())),
-                (Ok(partition), Ok(acknowledgements)) => {
-                    let message = Acknowledge { holder: self.holder, acknowledgements, reply };
+                (Ok(partition), Ok(mut acknowledgements)) => {
+                    if self.closes && self.member.style() == FetchStyle::Prefetching {
+                        acknowledgements.iter_mut().for_each(Acknowledgement::attribute_to_close);
+                    }
+                    let message =
+                        Acknowledge { holder: self.member.holder, acknowledgements, reply };
                     shares.acknowledge(&self.share_key(*id), &partition, message);
                 }
             }
         }
         if self.closes {
-            shares.release(&self.key.group, self.holder);
+            shares.release(&self.key.group, self.member.holder, SessionEnd::Closed);
         }
         confirmations
     }
@@ -114,10 +119,13 @@ fn open(request: &Request, key: &SessionKey) -> Result<(), ResponseError> {
         request.warn_once(format_args!("group.share.max.share.sessions ({limit}) is reached"));
     }
     if let Some(replaced) = opened? {
-        shares.release(&key.group, replaced);
+        shares.release(&key.group, replaced, SessionEnd::Closed);
     }
-    let on_close = || ReplyPort::new(move |()| shares.disconnect(connection));
-    request.session.on_close.lock().get_or_insert_with(on_close);
+    let on_close = move |by_broker: Option<()>| {
+        let end = by_broker.map_or(SessionEnd::Disconnected, |()| SessionEnd::Interrupted);
+        shares.disconnect(connection, end);
+    };
+    request.session.on_close.lock().get_or_insert_with(|| ReplyPort::new(on_close));
     Ok(())
 }
 

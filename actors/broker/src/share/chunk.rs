@@ -16,7 +16,7 @@ use ottla_wire::record::{
     Batch, BatchHeader, RecordCursor, RecordError, RecordIter, crc32c, deliver_at, verify_crc,
 };
 
-use super::excerpt::{Excerpts, MIN_BATCH_BYTES};
+use super::excerpt::{Excerpts, MIN_BATCH_BYTES, RESPONSE_BYTES};
 use super::source::{Selection, Source};
 use crate::protocol::Segment;
 
@@ -50,14 +50,12 @@ impl Chunk {
         let max_bytes = if wanted.is_sparse { SPARSE_READ_BYTES } else { READ_BYTES };
         let outcome = source.read(Offset(wanted.offsets.start), max_bytes).await?;
         let Some(slice) = outcome.records.filter(|it| !it.is_empty()) else { return Ok(None) };
-        let mut aborted = outcome.aborted;
-        aborted.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
         let mut scanner = Scanner {
             chunk: Self { slice, batches: Vec::new(), excerpts: Excerpts::default() },
             scan: Scan { offsets: wanted.offsets.start..wanted.offsets.start, runs: Vec::new() },
             until: wanted.offsets.end,
             limit: outcome.limit,
-            aborted,
+            aborted: Aborted::new(outcome.aborted),
             selection: if wanted.is_new { source.selection } else { Selection::PLAIN },
             position: 0,
             window: (0, Bytes::new()),
@@ -79,6 +77,15 @@ impl Chunk {
         let offset = wanted.offsets.start;
         let at = self.batches.partition_point(|it| it.offsets.end <= offset);
         !wanted.is_new && self.batches.get(at).is_some_and(|it| it.offsets.start <= offset)
+    }
+
+    /// How many records to take from the batch at `offset`, if it exceeds `bytes` and can be cut.
+    pub(super) fn records_within(&mut self, offset: i64, bytes: usize) -> Option<i64> {
+        let at = self.batches.partition_point(|it| it.offsets.end <= offset);
+        let batch =
+            self.batches.get(at).filter(|it| it.bytes.len() > bytes.max(MIN_BATCH_BYTES))?;
+        let slice = self.part(batch.bytes.clone());
+        self.excerpts.capacity(batch, &slice, bytes.min(RESPONSE_BYTES))
     }
 
     /// Adds the batches of `acquired` to `out`. Excerpts take their bytes from `room`.
@@ -110,6 +117,23 @@ impl Chunk {
     }
 }
 
+/// The aborted transactions of one read, sorted by producer and offset.
+pub(super) struct Aborted(Vec<AbortedTxn>);
+
+impl Aborted {
+    pub(super) fn new(mut all: Vec<AbortedTxn>) -> Self {
+        all.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
+        Self(all)
+    }
+
+    pub(super) fn contains(&self, header: &BatchHeader) -> bool {
+        let (producer, offset) = (header.producer_id, header.base_offset);
+        let at = self.0.partition_point(|it| (it.producer_id, it.last_offset) < (producer, offset));
+        let next = self.0.get(at).filter(|_| header.is_transactional());
+        next.is_some_and(|it| it.producer_id == producer && it.first_offset <= offset)
+    }
+}
+
 struct Scanner {
     chunk: Chunk,
     scan: Scan,
@@ -117,8 +141,7 @@ struct Scanner {
     until: i64,
     /// The offset that no batch of the read passes.
     limit: Offset,
-    /// Sorted by producer and offset.
-    aborted: Vec<AbortedTxn>,
+    aborted: Aborted,
     selection: Selection,
     /// The position of the next batch in the slice.
     position: u32,
@@ -142,7 +165,7 @@ impl Scanner {
             let (size, end) = (header.size_in_bytes(), header.next_offset().0);
             ahead = if size < SMALL_BATCH { WINDOW_BYTES } else { 0 };
             let bytes = self.position..self.position + size as u32;
-            if !header.is_control() && header.records_count > 0 && !self.is_aborted(&header) {
+            if !header.is_control() && header.records_count > 0 && !self.aborted.contains(&header) {
                 let first = if header.is_wrapper() { from } else { header.base_offset }.0;
                 let offsets = first.max(from.0)..end.min(self.until);
                 if self.needs_records(&header) {
@@ -172,15 +195,6 @@ impl Scanner {
         (self.scan.offsets.end..self.limit.0).contains(&header.last_offset().0)
             && header.last_offset_delta >= 0
             && header.size_in_bytes() <= (self.chunk.slice.length - self.position) as usize
-    }
-
-    fn is_aborted(&self, header: &BatchHeader) -> bool {
-        let (producer, offset) = (header.producer_id, header.base_offset);
-        let at = self
-            .aborted
-            .partition_point(|it| (it.producer_id, it.last_offset) < (producer, offset));
-        let next = self.aborted.get(at).filter(|_| header.is_transactional());
-        next.is_some_and(|it| it.producer_id == producer && it.first_offset <= offset)
     }
 
     fn needs_records(&self, header: &BatchHeader) -> bool {

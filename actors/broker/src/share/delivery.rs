@@ -8,16 +8,12 @@ use ottla_log::partition::{PartitionError, ReadView};
 use ottla_wire::base::{Offset, Tick};
 
 use super::chunk::Chunk;
-use super::{Claim, Env, Event, Inspect, Queue, RETRY_MS, demand};
+use super::{Claim, Env, Event, Inspect, Outcomes, Queue, RETRY_MS, WARNING_INTERVAL_MS, demand};
 
 /// How long a chunk is reused. An older one may have left the page cache, and keeps its file open.
 const CHUNK_MS: u64 = 1_000;
 /// The most reads for which a fetch that already has records waits.
 const MAX_READS: u32 = 16;
-/// The shortest wait of a fetch whose member holds up other records.
-const MIN_HURRY_MS: u64 = 2;
-/// The shortest time between two warnings of one share partition.
-const WARNING_INTERVAL_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -26,7 +22,6 @@ pub(super) struct Reader {
     is_reading: bool,
     read_at_ms: u64,
     watch: Option<tokio::task::JoinHandle<()>>,
-    log_start: Offset,
     warn_at_ms: u64,
 }
 
@@ -74,17 +69,6 @@ impl Reader {
 }
 
 impl Queue {
-    pub(super) fn follow_log_start(&mut self, env: &Env, now: Tick, view: &ReadView) {
-        let start = view.bounds.log_start;
-        if std::mem::replace(&mut self.reader.log_start, start) != start
-            && self.machine.start_offset() < start
-        {
-            let what = format_args!("unfinished records before offset {start} have been deleted");
-            self.reader.warn(env, now, what);
-        }
-        self.machine.on_log_start(now, start);
-    }
-
     pub(super) fn serve(
         &mut self,
         env: &Env,
@@ -104,7 +88,7 @@ impl Queue {
                     break;
                 }
                 (Some(wanted), Some((chunk, _))) if chunk.serves(&wanted) => {
-                    !claim.fill(now, machine, chunk)
+                    !claim.fill(now, machine, chunk, wanted.offsets.start)
                 }
                 _ if claim.reads >= MAX_READS => true,
                 (Some(wanted), _) => match reader.read(env, now, wanted) {
@@ -149,52 +133,54 @@ impl Queue {
             return;
         };
         reader.chunk = Some((chunk, now.monotonic_ms + CHUNK_MS));
+        self.account_memory(env);
         self.machine.on_scan(now, &scan);
         if self.machine.is_full() {
             let what = format_args!(
-                "too many records wait for their time, key or dead letter: later ones are held up"
+                "too many records wait for their time, key or dead letter, in this queue or for \
+                 ottla.share.memory.bytes: later ones are held up"
             );
-            reader.warn(env, now, what);
+            self.reader.warn(env, now, what);
         }
     }
 
     /// Shortens the fetches of members whose locks hold up other records, and returns when the next
-    /// of them ends. Clients fetch ahead, and cannot acknowledge until that fetch has returned. The
-    /// wait grows with the age of the locks, so a long job causes few empty responses.
+    /// of them ends. Clients fetch ahead, and cannot acknowledge until that fetch has returned.
     pub(super) fn hurry(&self, now: Tick, claims: &mut VecDeque<Claim>) -> Option<u64> {
         if !self.machine.awaits_acknowledgements() {
             return None;
         }
         claims.retain_mut(|claim| {
             claim.hurry_ms = claim.hurry_ms.or_else(|| {
-                let age_ms = self.machine.lock_age_ms(now, claim.holder())?;
-                Some(now.monotonic_ms + MIN_HURRY_MS.max(age_ms / 2))
+                Some(now.monotonic_ms + self.machine.short_wait_ms(now, claim.holder())?)
             });
             claim.hurry_ms.is_none_or(|at_ms| at_ms > now.monotonic_ms)
         });
         claims.iter().filter_map(|claim| claim.hurry_ms).min()
     }
 
-    /// Answers requests for statistics, after a scan up to the first record that is due.
+    /// Answers requests for statistics, after a scan of the first unfinished records.
     pub(super) fn report(
         &mut self,
         env: &Env,
         now: Tick,
         view: &ReadView,
+        outcomes: &Outcomes,
         inspections: &mut Vec<Inspect>,
     ) {
         if inspections.is_empty() || self.store.is_in_doubt() {
             return;
         }
-        if self.machine.is_at_rest()
-            && let Some(wanted) = self.machine.wanted(0, view.limit(env.source.selection.isolation))
-            && wanted.is_new
+        let limit = view.limit(env.source.selection.isolation);
+        if let Some(wanted) = self.machine.wanted_for_statistics(limit)
             && self.reader.read(env, now, wanted)
         {
             return;
         }
         let statistics = QueueStatistics {
-            dead_letters: self.letters.written,
+            dead_letters: outcomes.exits.dead_lettered.iter().sum(),
+            exits: outcomes.exits,
+            dropped_at_ms: outcomes.dropped_at_ms,
             dead_letter_error: self.letters.error.clone(),
             ..self.machine.statistics(now, view.bounds.high_watermark)
         };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use actix::Message;
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::{Budget, Holder, PartitionId, SharePartition};
+use ottla_coordinator::share_partition::{Budget, Holder, Member, PartitionId, SharePartition};
 use ottla_wire::base::Tick;
 use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use parking_lot::Mutex;
@@ -24,10 +24,14 @@ pub(crate) struct Delivery {
     pub(crate) error: Option<ResponseError>,
     pub(crate) batches: Vec<Segment>,
     pub(crate) records: Vec<AcquiredRecords>,
+    /// Whether further records seem to wait for the member's next fetch.
+    pub(crate) has_backlog: bool,
 }
 
 pub(crate) struct Demand {
-    holder: Holder,
+    member: Arc<Member>,
+    /// The bytes beyond which a quota would pause the member for long.
+    quota_bytes: usize,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -45,7 +49,7 @@ struct State {
 }
 
 impl Demand {
-    pub(crate) fn new(holder: Holder, budget: Budget) -> Arc<Self> {
+    pub(crate) fn new(member: Arc<Member>, budget: Budget, quota_bytes: usize) -> Arc<Self> {
         let state = State {
             budget,
             excerpt_room: RESPONSE_BYTES,
@@ -54,7 +58,7 @@ impl Demand {
             awaits_tries: false,
             is_due: false,
         };
-        Arc::new(Self { holder, state: Mutex::new(state), changed: Notify::new() })
+        Arc::new(Self { member, quota_bytes, state: Mutex::new(state), changed: Notify::new() })
     }
 
     pub(crate) fn claim(self: &Arc<Self>, partition: PartitionId) -> Claim {
@@ -112,7 +116,7 @@ pub(crate) struct Claim {
 
 impl Claim {
     pub(super) fn holder(&self) -> Holder {
-        self.demand.holder
+        self.demand.member.holder
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -123,22 +127,29 @@ impl Claim {
         self.from > 0
     }
 
-    /// Acquires records of `chunk`. Returns false if the response takes none.
+    /// Acquires records of `chunk`, from `offset` on. Returns false if the response takes none.
     pub(super) fn fill(
         &mut self,
         now: Tick,
         machine: &mut SharePartition,
         chunk: &mut Chunk,
+        offset: i64,
     ) -> bool {
         let state = &mut *self.demand.state.lock();
-        let (holder, budget) = (self.demand.holder, &mut state.budget);
-        let acquired = machine.acquire(now, holder, self.from, &chunk.batches, budget);
+        let budget = &mut state.budget;
+        if budget.is_empty
+            && let Some(count) = chunk.records_within(offset, self.demand.quota_bytes)
+        {
+            budget.records = budget.records.min(count);
+        }
+        let acquired = machine.acquire(now, &self.demand.member, self.from, &chunk.batches, budget);
         if acquired.records.is_empty() {
             return false;
         }
         self.from = acquired.end;
         let delivery = state.deliveries.entry(self.partition).or_default();
         chunk.send(&acquired, &mut state.excerpt_room, &mut delivery.batches);
+        delivery.has_backlog = state.budget.records <= 0 || machine.awaits_acknowledgements();
         delivery.records.extend(acquired.records);
         true
     }

@@ -16,7 +16,9 @@ use ottla_wire::record::{
 /// The size below which a batch is always sent whole.
 pub(super) const MIN_BATCH_BYTES: usize = 32 << 10;
 /// The most bytes of excerpts in one response.
-pub(super) const RESPONSE_BYTES: usize = 64 << 10;
+pub(super) const RESPONSE_BYTES: usize = 256 << 10;
+/// An excerpt has at most one in this many of its batch's records.
+const FRACTION: i64 = 4;
 /// The most bytes that are decoded and kept for one chunk, which happens on a core.
 const DECODED_BYTES: usize = 2 << 20;
 
@@ -50,16 +52,35 @@ impl Excerpts {
             acquired.iter().map(|it| it.first_offset.max(start)..end.min(it.last_offset + 1));
         let ranges: Vec<_> = ranges.filter(|it| !it.is_empty()).collect();
         let count: i64 = ranges.iter().map(|it| it.end - it.start).sum();
-        if count > (end - start) / 8 || count * size as i64 / (end - start) > room as i64 {
+        if count > (end - start) / FRACTION || count * size as i64 / (end - start) > room as i64 {
             return None;
         }
+        self.decode(batch, slice)?.select(&ranges, room.min(size))
+    }
+
+    /// How many records of the batch in `slice` an excerpt of `room` bytes takes, even if they have
+    /// twice the average size.
+    pub(super) fn capacity(
+        &mut self,
+        batch: &BatchExtent,
+        slice: &LogSlice,
+        room: usize,
+    ) -> Option<i64> {
+        let Decoded { section, records, .. } = self.decode(batch, slice)?;
+        let count = records.len() as i64;
+        let fitting = count * room as i64 / (2 * section.len().max(1) as i64);
+        (count >= FRACTION && fitting > 0).then_some(fitting.min(count / FRACTION))
+    }
+
+    fn decode(&mut self, batch: &BatchExtent, slice: &LogSlice) -> Option<&Decoded> {
+        let size = batch.bytes.len();
         let decoded = self.batches.entry(batch.bytes.start).or_insert_with(|| {
             let limit = DECODED_BYTES - self.decoded;
             let decoded = if size <= limit { Decoded::read(slice, limit) } else { None };
             self.decoded += decoded.as_ref().map_or(limit, |it| it.section.len());
             decoded
         });
-        decoded.as_ref()?.select(&ranges, room.min(size))
+        decoded.as_ref()
     }
 }
 

@@ -1,25 +1,29 @@
 //! This broker's share sessions and share partitions: starts their actors, and routes to them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{GroupId, TopicName};
-use ottla_coordinator::share_partition::{Holder, QueueStatistics, Sessions};
+use ottla_coordinator::share_partition::{
+    BACKLOG_EPOCH, Holder, QueueStatistics, SessionEnd, SessionKey, Sessions,
+};
 use ottla_coordinator::share_state::ShareKey;
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Child, LastResort, OfferError, Registry, ReplyPort, Route, Supervisor, offer, tell, timeout,
 };
-use ottla_wire::base::TopicPartition;
-use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
+use ottla_wire::base::{BrokerId, TopicPartition};
 use ottla_wire::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as GroupQuery,
     DescribeShareGroupOffsetsRequestTopic as TopicQuery,
 };
+use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::messages::{Acknowledge, Inspect, SessionChanged};
-use super::{Claim, NOT_LEADER, SharePartitionActor};
+use super::{Claim, MemoryShare, NOT_LEADER, SharePartitionActor};
 use crate::dead_letters::DeadLetterWriter;
 use crate::share_state::{Persister, PersisterHost};
 
@@ -29,6 +33,12 @@ const MAX_ACTORS: usize = 100_000;
 const MAILBOX: usize = 16_384;
 /// How long statistics wait for a share partition to load.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The brokers that may lead partitions.
+pub(super) fn live_brokers(image: &MetadataImage) -> impl Iterator<Item = BrokerId> {
+    image.brokers().filter(|it| !it.fenced).map(|it| it.id)
+}
 
 #[derive(Clone)]
 pub(crate) struct Shares(Arc<Shared>);
@@ -41,6 +51,8 @@ struct Shared {
     /// Held while an actor is started, so that a share partition never has two.
     starting: Mutex<()>,
     sessions: Mutex<Sessions>,
+    /// The memory of all share partitions.
+    memory: Arc<AtomicUsize>,
 }
 
 impl Shares {
@@ -59,8 +71,9 @@ impl Shares {
             brokers: brokers.clone(),
         };
         let (persister, supervisor) = (persister.clone(), supervisor.clone());
-        let (routes, starting, sessions) = Default::default();
-        let shared = Arc::new(Shared { host, persister, supervisor, routes, starting, sessions });
+        let (routes, starting, sessions, memory) = Default::default();
+        let shared =
+            Arc::new(Shared { host, persister, supervisor, routes, starting, sessions, memory });
         let weak = Arc::downgrade(&shared);
         shared.persister.remind_through(Box::new(move |key| {
             weak.upgrade().and_then(|shared| Self(shared).load_on_leader(key));
@@ -92,6 +105,28 @@ impl Shares {
 
     pub(super) fn persister(&self) -> &Persister {
         &self.0.persister
+    }
+
+    pub(super) fn memory_share(&self) -> MemoryShare {
+        MemoryShare::new(&self.0.memory)
+    }
+
+    /// Asks the other brokers not to keep a member waiting, because this one has records for it.
+    pub(crate) fn announce_backlog(&self, key: &SessionKey) {
+        let host = self.host();
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(GroupId(key.group.to_string().into())))
+            .with_member_id(Some(key.member.to_string().into()))
+            .with_share_session_epoch(BACKLOG_EPOCH);
+        let image = host.image.load();
+        for broker in live_brokers(&image).filter(|id| *id != host.broker_id) {
+            host.brokers.send(broker, 1..=1, request.clone(), ANNOUNCE_TIMEOUT, drop);
+        }
+    }
+
+    /// Whether a share partition has an actor here.
+    pub(crate) fn is_active(&self, key: &ShareKey) -> bool {
+        self.0.routes.get(key).is_some()
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
@@ -176,16 +211,16 @@ impl Shares {
     }
 
     /// Releases the records of a session that has ended, also in partitions that it had forgotten.
-    pub(crate) fn release(&self, group: &str, holder: Holder) {
+    pub(crate) fn release(&self, group: &str, holder: Holder, end: SessionEnd) {
         for (_, route) in self.0.routes.all().iter().filter(|(key, _)| *key.group == *group) {
-            tell(&route.addr, SessionChanged::Ended(holder));
+            tell(&route.addr, SessionChanged::Ended(holder, end));
         }
     }
 
     /// Ends the sessions of a connection that has closed.
-    pub(crate) fn disconnect(&self, connection: u64) {
+    pub(crate) fn disconnect(&self, connection: u64, end: SessionEnd) {
         let ended = self.sessions().disconnect(connection);
-        ended.into_iter().for_each(|(group, holder)| self.release(&group, holder));
+        ended.into_iter().for_each(|(group, holder)| self.release(&group, holder, end));
     }
 
     /// The statistics of a share partition that is led here, which is loaded for them if need be.

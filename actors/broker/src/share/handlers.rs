@@ -55,12 +55,16 @@ impl Handler<SessionChanged> for SharePartitionActor {
     fn handle(&mut self, change: SessionChanged, ctx: &mut Context<Self>) {
         match change {
             SessionChanged::Joined => self.needs_state = true,
-            SessionChanged::Ended(holder) => self.claims.retain(|claim| claim.holder() != holder),
+            SessionChanged::Ended(holder, _) => {
+                self.claims.retain(|claim| claim.holder() != holder)
+            }
         }
         match (change, &mut self.queue) {
             (_, None) => {}
             (SessionChanged::Joined, Some(queue)) => queue.store.doubt(),
-            (SessionChanged::Ended(holder), Some(queue)) => queue.machine.release(now(), holder),
+            (SessionChanged::Ended(holder, end), Some(queue)) => {
+                queue.machine.release(now(), holder, end)
+            }
         }
         self.run(ctx);
     }
@@ -70,7 +74,7 @@ impl Handler<Inspect> for SharePartitionActor {
     type Result = ();
 
     fn handle(&mut self, inspect: Inspect, ctx: &mut Context<Self>) {
-        self.used_ms = monotonic_ms();
+        self.inspected_ms = monotonic_ms();
         if let Some(queue) = &mut self.queue
             && queue.store.state_epoch != inspect.state_epoch
         {
@@ -105,7 +109,7 @@ impl SharePartitionActor {
         match event {
             Event::Loaded(result) => self.on_loaded(now, result),
             Event::Checked(result) => queue?.store.on_checked(env, now, result)?,
-            Event::Written(result) => queue?.on_written(env, now, result)?,
+            Event::Written(result) => self.outcomes.add(now, queue?.on_written(env, now, result)?),
             Event::Read(result) => queue?.on_read(env, now, result, &mut self.claims),
             Event::LogChanged => queue?.reader.on_log_changed(),
             Event::LettersWritten(attempt) => queue?.on_letters_written(env, now, attempt),
@@ -125,6 +129,7 @@ impl SharePartitionActor {
                     reader: Reader::default(),
                     store: Store::new(now, state_epoch),
                     letters: Letters::default(),
+                    memory: self.env.shares.memory_share(),
                 });
                 return;
             }

@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 use ottla_coordinator::share_partition::PendingLetter;
-use ottla_log::partition::PartitionError;
+use ottla_log::partition::{Isolation, PartitionError};
 use ottla_log::storage::LogSlice;
 use ottla_runtime::blocking;
 use ottla_wire::base::{Offset, Tick};
 use ottla_wire::record::{BatchIter, RecordIter, verify_crc};
 
-use super::chunk::{MAX_DECODED_BYTES, SCAN_BYTES};
+use super::chunk::{Aborted, MAX_DECODED_BYTES, SCAN_BYTES};
 use super::{Env, Event, Queue, RETRY_MS, Source};
 use crate::dead_letters::{DeadLetter, DeadLetterError, DeadLetterRoute};
 
@@ -23,7 +23,6 @@ type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct Letters {
-    pub(super) written: i64,
     /// Why the last attempt failed.
     pub(super) error: Option<String>,
     is_writing: bool,
@@ -60,7 +59,7 @@ impl Queue {
         }
         let Some(topic) = env.config.dead_letter_topic.clone() else {
             self.letters.error = None;
-            return self.machine.on_letters_written(&pending);
+            return self.machine.drop_letters();
         };
         let route = DeadLetterRoute {
             group: env.key.group.to_string(),
@@ -74,7 +73,7 @@ impl Queue {
         self.letters.is_writing = true;
         env.spawn(async move {
             let mut attempt = Attempt::default();
-            match read(&source, &pending).await {
+            match read(source, &pending).await {
                 Ok(letters) => {
                     let (count, result) = shares.host().write(&route, &letters).await;
                     attempt.oversized =
@@ -107,25 +106,31 @@ impl Queue {
         if error.is_some() || letters.from == Offset::ZERO {
             letters.error = error;
         }
-        letters.written += written.len() as i64;
         letters.is_writing = false;
     }
 }
 
 /// The letters for as many of `pending` as one read covers.
-async fn read(source: &Source, pending: &[PendingLetter]) -> Result<Vec<DeadLetter>, ReadError> {
+async fn read(mut source: Source, pending: &[PendingLetter]) -> Result<Vec<DeadLetter>, ReadError> {
     let letters = pending.iter().map(|it| DeadLetter {
         offset: it.offset,
         delivery_count: it.delivery_count,
-        reason: if it.is_rejected { "rejected by a consumer" } else { "delivery limit reached" },
+        reason: it.reason.message(),
+        is_aborted: false,
         record: None,
     });
-    match source.read(pending[0].offset, READ_BYTES).await.map(|it| it.records) {
-        Ok(Some(slice)) => {
+    let first = pending[0].offset;
+    let is_stable = source.view().is_some_and(|it| first < it.limit(Isolation::ReadCommitted));
+    if is_stable {
+        source.selection.isolation = Isolation::ReadCommitted;
+    }
+    match source.read(first, READ_BYTES).await {
+        Ok(outcome) => {
+            let Some(slice) = outcome.records else { return Ok(Vec::new()) };
+            let aborted = is_stable.then_some(Aborted::new(outcome.aborted));
             let letters = letters.collect();
-            blocking(move || attach_records(&slice, letters)).await?
+            blocking(move || attach_records(&slice, aborted.as_ref(), letters)).await?
         }
-        Ok(None) => Ok(Vec::new()),
         Err(PartitionError::OffsetOutOfRange { log_start, .. }) => {
             Ok(letters.take_while(|it| it.offset < log_start).collect())
         }
@@ -133,8 +138,10 @@ async fn read(source: &Source, pending: &[PendingLetter]) -> Result<Vec<DeadLett
     }
 }
 
+/// Without `aborted`, transactions may still be open, and their letters must wait for the outcome.
 fn attach_records(
     slice: &LogSlice,
+    aborted: Option<&Aborted>,
     mut letters: Vec<DeadLetter>,
 ) -> Result<Vec<DeadLetter>, ReadError> {
     let bytes = Bytes::from(slice.read_to_vec()?);
@@ -145,6 +152,9 @@ fn attach_records(
         if end <= covered {
             continue;
         }
+        if aborted.is_none() && batch.header.is_transactional() {
+            break;
+        }
         verify_crc(batch.bytes)?;
         for record in RecordIter::of_batch(&bytes, &batch, MAX_DECODED_BYTES)? {
             let record = record?;
@@ -154,6 +164,7 @@ fn attach_records(
             let offset: Offset = batch.header.base_offset.plus(record.offset_delta.into());
             if let Ok(at) = letters.binary_search_by_key(&offset, |it| it.offset) {
                 letters[at].record = Some(record);
+                letters[at].is_aborted = aborted.is_some_and(|it| it.contains(&batch.header));
             }
         }
         covered = end;

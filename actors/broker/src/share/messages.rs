@@ -2,7 +2,9 @@
 
 use actix::Message;
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::{Acknowledgement, Holder, QueueStatistics, Scan};
+use ottla_coordinator::share_partition::{
+    Acknowledgement, Holder, QueueStatistics, Scan, SessionEnd,
+};
 use ottla_coordinator::share_state::{ShareState, StateSummary};
 use ottla_log::partition::PartitionError;
 use ottla_runtime::ReplyPort;
@@ -26,7 +28,7 @@ pub(super) enum SessionChanged {
     /// A session has added the partition. The group may have been empty, and reset, before.
     Joined,
     /// A session has ended: release its records.
-    Ended(Holder),
+    Ended(Holder, SessionEnd),
 }
 
 /// Sent for DescribeShareGroupOffsets and metrics. Replies once the oldest record is known.

@@ -12,7 +12,9 @@ mod handle;
 mod handlers;
 mod letters;
 mod load;
+mod memory;
 mod messages;
+mod outcomes;
 mod source;
 mod storing;
 
@@ -23,17 +25,20 @@ use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 use delivery::Reader;
 pub(crate) use demand::{Claim, Delivery, Demand};
 pub(crate) use handle::Shares;
+use handle::live_brokers;
 use kafka_protocol::error::ResponseError;
 use letters::Letters;
+use memory::MemoryShare;
 pub(crate) use messages::Acknowledge;
 use messages::{Completed, Event, Inspect};
 use ottla_config::{Settings, ShareConfig, delays_delivery};
-use ottla_coordinator::share_partition::{Rules, SharePartition};
+use ottla_coordinator::share_partition::{Rules, SharePartition, Slot};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::{Isolation, ReadView};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
 use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
+use outcomes::Outcomes;
 use source::{Selection, Source};
 use storing::Store;
 
@@ -47,6 +52,10 @@ const QUIET_TICK_MS: u64 = 30_000;
 const RETRY_MS: u64 = 200;
 /// How long an actor keeps its state without requests.
 const IDLE_MS: u64 = 5 * 60_000;
+/// The same for what is not stored: suspect records, whose workers may restart slowly, and drops.
+const LONG_IDLE_MS: u64 = 24 * 3_600_000;
+/// The shortest time between two similar warnings of one share partition.
+const WARNING_INTERVAL_MS: u64 = 60_000;
 
 /// The error on which clients refresh their metadata and try again.
 const NOT_LEADER: ResponseError = ResponseError::NotLeaderOrFollower;
@@ -65,7 +74,10 @@ pub(crate) struct SharePartitionActor {
     /// The fetches that wait, oldest first.
     claims: VecDeque<Claim>,
     inspections: Vec<Inspect>,
+    /// When a member last used the share partition.
     used_ms: u64,
+    inspected_ms: u64,
+    outcomes: Outcomes,
     /// What the settings were derived from.
     configured_by: Option<(Arc<MetadataImage>, Arc<Settings>)>,
     deadlines: DeadlineDriver,
@@ -78,6 +90,9 @@ struct Env {
     key: ShareKey,
     source: Source,
     config: ShareConfig,
+    slot: Slot,
+    /// `ottla.share.memory.bytes`
+    memory_budget: usize,
     /// From the same image as `config`, so that it answers for exactly those settings.
     dead_letter_owner: Option<String>,
     /// The latest offset at the first attempt of the current load.
@@ -93,9 +108,15 @@ struct Queue {
     reader: Reader,
     store: Store,
     letters: Letters,
+    memory: MemoryShare,
 }
 
 impl Queue {
+    fn account_memory(&mut self, env: &Env) {
+        let bytes = self.machine.memory_bytes();
+        self.machine.rules.max_bytes = self.memory.update(bytes, env.memory_budget);
+    }
+
     /// Whether nothing is locked, cached, or waiting to be repeated.
     fn is_quiet(&self, now: Tick) -> bool {
         let Self { machine, reader, store, .. } = self;
@@ -126,6 +147,8 @@ impl Env {
             backoff_max_ms: config.backoff_max_ms.into(),
             max_delayed: config.max_delayed_records.try_into().unwrap_or(0),
             has_dead_letters: config.dead_letter_topic.is_some(),
+            max_bytes: self.memory_budget,
+            slot: self.slot,
         }
     }
 
@@ -151,7 +174,18 @@ impl SharePartitionActor {
         let (own, config) = (Arc::new(ctx.address()), ShareConfig::default());
         let (dead_letter_owner, latest) = Default::default();
         Self {
-            env: Env { shares, key, source, config, dead_letter_owner, latest, own, generation: 0 },
+            env: Env {
+                shares,
+                key,
+                source,
+                config,
+                slot: Slot::default(),
+                memory_budget: 0,
+                dead_letter_owner,
+                latest,
+                own,
+                generation: 0,
+            },
             queue: None,
             needs_state: true,
             is_loading: false,
@@ -159,6 +193,8 @@ impl SharePartitionActor {
             claims: VecDeque::new(),
             inspections: Vec::new(),
             used_ms: now().monotonic_ms,
+            inspected_ms: 0,
+            outcomes: Outcomes::default(),
             configured_by: None,
             deadlines: DeadlineDriver::new(),
             exit_notice,
@@ -190,6 +226,11 @@ impl SharePartitionActor {
         let overrides = image.group_config(&self.env.key.group);
         self.env.config = ShareConfig::of(&settings, &overrides);
         self.env.dead_letter_owner = overrides.get(DEAD_LETTER_OWNER).cloned();
+        self.env.memory_budget = settings.ottla_share_memory_bytes.try_into().unwrap_or(usize::MAX);
+        self.env.slot = Slot {
+            index: live_brokers(&image).filter(|id| *id < host.broker_id).count(),
+            count: live_brokers(&image).count(),
+        };
         let selection = Selection {
             isolation: Isolation::from_wire(self.env.config.read_committed.into()),
             by_key: self.env.config.order_by_key,
@@ -227,6 +268,7 @@ impl SharePartitionActor {
             }
             None => self.fail_requests(NOT_LEADER),
         }
+        self.outcomes.log_if_due(now, &self.env.key.group, &self.env.source.partition);
         let wake_ms = ((now.monotonic_ms / tick_ms + 1) * tick_ms).min(due_ms.unwrap_or(u64::MAX));
         self.deadlines.arm(ctx, Some(wake_ms), Self::on_deadline);
     }
@@ -239,13 +281,14 @@ impl SharePartitionActor {
         };
         let env = &self.env;
         self.needs_state &= queue.store.is_in_doubt();
+        queue.account_memory(env);
         queue.machine.on_time(now);
-        queue.follow_log_start(env, now, view);
+        queue.machine.on_log_start(now, view.bounds.log_start);
         queue.check_epoch(env, now, !self.claims.is_empty());
         queue.serve(env, now, view, &mut self.claims);
-        queue.report(env, now, view, &mut self.inspections);
         queue.write_letters(env, now);
         let write_ms = queue.write(env, now);
+        queue.report(env, now, view, &self.outcomes, &mut self.inspections);
         let hurry_ms = queue.hurry(now, &mut self.claims);
         [write_ms, hurry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()
     }
@@ -267,17 +310,33 @@ impl SharePartitionActor {
         None
     }
 
+    /// Drops a large state that no member uses. Returns whether the actor may stop.
+    fn unload_if_idle(&mut self, now_ms: u64) -> bool {
+        if self.is_needed() || self.is_loading {
+            return false;
+        }
+        let unused_ms = now_ms.saturating_sub(self.used_ms);
+        if let Some(Queue { machine, store, .. }) = &self.queue {
+            if unused_ms < IDLE_MS
+                || !machine.is_at_rest()
+                || !store.is_clean()
+                || unused_ms < LONG_IDLE_MS && machine.has_suspects()
+            {
+                return false;
+            }
+            if machine.scanned_bytes() > memory::SMALL_BYTES {
+                self.unload();
+            }
+        }
+        let keep_ms = if self.outcomes.dropped_at_ms > 0 { LONG_IDLE_MS } else { IDLE_MS };
+        let has_figures = self.queue.is_some() || self.outcomes.exits.total() > 0;
+        !has_figures || now_ms >= self.used_ms.max(self.inspected_ms) + keep_ms
+    }
+
     fn on_deadline(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
         self.claims.retain(Claim::is_open);
-        let is_idle = match &self.queue {
-            _ if self.is_needed() => false,
-            Some(queue) => {
-                let is_unused = now().monotonic_ms >= self.used_ms + IDLE_MS;
-                is_unused && queue.machine.is_at_rest() && queue.store.is_clean()
-            }
-            None => !self.is_loading,
-        };
+        let is_idle = self.unload_if_idle(now().monotonic_ms);
         let is_led = self.env.shares.leads(&self.env.key, &self.env.source.partition);
         if is_led && !is_idle {
             return self.run(ctx);
@@ -295,5 +354,9 @@ impl Actor for SharePartitionActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.run(ctx);
+    }
+
+    fn stopped(&mut self, _: &mut Context<Self>) {
+        self.outcomes.log(&self.env.key.group, &self.env.source.partition);
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the stored state in step: one write at a time, and checks that nobody has replaced it.
 
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::Changes;
+use ottla_coordinator::share_partition::{Changes, Exits};
 use ottla_coordinator::share_state::{StateSummary, StateWrite};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Bug, Tick};
@@ -125,20 +125,22 @@ impl Queue {
         write.send_at_ms
     }
 
-    /// Returns `None` if the write was fenced.
+    /// Returns the records that the write has finished, or `None` if it was fenced.
     pub(super) fn on_written(
         &mut self,
         env: &Env,
         now: Tick,
         result: Result<(), ResponseError>,
-    ) -> Option<()> {
+    ) -> Option<Exits> {
         let mut write = self.store.write.take()?;
         match result {
             Ok(()) => {
                 write.confirmations.into_iter().for_each(|reply| reply.send(Ok(())));
+                let exits = write.changes.exits;
                 self.machine.on_committed(now, write.changes);
+                Some(exits)
             }
-            Err(ResponseError::FencedLeaderEpoch | ResponseError::FencedStateEpoch) => return None,
+            Err(ResponseError::FencedLeaderEpoch | ResponseError::FencedStateEpoch) => None,
             Err(error) => {
                 if !write.has_failed {
                     let why = reason(error);
@@ -148,8 +150,8 @@ impl Queue {
                 waiting.for_each(|reply| reply.send(Err(error)));
                 let send_at_ms = Some(now.monotonic_ms + RETRY_MS);
                 self.store.write = Some(Write { send_at_ms, has_failed: true, ..write });
+                Some(Exits::default())
             }
         }
-        Some(())
     }
 }

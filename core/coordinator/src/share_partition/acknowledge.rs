@@ -6,13 +6,15 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, Tick};
 use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
 
-use super::{Holder, SharePartition};
-use crate::share_state::DeliveryState;
+use super::exits::Exit;
+use super::{Holder, Reason, SharePartition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Accept,
     Release,
+    /// A release that says nothing about the record.
+    Close,
     Reject,
     Renew,
 }
@@ -22,6 +24,15 @@ enum Kind {
 pub struct Acknowledgement {
     offsets: Range<i64>,
     kind: Kind,
+}
+
+impl Acknowledgement {
+    /// Treats a release as the work of a closing client, and not as its application's verdict.
+    pub fn attribute_to_close(&mut self) {
+        if self.kind == Kind::Release {
+            self.kind = Kind::Close;
+        }
+    }
 }
 
 /// Converts the batches of a request into ascending runs of one type.
@@ -88,14 +99,16 @@ impl SharePartition {
             while at < offsets.end {
                 let span = self.spans.cut(at..offsets.end);
                 match kind {
-                    Kind::Accept => self.finish(span, DeliveryState::Acknowledged),
+                    Kind::Accept => self.exit(span, Exit::Accepted),
+                    Kind::Close => self.on_closed(now, holder, span),
                     Kind::Release => self.retry(now, span),
-                    Kind::Reject => self.give_up(span, true),
+                    Kind::Reject => self.give_up(span, Reason::Rejected),
                     Kind::Renew => self.lock(now, holder, span),
                 }
                 at = span.end;
             }
         }
+        self.on_unlocked(holder);
         Ok(())
     }
 
@@ -108,13 +121,5 @@ impl SharePartition {
             }
         }
         acknowledgement.kind != Kind::Renew || self.rules.allows_renewal
-    }
-
-    /// Releases all records of a session that has ended. Their deliveries count.
-    pub fn release(&mut self, now: Tick, holder: Holder) {
-        while let Some((_, first)) = self.spans.index().newest_lock(holder) {
-            let span = self.spans.remove(first);
-            self.retry(now, span);
-        }
     }
 }

@@ -4,11 +4,13 @@
 //! record. So a record is locked only after its batch has been fitted into the response.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use ottla_wire::base::Tick;
 use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 
 use super::SharePartition;
+use super::member::{Activity, Holding, MIN_WAIT_MS, Member};
 use super::spans::{Holder, Span, State};
 
 /// Where a batch is, in the log and among the bytes that were read.
@@ -27,8 +29,6 @@ pub struct Budget {
     pub records: i64,
     /// The bytes of batches.
     pub bytes: u32,
-    /// Whether the number of records also holds within a batch (`record_limit`, KIP-1206).
-    pub is_strict: bool,
     /// Whether the response has no batch yet. The first one may have any size.
     pub is_empty: bool,
 }
@@ -54,8 +54,9 @@ impl Acquired {
     }
 
     fn add_records(&mut self, span: &Span) {
-        let (first_offset, last_offset, delivery_count) =
-            (span.first, span.end - 1, span.deliveries);
+        let first_offset = span.first;
+        let last_offset = span.end - 1;
+        let delivery_count = span.deliveries.saturating_add(span.history.excused.into());
         match self.records.last_mut() {
             Some(it) if (it.last_offset + 1, it.delivery_count) == (span.first, delivery_count) => {
                 it.last_offset = last_offset;
@@ -70,20 +71,35 @@ impl SharePartition {
     pub fn acquire(
         &mut self,
         now: Tick,
-        holder: Holder,
+        member: &Arc<Member>,
         from: i64,
         batches: &[BatchExtent],
         budget: &mut Budget,
     ) -> Acquired {
-        let (mut acquired, mut is_isolating) = (Acquired::default(), false);
-        while let Some(span) = self.spans.available_from(from) {
+        let mut activity = member.activity();
+        let mut acquired = Acquired::default();
+        let mut is_isolating = false;
+        while budget.records > 0
+            && let Some(span) = self.spans.available_from(from)
+        {
             let batches = &batches[batches.partition_point(|it| it.offsets.end <= span.first)..];
             let Some(batch) = batches.first().filter(|it| it.offsets.start <= span.first) else {
                 break;
             };
-            match self.suspect_limit(&span, batch) {
+            if self.needs_slot(span.history)
+                && let wait_ms @ 1.. = self.rules.slot.wait_ms(now)
+            {
+                self.spans.remove(span.first);
+                self.schedule(now, span, now.monotonic_ms + wait_ms);
+                continue;
+            }
+            if !self.admits(now, &mut activity, &span) {
+                break;
+            }
+            let limits = [self.suspect_limit(&span, batch), span.history.response_limit()];
+            match limits.into_iter().flatten().min() {
                 Some(limit) if budget.is_empty => {
-                    (budget.records, budget.is_strict) = (budget.records.min(limit), true);
+                    budget.records = budget.records.min(limit);
                     is_isolating = true;
                 }
                 Some(2..) if is_isolating => {}
@@ -97,12 +113,33 @@ impl SharePartition {
             let span = self.spans.cut(span.first..end);
             let span = Span { deliveries: span.deliveries.saturating_add(1), ..span };
             acquired.add_records(&span);
-            self.lock(now, holder, span);
+            self.lock(now, member.holder, span);
+            self.holdings
+                .entry(member.holder)
+                .or_insert_with(|| Holding::new(member, &mut activity));
+            let locks = &mut activity.locks;
+            locks.acquired += span.len();
+            locks.acquired_at_ms = now.monotonic_ms;
+            locks.has_fetched = false;
+            if span.history.needs_isolation() && locks.acquired == 1 {
+                locks.withheld_until_ms = Some(u64::MAX);
+            }
         }
         if is_isolating {
             budget.records = 0;
         }
         acquired
+    }
+
+    /// Whether a member may get `span` now. For a record that runs alone, it must first finish
+    /// its others, unless it renews their locks.
+    fn admits(&self, now: Tick, activity: &mut Activity, span: &Span) -> bool {
+        if span.history.needs_isolation() && activity.locks.acquired > 0 {
+            activity.locks.withheld_until_ms.get_or_insert(now.monotonic_ms + self.rules.lock_ms);
+        }
+        // A new member is likely to get records from all brokers at once.
+        let is_too_new = activity.fetches <= 1 && self.needs_slot(span.history);
+        !is_too_new && !activity.is_withheld(now.monotonic_ms)
     }
 
     /// Adds the batches of as much of `span` as fits to the response, and returns that part's end.
@@ -114,7 +151,7 @@ impl SharePartition {
         acquired: &mut Acquired,
     ) -> i64 {
         let room = budget.records.min(self.rules.max_locks - self.spans.index().acquired).max(0);
-        let limit = if budget.is_strict { span.end.min(span.first + room) } else { span.end };
+        let limit = span.end.min(span.first + room);
         let mut end = span.first;
         for batch in batches {
             if end == limit || batch.offsets.start > end {
@@ -122,7 +159,7 @@ impl SharePartition {
             }
             if batch.offsets.end > acquired.end {
                 let size = batch.bytes.end - batch.bytes.start;
-                if end - span.first >= room || size > budget.bytes && !budget.is_empty {
+                if size > budget.bytes && !budget.is_empty {
                     break;
                 }
                 (budget.bytes, budget.is_empty) = (budget.bytes.saturating_sub(size), false);
@@ -134,7 +171,7 @@ impl SharePartition {
         end
     }
 
-    /// The most records in a response with `span`, if it may hold one that crashes its consumer.
+    /// The most records in a response with `span`, if one may make a member release them all.
     /// The number halves with each delivery, and the last delivery is of one record alone.
     fn suspect_limit(&self, span: &Span, batch: &BatchExtent) -> Option<i64> {
         let limit = self.rules.delivery_limit;
@@ -148,7 +185,10 @@ impl SharePartition {
 
     pub(super) fn lock(&mut self, now: Tick, holder: Holder, span: Span) {
         let until_ms = now.monotonic_ms + self.rules.lock_ms;
-        self.spans.insert(Span { state: State::Acquired { holder, until_ms }, ..span });
+        self.spans.insert(Span {
+            state: State::Acquired { holder, until_ms, is_extended: false },
+            ..span
+        });
     }
 
     /// Whether records may be waiting for the acknowledgement of others.
@@ -157,10 +197,12 @@ impl SharePartition {
         self.spans.index().blocked > 0 || self.spans.index().acquired >= self.rules.max_locks
     }
 
-    /// The age of the newest lock of `holder`, if it has any.
+    /// How long a fetch may hold up the acknowledgements of `holder`, if it has any locks. The wait
+    /// grows with their age, so a long job causes few empty responses.
     #[must_use]
-    pub fn lock_age_ms(&self, now: Tick, holder: Holder) -> Option<u64> {
+    pub fn short_wait_ms(&self, now: Tick, holder: Holder) -> Option<u64> {
         let (until_ms, _) = self.spans.index().newest_lock(holder)?;
-        Some((now.monotonic_ms + self.rules.lock_ms).saturating_sub(until_ms))
+        let age_ms = (now.monotonic_ms + self.rules.lock_ms).saturating_sub(until_ms);
+        Some(MIN_WAIT_MS.max(age_ms / 2))
     }
 }

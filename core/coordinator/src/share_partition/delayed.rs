@@ -6,8 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::num::NonZeroU32;
+use std::ops::Range;
 
-use super::spans::{Span, State};
+use super::spans::Span;
 
 /// The most records in a block.
 const BLOCK: usize = if cfg!(test) { 4 } else { 256 };
@@ -65,14 +66,23 @@ impl Delayed {
         let (_, base) = *self.by_time.first().filter(|(due_ms, _)| *due_ms <= now_ms)?;
         let Reverse(Entry { due_ms: since_ms, delta, key }) = self.edit(base, Block::pop)?;
         let first = base + i64::from(delta);
-        Some(Span { first, end: first + 1, state: State::Available, deliveries: 0, key, since_ms })
+        Some(Span { key, since_ms, ..Span::new(first..first + 1) })
     }
 
-    pub(super) fn remove_before(&mut self, offset: i64) {
+    /// Removes the records before `offset`, and returns them in ascending order.
+    pub(super) fn remove_before(&mut self, offset: i64) -> Vec<Range<i64>> {
         let bases: Vec<_> = self.blocks.range(..offset).map(|(base, _)| *base).collect();
+        let mut removed = Vec::<Range<i64>>::new();
         for base in bases {
+            for &at in offsets(base, &self.blocks[&base]).collect::<BTreeSet<_>>().range(..offset) {
+                match removed.last_mut() {
+                    Some(last) if last.end == at => last.end += 1,
+                    _ => removed.push(at..at + 1),
+                }
+            }
             self.edit(base, |block| block.retain(|it| base + i64::from(it.0.delta) >= offset));
         }
+        removed
     }
 
     fn edit<T>(&mut self, base: i64, change: impl FnOnce(&mut Block) -> T) -> T {

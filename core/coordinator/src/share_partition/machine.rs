@@ -1,13 +1,14 @@
 //! The state of a share partition, its timers, and what it stores.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
 
 use ottla_wire::base::{HashMap, Offset, Tick};
 
-use super::QueueStatistics;
 use super::delayed::Delayed;
+use super::member::Holding;
 use super::spans::{Span, Spans, State};
+use super::{Exits, Holder, QueueStatistics, Reason, Slot};
 use crate::share_state::{DeliveryState, StateRange};
 
 /// The number of spans at which no further record is taken into circulation.
@@ -15,6 +16,10 @@ pub(super) const MAX_SPANS: usize = 50_000;
 
 /// The number of available spans at which due records stay in their compact form.
 const MAX_AVAILABLE: usize = 4_096;
+
+/// The memory of a span with its index entries, and of a delayed record.
+const SPAN_BYTES: usize = 176;
+const DELAYED_BYTES: usize = 20;
 
 /// The settings of a share group that may change while records are in flight.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +40,10 @@ pub struct Rules {
     pub max_delayed: usize,
     /// Whether a record needs a dead letter before it is archived.
     pub has_dead_letters: bool,
+    /// The memory at which the scan stops.
+    pub max_bytes: usize,
+    /// When this broker delivers records that may crash their worker.
+    pub slot: Slot,
 }
 
 /// What one write stores.
@@ -46,18 +55,9 @@ pub struct Changes {
     pub ranges: Vec<StateRange>,
     /// The keys of finished records. They stay blocked until the write is committed, or a failover
     /// could deliver a record again after its successor.
-    keys: Vec<NonZeroU32>,
-}
-
-/// A record whose dead letter is yet to be written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PendingLetter {
-    /// The record's offset.
-    pub offset: Offset,
-    /// How often it was delivered.
-    pub delivery_count: i16,
-    /// Whether a member rejected it, as opposed to it reaching the delivery limit.
-    pub is_rejected: bool,
+    pub(super) keys: Vec<NonZeroU32>,
+    /// The records that the write finishes.
+    pub exits: Exits,
 }
 
 /// The delivery state of one share partition, on its leader.
@@ -74,9 +74,13 @@ pub struct SharePartition {
     pub(super) spans: Spans,
     pub(super) delayed: Delayed,
     /// For each key that a record occupies, the offsets that are blocked behind it.
-    keys: HashMap<NonZeroU32, VecDeque<i64>>,
+    pub(super) keys: HashMap<NonZeroU32, VecDeque<i64>>,
     /// The changes since the last write, and that write's start offset.
-    unwritten: Changes,
+    pub(super) unwritten: Changes,
+    /// The members that have locks.
+    pub(super) holdings: BTreeMap<Holder, Holding>,
+    /// The log has deleted all earlier records, and none of them waits for a delivery.
+    pub(super) purged: i64,
 }
 
 impl SharePartition {
@@ -92,6 +96,8 @@ impl SharePartition {
             spans: Spans::default(),
             delayed: Delayed::default(),
             keys: HashMap::default(),
+            holdings: BTreeMap::new(),
+            purged: 0,
             unwritten: Changes { start_offset, ..Changes::default() },
         };
         this.skip_finished();
@@ -111,7 +117,7 @@ impl SharePartition {
             && until_ms <= now.monotonic_ms
         {
             let span = self.spans.remove(first);
-            self.retry(now, span);
+            self.on_lock_expired(now, span);
         }
         while let Some(&(until_ms, first)) = self.spans.index().backoffs.first()
             && until_ms <= now.monotonic_ms
@@ -127,7 +133,20 @@ impl SharePartition {
     }
 
     fn takes_due_records(&self) -> bool {
-        self.spans.index().available.len() < MAX_AVAILABLE && self.spans.iter().len() < MAX_SPANS
+        self.spans.index().available.len() < MAX_AVAILABLE
+            && self.spans.iter().len() < MAX_SPANS.min(self.rules.max_bytes / SPAN_BYTES)
+    }
+
+    /// The estimated memory of the records that have been scanned.
+    #[must_use]
+    pub fn scanned_bytes(&self) -> usize {
+        self.spans.iter().len() * SPAN_BYTES + self.delayed.len() * DELAYED_BYTES
+    }
+
+    /// The estimated memory of the whole state.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.scanned_bytes() + self.stored.len() * size_of::<StateRange>()
     }
 
     /// The monotonic time at which [`Self::on_time`] has work, unless the wall clock is set.
@@ -153,7 +172,8 @@ impl SharePartition {
         self.schedule(now, span, until_ms);
     }
 
-    fn schedule(&mut self, now: Tick, span: Span, until_ms: u64) {
+    pub(super) fn schedule(&mut self, now: Tick, span: Span, until_ms: u64) {
+        self.purged = self.purged.min(span.first);
         let waits = until_ms > now.monotonic_ms;
         let state = if waits { State::Backoff { until_ms } } else { State::Available };
         self.spans.insert(Span { state, ..span });
@@ -165,10 +185,10 @@ impl SharePartition {
         backoff_ms.saturating_mul(1 << (span.deliveries - 1).clamp(0, 32)).min(backoff_max_ms)
     }
 
-    /// Ends a delivery that had no result.
+    /// Ends a delivery that has failed.
     pub(super) fn retry(&mut self, now: Tick, span: Span) {
         if span.deliveries >= self.rules.delivery_limit {
-            return self.give_up(span, false);
+            return self.give_up(span, Reason::DeliveryLimit);
         }
         let pause_ms = self.pause_ms(&span);
         // Only the wall clock means anything to the next leader.
@@ -177,20 +197,7 @@ impl SharePartition {
         self.schedule(now, span, now.monotonic_ms.saturating_add_signed(pause_ms));
     }
 
-    pub(super) fn give_up(&mut self, span: Span, is_rejected: bool) {
-        if !self.rules.has_dead_letters {
-            return self.finish(span, DeliveryState::Archived);
-        }
-        self.store(span, DeliveryState::Archiving, 0);
-        self.spans.insert(Span { state: State::Archiving { is_rejected }, ..span });
-    }
-
-    pub(super) fn finish(&mut self, span: Span, state: DeliveryState) {
-        self.unwritten.keys.extend(span.key);
-        self.store(span, state, 0);
-    }
-
-    fn store(&mut self, span: Span, state: DeliveryState, due_ms: i64) {
+    pub(super) fn store(&mut self, span: Span, state: DeliveryState, due_ms: i64) {
         let (first, last) = (Offset(span.first), Offset(span.end - 1));
         let range = StateRange { first, last, state, delivery_count: span.deliveries, due_ms };
         match self.unwritten.ranges.last_mut() {
@@ -226,27 +233,6 @@ impl SharePartition {
         }
     }
 
-    /// The records at or after `from` that wait for their dead letters, in ascending order.
-    pub fn pending_letters(&self, from: Offset) -> impl Iterator<Item = PendingLetter> {
-        let first = self.spans.containing(from.0).map_or(from.0, |it| it.first);
-        let firsts = self.spans.index().archiving.range(first..);
-        firsts.filter_map(|it| self.spans.containing(*it)).flat_map(move |span| {
-            (span.first.max(from.0)..span.end).map(move |offset| PendingLetter {
-                offset: Offset(offset),
-                delivery_count: span.deliveries,
-                is_rejected: span.state == State::Archiving { is_rejected: true },
-            })
-        })
-    }
-
-    /// Archives records from [`Self::pending_letters`].
-    pub fn on_letters_written(&mut self, letters: &[PendingLetter]) {
-        for letter in letters {
-            let span = self.spans.cut(letter.offset.0..letter.offset.0 + 1);
-            self.finish(span, DeliveryState::Archived);
-        }
-    }
-
     /// Whether no record is locked or waits for its dead letter.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
@@ -264,11 +250,19 @@ impl SharePartition {
             delayed: self.delayed.count_after(now.wall_ms) as i64,
             ..QueueStatistics::default()
         };
+        for range in &self.stored {
+            let count = range.last.0 + 1 - range.first.0.max(self.scanned);
+            match range.state {
+                DeliveryState::Available if range.due_ms > now.wall_ms => all.delayed += count,
+                DeliveryState::Archiving => all.dead_letters_pending += count,
+                _ => {}
+            }
+        }
         for span in self.spans.iter() {
             all.depth += span.len();
             match span.state {
                 State::Backoff { .. } => all.delayed += span.len(),
-                State::Archiving { .. } => all.dead_letters_pending += span.len(),
+                State::Archiving(_) => all.dead_letters_pending += span.len(),
                 _ if span.since_ms < 0 => {}
                 _ => all.oldest_ms = Some(span.since_ms.min(all.oldest_ms.unwrap_or(i64::MAX))),
             }
@@ -287,6 +281,7 @@ impl SharePartition {
         }
         assert!(self.stored.iter().all(|it| it.last.0 >= self.scanned));
         assert!(self.unwritten.start_offset <= self.start_offset(), "the start offset fell");
+        assert!(self.holdings.keys().all(|it| self.spans.index().newest_lock(*it).is_some()));
         let mut owners = HashMap::default();
         for (key, span) in self.spans.iter().filter_map(|span| Some((span.key?, span))) {
             let is_blocked = matches!(span.state, State::Blocked { .. });

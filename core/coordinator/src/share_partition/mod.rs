@@ -14,8 +14,11 @@
 
 mod acknowledge;
 mod acquire;
+mod blame;
 mod delayed;
+mod exits;
 mod machine;
+mod member;
 mod scan;
 mod sessions;
 mod spans;
@@ -25,8 +28,13 @@ mod tests;
 
 pub use acknowledge::{Acknowledgement, parse_acknowledgements};
 pub use acquire::{Acquired, BatchExtent, Budget};
-pub use machine::{Changes, PendingLetter, Rules, SharePartition};
+pub use blame::{SessionEnd, Slot};
+pub use exits::{Exits, PendingLetter, Reason};
+pub use machine::{Changes, Rules, SharePartition};
+pub use member::{FetchStyle, Member};
 pub use scan::{Run, Scan, Wanted};
-pub use sessions::{CLOSE_EPOCH, OPEN_EPOCH, PartitionId, SessionKey, SessionUpdate, Sessions};
+pub use sessions::{
+    BACKLOG_EPOCH, CLOSE_EPOCH, OPEN_EPOCH, PartitionId, SessionKey, SessionUpdate, Sessions,
+};
 pub use spans::Holder;
 pub use statistics::QueueStatistics;

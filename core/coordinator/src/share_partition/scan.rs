@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use ottla_wire::base::{Bug, Offset, Tick};
 
-use super::SharePartition;
+use super::exits::Exit;
 use super::machine::MAX_SPANS;
-use super::spans::{Span, State};
+use super::spans::Span;
+use super::{Reason, SharePartition};
 use crate::share_state::DeliveryState;
 
 /// Consecutive records to deliver. One with a key or a delivery time is a run by itself.
@@ -64,6 +65,9 @@ pub struct Wanted {
 /// The number of consecutive records below which a read is sparse.
 const SPARSE: i64 = 16;
 
+/// The most unfinished records that are scanned for statistics.
+const SAMPLE: i64 = 1_000;
+
 impl SharePartition {
     /// Where the next records within `from..limit` are; `None` if none can be acquired.
     #[must_use]
@@ -88,10 +92,23 @@ impl SharePartition {
         (self.scanned <= self.last_stored_letter).then(|| self.wanted(self.scanned, limit))?
     }
 
+    /// What must be scanned for the oldest record's age, and the exact figures of a short queue.
+    #[must_use]
+    pub fn wanted_for_statistics(&self, limit: Offset) -> Option<Wanted> {
+        let in_spans: i64 = self.spans.iter().take(SAMPLE as usize).map(Span::len).sum();
+        if !self.is_at_rest() || in_spans + self.delayed.len() as i64 >= SAMPLE {
+            return None;
+        }
+        let wanted = self.wanted(self.scanned, Offset(limit.0.min(self.scanned + SAMPLE)))?;
+        Some(Wanted { is_sparse: true, ..wanted })
+    }
+
     /// Whether so many records wait that the scan has stopped.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.spans.iter().len() >= MAX_SPANS || self.delayed.len() >= self.rules.max_delayed.max(1)
+        self.spans.iter().len() >= MAX_SPANS
+            || self.delayed.len() >= self.rules.max_delayed.max(1)
+            || self.scanned_bytes() >= self.rules.max_bytes
     }
 
     /// Takes in the result of a read that [`Self::wanted`] asked for.
@@ -99,6 +116,10 @@ impl SharePartition {
         assert!(scan.offsets.start <= self.scanned, "the scan has skipped offsets");
         let mut at = scan.offsets.start;
         for run in &scan.runs {
+            // A scan may pass the limit, or each finished record would cause another read.
+            if at >= self.scanned && self.scanned_bytes() / 2 >= self.rules.max_bytes {
+                return;
+            }
             self.on_gap(now, at..run.offsets.start);
             self.advance(now, run.offsets.end, Some(run));
             at = run.offsets.end;
@@ -109,29 +130,16 @@ impl SharePartition {
         }
     }
 
-    /// Archives the records that the log no longer has. Those that are locked, blocked or in a
-    /// backoff follow in a later call, once they are available.
-    pub fn on_log_start(&mut self, now: Tick, log_start: Offset) {
-        self.delayed.remove_before(log_start.0);
-        self.on_gap(now, 0..log_start.0);
-    }
-
     fn on_gap(&mut self, now: Tick, gap: Range<i64>) {
         if gap.is_empty() {
             return;
         }
-        let first = self.spans.containing(gap.start).filter(|it| it.state == State::Available);
-        let mut next = first.or_else(|| self.spans.available_from(gap.start));
-        while let Some(span) = next.filter(|it| it.first < gap.end) {
-            let span = self.spans.cut(span.first.max(gap.start)..gap.end);
-            self.finish(span, DeliveryState::Archived);
-            next = self.spans.available_from(span.end);
-        }
+        self.drop_deleted(gap.clone());
         self.advance(now, gap.end, None);
     }
 
     /// Moves the scan up to `end`, over the records of `run` or over a gap.
-    fn advance(&mut self, now: Tick, end: i64, run: Option<&Run>) {
+    pub(super) fn advance(&mut self, now: Tick, end: i64, run: Option<&Run>) {
         while self.scanned < end {
             let first = self.scanned;
             let (stored, end) = match self.stored.front() {
@@ -140,14 +148,22 @@ impl SharePartition {
                 None => (None, end),
             };
             let deliveries = stored.map_or(0, |it| it.delivery_count);
-            let span =
-                Span { first, end, state: State::Available, deliveries, key: None, since_ms: -1 };
+            let span = Span { deliveries, ..Span::new(first..end) };
             match run {
                 _ if stored.is_some_and(|it| it.state == DeliveryState::Archiving) => {
-                    self.give_up(span, deliveries < self.rules.delivery_limit);
+                    // The reason is not stored.
+                    let reason = match deliveries {
+                        0 => Reason::Deleted,
+                        _ if deliveries < self.rules.delivery_limit => Reason::Rejected,
+                        _ => Reason::DeliveryLimit,
+                    };
+                    self.give_up(span, reason);
                 }
                 Some(run) => self.admit(now, span, run, stored.map_or(0, |it| it.due_ms)),
-                None => self.finish(span, DeliveryState::Archived),
+                None if deliveries > 0 || first < self.purged => {
+                    self.exit(span, Exit::Dropped(Reason::Deleted));
+                }
+                None => self.exit(span, Exit::Skipped),
             }
             self.scanned = end;
             self.skip_finished();

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{HashMap, TopicId};
 
-use super::Holder;
+use super::{Holder, Member};
 
 /// The epoch of a request that opens a session.
 pub const OPEN_EPOCH: i32 = 0;
 /// The epoch of a request that closes its session.
 pub const CLOSE_EPOCH: i32 = -1;
+/// The epoch of a ShareAcknowledge by which another broker says that it has a backlog for the
+/// member. Earlier releases refuse it without any effect.
+pub const BACKLOG_EPOCH: i32 = -932;
 
 /// The most partitions in all sessions together.
 const MAX_PARTITIONS: usize = 2_000_000;
@@ -30,7 +33,7 @@ pub struct SessionKey {
 
 #[derive(Debug)]
 struct Session {
-    holder: Holder,
+    member: Arc<Member>,
     connection: u64,
     next_epoch: i32,
     fetches: usize,
@@ -72,31 +75,35 @@ impl Sessions {
         }
         self.last_holder += 1;
         let inherited = old.as_ref().filter(|it| it.connection == connection);
-        let holder = inherited.map_or(Holder(self.last_holder), |it| it.holder);
+        let member = match inherited {
+            Some(session) => Arc::clone(&session.member),
+            None => Member::new(Holder(self.last_holder)),
+        };
+        let holder = member.holder;
         let partitions = BTreeSet::new();
         let session =
-            Session { holder, connection, next_epoch: OPEN_EPOCH, fetches: 0, partitions };
+            Session { member, connection, next_epoch: OPEN_EPOCH, fetches: 0, partitions };
         self.open.insert(key.clone(), session);
-        Ok(old.map(|it| it.holder).filter(|it| *it != holder))
+        Ok(old.map(|it| it.member.holder).filter(|it| *it != holder))
     }
 
     fn remove(&mut self, key: &SessionKey) -> Option<Session> {
         self.open.remove(key).inspect(|it| self.partitions -= it.partitions.len())
     }
 
-    /// The holder of a session that is open.
+    /// The member of a session that is open.
     #[must_use]
-    pub fn holder(&self, key: &SessionKey) -> Option<Holder> {
-        self.open.get(key).map(|it| it.holder)
+    pub fn member(&self, key: &SessionKey) -> Option<&Arc<Member>> {
+        self.open.get(key).map(|it| &it.member)
     }
 
     /// Admits a request. [`CLOSE_EPOCH`] removes the session, whose locks the caller releases.
     ///
     /// # Errors
     /// There is no such session, or it expects another epoch.
-    pub fn advance(&mut self, key: &SessionKey, epoch: i32) -> Result<Holder, ResponseError> {
+    pub fn advance(&mut self, key: &SessionKey, epoch: i32) -> Result<Arc<Member>, ResponseError> {
         let session = self.open.get_mut(key).ok_or(ResponseError::ShareSessionNotFound)?;
-        let holder = session.holder;
+        let member = Arc::clone(&session.member);
         match epoch {
             CLOSE_EPOCH => drop(self.remove(key)),
             _ if epoch != session.next_epoch => {
@@ -104,7 +111,7 @@ impl Sessions {
             }
             _ => session.next_epoch = epoch.checked_add(1).unwrap_or(1),
         }
-        Ok(holder)
+        Ok(member)
     }
 
     /// Adds and then removes partitions. A closed session has none.
@@ -136,6 +143,6 @@ impl Sessions {
     pub fn disconnect(&mut self, connection: u64) -> Vec<(Arc<str>, Holder)> {
         let ended = self.open.extract_if(|_, it| it.connection == connection);
         let ended = ended.inspect(|(_, it)| self.partitions -= it.partitions.len());
-        ended.map(|(key, it)| (key.group, it.holder)).collect()
+        ended.map(|(key, it)| (key.group, it.member.holder)).collect()
     }
 }

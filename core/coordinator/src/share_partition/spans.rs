@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::ops::Range;
 
+use super::Reason;
+use super::blame::History;
+
 /// The owner of locks: one share session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder(pub u64);
@@ -15,6 +18,8 @@ pub(super) enum State {
     Acquired {
         holder: Holder,
         until_ms: u64,
+        /// Whether the lock has been extended for a quota.
+        is_extended: bool,
     },
     /// Waiting for a monotonic time.
     Backoff {
@@ -25,9 +30,7 @@ pub(super) enum State {
         until_ms: u64,
     },
     /// Waiting for its dead letter to be written.
-    Archiving {
-        is_rejected: bool,
-    },
+    Archiving(Reason),
 }
 
 /// Consecutive records in the same state.
@@ -37,7 +40,9 @@ pub(super) struct Span {
     /// Exclusive.
     pub(super) end: i64,
     pub(super) state: State,
+    /// The deliveries that count towards the limit, including one in progress.
     pub(super) deliveries: i16,
+    pub(super) history: History,
     /// The hash of the key, if the span is a single record that is ordered by it.
     pub(super) key: Option<NonZeroU32>,
     /// The Unix time from which the records' age counts.
@@ -45,6 +50,25 @@ pub(super) struct Span {
 }
 
 impl Span {
+    /// Available records of unknown age that were never delivered.
+    pub(super) fn new(offsets: Range<i64>) -> Self {
+        Self {
+            first: offsets.start,
+            end: offsets.end,
+            state: State::Available,
+            deliveries: 0,
+            history: History::default(),
+            key: None,
+            since_ms: -1,
+        }
+    }
+
+    /// Why the records wait for their dead letters.
+    pub(super) fn reason(&self) -> Reason {
+        let State::Archiving(reason) = self.state else { panic!("{self:?} needs no dead letter") };
+        reason
+    }
+
     pub(super) fn len(&self) -> i64 {
         self.end - self.first
     }
@@ -75,10 +99,10 @@ impl Index {
         let (first, change) = (span.first, if is_added { span.len() } else { -span.len() });
         match span.state {
             State::Available => set(&mut self.available, first, is_added),
-            State::Archiving { .. } => set(&mut self.archiving, first, is_added),
+            State::Archiving(_) => set(&mut self.archiving, first, is_added),
             State::Backoff { until_ms } => set(&mut self.backoffs, (until_ms, first), is_added),
             State::Blocked { .. } => self.blocked += change,
-            State::Acquired { holder, until_ms } => {
+            State::Acquired { holder, until_ms, .. } => {
                 set(&mut self.expiries, (until_ms, first), is_added);
                 set(&mut self.holders, (holder, until_ms, first), is_added);
                 self.acquired += change;
@@ -111,6 +135,11 @@ impl Spans {
     pub(super) fn containing(&self, offset: i64) -> Option<Span> {
         let (_, span) = self.by_offset.range(..=offset).next_back()?;
         (offset < span.end).then_some(*span)
+    }
+
+    /// The first span with a record at or after `offset`.
+    pub(super) fn ending_after(&self, offset: i64) -> Option<Span> {
+        self.containing(offset).or_else(|| Some(*self.by_offset.range(offset..).next()?.1))
     }
 
     /// The first available span that starts at or after `from`.

@@ -2,6 +2,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::Exits;
+
 /// The state of one share partition in figures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueStatistics {
@@ -19,6 +21,10 @@ pub struct QueueStatistics {
     pub dead_letters_pending: i64,
     /// Why those could not be written.
     pub dead_letter_error: Option<String>,
+    /// The records that have left the queue under this leader.
+    pub exits: Exits,
+    /// The Unix time in milliseconds at which this leader last dropped a record, or 0.
+    pub dropped_at_ms: i64,
 }
 
 impl QueueStatistics {
@@ -33,6 +39,11 @@ impl QueueStatistics {
         let error = self.dead_letter_error.as_deref().unwrap_or_default();
         bytes.put_u32(error.len() as u32);
         bytes.put_slice(error.as_bytes());
+        let Exits { accepted, dead_lettered, dropped } = self.exits;
+        for number in [self.dropped_at_ms, accepted].into_iter().chain(dead_lettered).chain(dropped)
+        {
+            bytes.put_i64(number);
+        }
         bytes.into()
     }
 
@@ -40,7 +51,7 @@ impl QueueStatistics {
     #[must_use]
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut number = || bytes.try_get_i64().ok();
-        Some(Self {
+        let mut statistics = Self {
             depth: number()?,
             in_flight: number()?,
             delayed: number()?,
@@ -49,8 +60,16 @@ impl QueueStatistics {
             dead_letters_pending: number()?,
             dead_letter_error: match bytes.try_get_u32().ok()? as usize {
                 0 => None,
-                length => Some(String::from_utf8_lossy(bytes.get(..length)?).into_owned()),
+                length => Some(String::from_utf8_lossy(bytes.split_off(..length)?).into_owned()),
             },
-        })
+            ..Self::default()
+        };
+        // An earlier release sends no more.
+        let mut number = || bytes.try_get_i64().unwrap_or(0);
+        statistics.dropped_at_ms = number();
+        statistics.exits.accepted = number();
+        statistics.exits.dead_lettered.fill_with(&mut number);
+        statistics.exits.dropped.fill_with(number);
+        Some(statistics)
     }
 }

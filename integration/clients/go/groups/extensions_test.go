@@ -231,3 +231,15 @@ func TestOttlaDescribesAConsumerGroupToClassicTools(t *testing.T) {
 	s.equal("the state", groups[s.name].State, "Stable")
 	s.equal("assigned partitions", len(groups.AssignedPartitions()[s.name]), 2)
 }
+
+func TestOttlaKeepsToMaxRecordsAndCountsNoDeliveryOnClose(t *testing.T) {
+	withEach(t, libraries, func(s *scenario, l library) {
+		s.createQueue(1, longLocks, nil)
+		s.produce(s.records(5))
+		m := s.worker(l, settings{"max.poll.records": "2"})
+		s.equal("records in a poll", len(m.take()), 2)
+		m.close()
+		s.worker(franz, nil).work(acceptAll)
+		s.await("delivery counts", map[int][]int{0: {1}, 1: {1}, 2: {1}, 3: {1}, 4: {1}}, s.counts)
+	})
+}

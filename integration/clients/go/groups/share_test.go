@@ -196,7 +196,6 @@ func TestClosingReleasesRecords(t *testing.T) {
 		m.close()
 		s.worker(franz, nil).work(acceptAll)
 		s.awaitAll()
-		s.equal("the first delivery counted", s.deliveries()[0].Count > 1, true)
 	})
 }
 

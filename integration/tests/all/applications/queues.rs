@@ -37,7 +37,8 @@ pub(super) async fn each_acknowledgement_has_its_effect(client: Client) -> Handl
 
     let (consumer, records) = take(2).await?;
     let deliveries: Vec<_> = records.iter().map(|it| (it.offset.0, it.delivery_count)).collect();
-    assert_eq!(deliveries, [(1, 2), (3, 2)]);
+    // Only Kafka counts the delivery that the close has ended.
+    assert!(matches!(deliveries[..], [(1, 2), (3, 1 | 2)]), "{deliveries:?}");
     records.iter().for_each(|record| consumer.acknowledge(record, Accept));
     assert_eq!(consumer.close().await, result(Ok(())));
     Ok(())

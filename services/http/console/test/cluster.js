@@ -85,8 +85,7 @@ async function queue() {
   await see("2 records to jobs");
   await check("redrive");
   await submit();
-  // The depth counts offsets, so it includes the commit marker of the redrive.
-  await see(/^Depth10$/, /^Dead letters0$/);
+  await see(/^Depth9$/, /^Dead letters0$/);
 }
 
 async function readOnly() {

@@ -10,7 +10,7 @@ use ottla_wire::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint}
 
 use super::super::Request;
 use super::super::k01_fetch::Out;
-use super::super::share_session::Redirects;
+use super::super::share_session::{Redirects, Turn};
 use crate::protocol::Segment;
 use crate::share::Delivery;
 
@@ -21,7 +21,7 @@ const FLEXIBLE: i16 = 12;
 /// acknowledgements.
 pub(super) fn respond(
     request: Request,
-    lock_ms: i32,
+    turn: &Turn,
     deliveries: &BTreeMap<PartitionId, Delivery>,
     refusals: &BTreeMap<PartitionId, ResponseError>,
 ) {
@@ -31,9 +31,13 @@ pub(super) fn respond(
     out.bytes.reserve(64 + 64 * deliveries.len());
     out.bytes.put_i32(request.header.correlation_id);
     out.no_tags();
-    out.bytes.put_i32(request.throttle(QuotaKind::Fetch, bytes as f64));
+    let throttle_ms = request.throttle(QuotaKind::Fetch, bytes as f64);
+    if let Ok(pause_ms @ 1..) = u64::try_from(throttle_ms) {
+        turn.member.on_throttled(ottla_runtime::monotonic_ms() + pause_ms);
+    }
+    out.bytes.put_i32(throttle_ms);
     put_error(&mut out, 0);
-    out.bytes.put_i32(lock_ms);
+    out.bytes.put_i32(turn.lock_ms);
     let ids: Vec<_> = deliveries.keys().copied().collect();
     let topics = ids.chunk_by(|one, next| one.0 == next.0);
     out.array(topics.clone().count());

@@ -5,6 +5,7 @@
 //! | 2 | a strict record limit (KIP-1206); renewal (KIP-1222) |
 //!
 //! The response leaves as soon as it has a record, whatever `min_bytes` says, because locks run.
+//! For the same reason `max_records` is exact in both acquire modes.
 
 mod encode;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::{Budget, OPEN_EPOCH, PartitionId};
+use ottla_coordinator::share_partition::{Budget, FetchStyle, OPEN_EPOCH, PartitionId, SessionEnd};
 use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 
@@ -25,7 +26,7 @@ use crate::share::{Delivery, Demand};
 /// How long a partition that is reading may hold up the others.
 const READ_PATIENCE: Duration = Duration::from_millis(50);
 
-/// The acquire mode in which `max_records` is exact.
+/// The acquire mode in which a client wants at most `max_records` from all brokers together.
 const RECORD_LIMIT: i8 = 1;
 
 /// An admitted request.
@@ -33,8 +34,8 @@ struct Fetch {
     turn: Turn,
     /// The partitions to acquire from.
     partitions: Vec<PartitionId>,
-    /// The partitions that are new in the session, and so are in the response in any case.
-    added: Vec<PartitionId>,
+    /// The partitions that are in the response in any case, such as those new in the session.
+    listed: Vec<PartitionId>,
     confirmations: Confirmations,
     budget: Budget,
     wait_ms: u64,
@@ -94,48 +95,78 @@ fn admit(request: &Request, body: ShareFetchRequest, wait_ms: u64) -> Result<Fet
     let budget = Budget {
         records: if takes_none { 0 } else { body.max_records.into() },
         bytes: body.max_bytes.min(max_bytes).try_into().unwrap_or(0),
-        is_strict: body.share_acquire_mode == RECORD_LIMIT,
         is_empty: true,
     };
-    let wait_ms = if takes_none { 0 } else { wait_ms };
+    let style = fetch_style(request, body.share_acquire_mode);
+    let wait_ms = turn.member.on_fetch(monotonic_ms(), style, if takes_none { 0 } else { wait_ms });
     let confirmations = turn.acknowledge(request, &named, body.is_renew_ack);
     Ok(Fetch {
         turn,
         partitions: update.partitions,
-        added: update.added,
+        listed: update.added,
         confirmations,
         budget,
         wait_ms,
     })
 }
 
+fn fetch_style(request: &Request, acquire_mode: i8) -> FetchStyle {
+    match request.session.software.get().map(|it| &*it.name) {
+        Some("kgo") => FetchStyle::Prefetching,
+        Some("apache-kafka-java") if acquire_mode == RECORD_LIMIT => FetchStyle::RoundRobin,
+        _ if request.session.is_librdkafka() => FetchStyle::RoundRobin,
+        _ => FetchStyle::Parallel,
+    }
+}
+
 async fn serve(mut request: Request, mut fetch: Fetch) {
     if request.reply.is_rationed() {
         fetch.wait_ms = fetch.wait_ms.min(LOW_MEMORY_WAIT_MS);
     }
-    let mut deliveries = acquire(&request, &fetch).await;
-    let Fetch { turn, added, confirmations, .. } = fetch;
+    let mut refusals = BTreeMap::new();
+    fetch.listed.extend(fetch.confirmations.iter().map(|(id, _)| *id));
+    let mut withheld_ms = fetch.turn.member.withheld_wait_ms(monotonic_ms());
+    if withheld_ms.is_some() {
+        // This request may acknowledge the records for which others are withheld.
+        confirm(&mut fetch.confirmations, &mut refusals).await;
+        withheld_ms = fetch.turn.member.withheld_wait_ms(monotonic_ms());
+    }
+    let mut deliveries = if let Some(wait_ms) = withheld_ms {
+        timeout(Duration::from_millis(wait_ms.min(fetch.wait_ms)), request.reply.hung_up()).await;
+        BTreeMap::new()
+    } else {
+        acquire(&request, &fetch).await
+    };
+    let Fetch { turn, listed, mut confirmations, .. } = fetch;
+    let shares = &request.node.shares;
     // Another connection may have closed the session before all claims had arrived.
     if !deliveries.is_empty()
-        && request.node.shares.sessions().holder(&turn.key) != Some(turn.holder)
+        && shares.sessions().member(&turn.key).is_none_or(|it| it.holder != turn.member.holder)
     {
-        request.node.shares.release(&turn.key.group, turn.holder);
+        shares.release(&turn.key.group, turn.member.holder, SessionEnd::Interrupted);
         deliveries.clear();
     }
-    let mut refusals = BTreeMap::new();
-    for id in added.iter().chain(confirmations.iter().map(|(id, _)| id)) {
-        deliveries.entry(*id).or_default();
+    if deliveries.values().any(|it| it.has_backlog) && turn.member.on_backlog(monotonic_ms()) {
+        shares.announce_backlog(&turn.key);
     }
-    for (id, confirmation) in confirmations {
+    for id in listed {
+        deliveries.entry(id).or_default();
+    }
+    confirm(&mut confirmations, &mut refusals).await;
+    encode::respond(request, &turn, &deliveries, &refusals);
+}
+
+async fn confirm(all: &mut Confirmations, refusals: &mut BTreeMap<PartitionId, ResponseError>) {
+    for (id, confirmation) in all.drain(..) {
         refusals.extend(confirmation.await.err().map(|error| (id, error)));
     }
-    encode::respond(request, turn.lock_ms, &deliveries, &refusals);
 }
 
 async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Delivery> {
     let Some((first, others)) = fetch.partitions.split_first() else { return BTreeMap::new() };
     let deadline_ms = deadline_ms(monotonic_ms(), fetch.wait_ms);
-    let demand = Demand::new(fetch.turn.holder, fetch.budget);
+    let quota_bytes = request.max_fetch_bytes().try_into().unwrap_or(0);
+    let demand = Demand::new(Arc::clone(&fetch.turn.member), fetch.budget, quota_bytes);
     // The partitions take turns to choose first, or the fastest would starve the others.
     claim(request, &fetch.turn, &demand, std::slice::from_ref(first));
     if !others.is_empty() {
@@ -149,7 +180,9 @@ async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Deli
             () = request.reply.hung_up() => {}
         }
     };
-    timeout(Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms())), end).await;
+    if let left_ms @ 1.. = deadline_ms.saturating_sub(monotonic_ms()) {
+        timeout(Duration::from_millis(left_ms), end).await;
+    }
     timeout(READ_PATIENCE, demand.tried()).await;
     demand.close()
 }

@@ -1,9 +1,11 @@
 //! A share partition over a log in memory, and tests of single rules.
 
+mod blame;
 mod model;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError::{self, InvalidRecordState, InvalidRequest};
 use ottla_wire::base::{Offset, Tick, TopicId};
@@ -29,8 +31,10 @@ const RULES: Rules = Rules {
     backoff_max_ms: 25,
     max_delayed: 1_000,
     has_dead_letters: false,
+    max_bytes: usize::MAX,
+    slot: Slot { index: 0, count: 1 },
 };
-const ALL: Budget = Budget { records: 1_000, bytes: 1_000, is_strict: false, is_empty: true };
+const ALL: Budget = Budget { records: 1_000, bytes: 1_000, is_empty: true };
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Record {
@@ -43,6 +47,8 @@ struct Queue {
     machine: SharePartition,
     log: Vec<Record>,
     now: Tick,
+    /// By holder.
+    members: Vec<Arc<Member>>,
 }
 
 fn batch(first_offset: i64, last_offset: i64, types: &[i8]) -> AcknowledgementBatch {
@@ -52,7 +58,8 @@ fn batch(first_offset: i64, last_offset: i64, types: &[i8]) -> AcknowledgementBa
 impl Queue {
     fn new(rules: Rules, count: usize) -> Self {
         let machine = SharePartition::new(rules, Offset::ZERO, Vec::new());
-        Self { machine, log: vec![Record::default(); count], now: Tick::at(1) }
+        let members = (0..10).map(|it| Member::new(Holder(it))).collect();
+        Self { machine, members, log: vec![Record::default(); count], now: Tick::at(1) }
     }
 
     fn end(&self) -> Offset {
@@ -86,7 +93,8 @@ impl Queue {
         let (mut from, mut all, mut bytes, limit) = (0, Vec::new(), 0, budget.bytes);
         while let Some(wanted) = self.machine.wanted(from, self.end()) {
             let batches = self.read(&wanted);
-            let got = self.machine.acquire(self.now, Holder(holder), from, &batches, &mut budget);
+            let member = &self.members[holder as usize];
+            let got = self.machine.acquire(self.now, member, from, &batches, &mut budget);
             for it in &got.records {
                 let is_sent = |at| got.bytes.iter().any(|bytes| bytes.contains(&(at as u32)));
                 assert!((it.first_offset..=it.last_offset).all(is_sent), "{got:?}");
@@ -124,7 +132,7 @@ impl Queue {
 #[test]
 fn a_slow_record_costs_one_span_and_holds_up_nothing() {
     let mut queue = Queue::new(RULES, 5_000);
-    assert_eq!(queue.fetch(1, Budget { records: 1, is_strict: true, ..ALL }), [(0, 0, 1)]);
+    assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(0, 0, 1)]);
     for _ in 0..250 {
         for (first, last, _) in queue.fetch(2, ALL) {
             queue.settle(2, first, last, ACCEPT).unwrap();
@@ -139,13 +147,13 @@ fn a_slow_record_costs_one_span_and_holds_up_nothing() {
 }
 
 #[test]
-fn only_the_first_batch_exceeds_the_limits() {
+fn only_the_bytes_of_the_first_batch_exceed_a_limit() {
     let mut queue = Queue::new(RULES, 64);
     assert_eq!(queue.fetch(1, Budget { bytes: 1, is_empty: false, ..ALL }), []);
     assert_eq!(queue.fetch(1, Budget { records: 0, ..ALL }), []);
     assert_eq!(queue.fetch(1, Budget { bytes: 1, ..ALL }), [(0, 7, 1)]);
-    assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(8, 15, 1)]);
-    assert_eq!(queue.fetch(1, Budget { is_strict: true, ..ALL }), [(16, 19, 1)]);
+    assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(8, 8, 1)]);
+    assert_eq!(queue.fetch(1, ALL), [(9, 15, 1), (16, 19, 1)]);
     assert!(queue.machine.awaits_acknowledgements() && queue.fetch(2, ALL).is_empty());
 }
 
@@ -154,7 +162,7 @@ fn batches_shrink_until_a_poison_record_travels_alone() {
     let mut queue = Queue::new(RULES, 8);
     for expected in [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), (0, 0, 5)] {
         assert_eq!(queue.fetch(1, ALL), [expected]);
-        queue.machine.release(queue.now, Holder(1));
+        queue.settle(1, expected.0, expected.1, RELEASE).unwrap();
     }
     assert_eq!(queue.machine.start_offset(), Offset(1));
 }
@@ -208,13 +216,13 @@ fn a_new_leader_reaches_pending_dead_letters_without_a_fetch() {
     let rules = Rules { has_dead_letters: true, ..RULES };
     let mut queue = Queue::new(rules, 64);
     queue.fetch(1, ALL);
-    queue.settle(1, 20, 20, REJECT).unwrap();
+    queue.settle(1, 19, 19, REJECT).unwrap();
     let changes = queue.machine.take_changes().unwrap();
     queue.machine = SharePartition::new(rules, changes.start_offset, changes.ranges);
     while let Some(wanted) = queue.machine.wanted_for_letters(queue.end()) {
         queue.read(&wanted);
     }
-    assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset).eq([Offset(20)]));
+    assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset).eq([Offset(19)]));
 }
 
 #[test]
@@ -250,11 +258,11 @@ fn bad_acknowledgements_change_nothing() {
 fn sessions_check_epochs_rotate_partitions_and_end_with_their_connection() {
     let key = |member: &str| SessionKey { group: "g".into(), member: member.into() };
     let (mut sessions, one, none) = (Sessions::default(), key("one"), BTreeSet::new());
-    assert_eq!(sessions.advance(&one, 1), Err(ResponseError::ShareSessionNotFound));
+    assert_eq!(sessions.advance(&one, 1).err(), Some(ResponseError::ShareSessionNotFound));
     assert_eq!(sessions.open(&one, 7, 1), Ok(None));
     assert_eq!(sessions.open(&key("two"), 7, 1), Err(ResponseError::ShareSessionLimitReached));
-    let holder = sessions.advance(&one, OPEN_EPOCH).unwrap();
-    assert_eq!(sessions.advance(&one, 2), Err(ResponseError::InvalidShareSessionEpoch));
+    let holder = sessions.advance(&one, OPEN_EPOCH).unwrap().holder;
+    assert_eq!(sessions.advance(&one, 2).err(), Some(ResponseError::InvalidShareSessionEpoch));
     let [a, b] = [0, 1].map(|index| (TopicId::nil(), index));
     assert_eq!(sessions.update(&one, vec![a, b], &none).unwrap().partitions, [a, b]);
     assert_eq!(sessions.update(&one, vec![], &none).unwrap().partitions, [b, a]);
@@ -262,5 +270,45 @@ fn sessions_check_epochs_rotate_partitions_and_end_with_their_connection() {
     assert_eq!(sessions.open(&one, 7, 1), Ok(None));
     assert_eq!(sessions.open(&one, 8, 1), Ok(Some(holder)));
     assert_eq!((sessions.disconnect(7).len(), sessions.disconnect(8).len()), (0, 1));
-    assert_eq!(sessions.holder(&one), None);
+    assert!(sessions.member(&one).is_none());
+}
+
+#[test]
+fn a_purge_empties_a_queue_that_has_used_up_its_memory() {
+    let rules = Rules { backoff_ms: 10, max_bytes: 1_000, has_dead_letters: true, ..RULES };
+    let mut queue = Queue::new(rules, 65);
+    queue.log.fill(Record { key: 1, ..Record::default() });
+    queue.log[1].due_ms = 9_000;
+    assert_eq!(queue.fetch(1, ALL), [(0, 0, 1)]);
+    queue.settle(1, 0, 0, RELEASE).unwrap();
+    assert!(queue.machine.is_full() && queue.machine.memory_bytes() < 2_200);
+    queue.machine.on_log_start(queue.now, Offset(64));
+    let letters: Vec<_> = queue.machine.pending_letters(Offset::ZERO).collect();
+    queue.machine.on_letters_written(&letters);
+    let changes = queue.machine.take_changes().unwrap();
+    assert_eq!(changes.exits, Exits { accepted: 0, dead_lettered: [0, 0, 1], dropped: [0, 0, 63] });
+    queue.machine.on_committed(queue.now, changes);
+    assert_eq!(queue.fetch(1, ALL), [(64, 64, 1)]);
+}
+
+#[test]
+fn statistics_scan_only_the_head_of_a_queue() {
+    let mut queue = Queue::new(RULES, 5_000);
+    queue.log.fill(Record { key: 1, ..Record::default() });
+    queue.log[100].is_missing = true;
+    while let Some(wanted) = queue.machine.wanted_for_statistics(queue.end()) {
+        queue.read(&wanted);
+    }
+    assert!(queue.machine.scanned < 1_100);
+    assert_eq!(queue.machine.statistics(queue.now, queue.end()).depth, 4_999);
+}
+
+#[test]
+fn a_fetch_does_not_wait_while_another_broker_has_a_backlog() {
+    let member = Member::new(Holder(1));
+    let wait_ms = |now_ms| member.on_fetch(now_ms, FetchStyle::RoundRobin, 500);
+    member.on_backlog_elsewhere(0);
+    assert_eq!(wait_ms(1), 0);
+    assert_eq!([member.on_backlog(2), member.on_backlog(3)], [true, false]);
+    assert_eq!([4, 60_000, 60_001].map(wait_ms), [20, 0, 500]);
 }

@@ -14,6 +14,10 @@ struct Entry {
     /// The holder, and when its lock expires.
     lock: Option<(u64, u64)>,
     deliveries: i16,
+    /// The lost locks that do not count.
+    excused: i16,
+    /// Whether its holder has had no other record since it last had none.
+    is_alone: bool,
     due_ms: i64,
     is_accepted: bool,
     is_given_up: bool,
@@ -28,7 +32,9 @@ struct Model {
     stored: [Option<StateRange>; RECORDS],
     stored_start: Offset,
     log_start: usize,
+    compactions: usize,
     letters: BTreeSet<usize>,
+    exits: Exits,
 }
 
 impl Model {
@@ -46,7 +52,7 @@ impl Model {
                     !record.is_missing && now.wall_ms >= record.due_ms.max(entry.due_ms),
                     "{at}"
                 );
-                assert_eq!(count, entry.deliveries + 1);
+                assert_eq!(count, entry.deliveries + entry.excused + 1);
                 let same_key =
                     |it: &usize| record.key != 0 && self.queue.log[*it].key == record.key;
                 for other in (0..RECORDS).filter(same_key) {
@@ -60,9 +66,27 @@ impl Model {
                     assert!(self.entries[other].lock.is_none(), "{at} is locked with {other}");
                 }
                 let lock = Some((holder, now.monotonic_ms + RULES.lock_ms));
-                self.entries[at] = Entry { lock, deliveries: count, ..entry };
+                let mut is_alone = true;
+                for other in
+                    self.entries.iter_mut().filter(|it| it.lock.is_some_and(|it| it.0 == holder))
+                {
+                    other.is_alone = false;
+                    is_alone = false;
+                }
+                self.entries[at] =
+                    Entry { lock, deliveries: entry.deliveries + 1, is_alone, ..entry };
             }
         }
+    }
+
+    fn lose(&mut self, is_lost: impl Fn((u64, u64)) -> bool) {
+        for entry in self.entries.iter_mut().filter(|it| !it.is_alone) {
+            if entry.lock.take_if(|lock| is_lost(*lock)).is_some() {
+                entry.deliveries -= 1;
+                entry.excused += 1;
+            }
+        }
+        self.release(|_, lock| is_lost(lock));
     }
 
     fn release(&mut self, is_released: impl Fn(usize, (u64, u64)) -> bool) {
@@ -95,7 +119,7 @@ impl Model {
     fn wait(&mut self, ms: u64) {
         self.queue.wait(ms);
         let now_ms = self.queue.now.monotonic_ms;
-        self.release(|_, (_, until_ms)| until_ms <= now_ms);
+        self.lose(|(_, until_ms)| until_ms <= now_ms);
     }
 
     /// Commits the write in flight, and starts the next.
@@ -107,6 +131,7 @@ impl Model {
                 }
             }
             (self.stored_start, self.confirmed) = (changes.start_offset, entries);
+            self.exits += changes.exits;
             self.queue.machine.on_committed(self.queue.now, changes);
         }
         self.write = self.queue.machine.take_changes().map(|it| (it, self.entries));
@@ -115,7 +140,13 @@ impl Model {
     fn write_letters(&mut self, count: usize) {
         let letters: Vec<_> =
             self.queue.machine.pending_letters(Offset::ZERO).take(count).collect();
-        assert!(letters.iter().all(|it| self.entries[it.offset.0 as usize].is_given_up));
+        for letter in &letters {
+            let at = letter.offset.0 as usize;
+            match letter.reason {
+                Reason::Deleted => assert!(at < self.log_start),
+                _ => assert!(self.entries[at].is_given_up),
+            }
+        }
         self.letters.extend(letters.iter().map(|it| it.offset.0 as usize));
         self.queue.machine.on_letters_written(&letters);
     }
@@ -135,6 +166,7 @@ impl Model {
         self.queue.machine =
             SharePartition::new(self.queue.machine.rules, self.stored_start, ranges);
         (self.write, self.entries) = (None, self.confirmed);
+        self.entries.iter_mut().for_each(|it| it.excused = 0);
         self.entries.iter_mut().for_each(|it| it.deliveries -= i16::from(it.lock.take().is_some()));
     }
 
@@ -143,17 +175,24 @@ impl Model {
         let (at, owner) = held.unwrap_or((n, holder));
         let (records, bytes) = (n as i64 % 11, n as u32);
         match action {
-            0..6 => self.fetch(holder, Budget { records, bytes, is_strict: action < 3, ..ALL }),
+            0..6 => self.fetch(holder, Budget { records, bytes, ..ALL }),
             6..14 => self.settle(owner, at, (at + n % 3).min(RECORDS - 1), action as i8 % 4 + 1),
             14 => self.settle(holder, n, n, ACCEPT),
             15..18 => self.wait(n as u64),
             18..22 => self.write(),
             22 => self.write_letters(n % 4),
             23 => {
-                self.queue.machine.release(self.queue.now, Holder(holder));
-                self.release(|_, lock| lock.0 == holder);
+                self.queue.machine.release(
+                    self.queue.now,
+                    Holder(holder),
+                    SessionEnd::Disconnected,
+                );
+                self.lose(|lock| lock.0 == holder);
             }
-            24 => self.queue.log[n].is_missing = true,
+            24 => {
+                self.queue.log[n].is_missing = true;
+                self.compactions += 1;
+            }
             25 => self.log_start = self.log_start.max(n / 4),
             _ => self.fail_over(),
         }
@@ -170,8 +209,8 @@ impl Model {
                 false => entry.is_accepted || self.queue.log[at].is_missing,
             };
             let is_finished = self.is_stored_as_finished(at);
-            let is_archiving =
-                self.stored[at].is_some_and(|it| it.state == DeliveryState::Archiving);
+            let is_archiving = self.stored[at]
+                .is_some_and(|it| it.state == DeliveryState::Archiving && it.delivery_count > 0);
             assert!(is_safe || !is_finished, "{at} is lost");
             assert!(is_finished || !entry.is_accepted && entry.is_given_up == is_archiving, "{at}");
         }
@@ -189,6 +228,10 @@ impl Model {
         }
         self.check();
         assert_eq!(self.stored_start, self.queue.end());
+        let accepted = self.confirmed.iter().filter(|it| it.is_accepted).count();
+        assert_eq!(self.exits.accepted, accepted as i64);
+        // An offset that was compacted before the scan is not known to have had a record.
+        assert!((RECORDS - self.compactions..=RECORDS).contains(&(self.exits.total() as usize)));
     }
 }
 
@@ -216,7 +259,9 @@ proptest! {
             stored: [None; RECORDS],
             stored_start: Offset::ZERO,
             log_start: 0,
+            compactions: 0,
             letters: BTreeSet::new(),
+            exits: Exits::default(),
         };
         steps.into_iter().for_each(|(action, holder, n)| model.step(action, holder, n));
         model.drain();
