@@ -162,3 +162,30 @@ groups:
         annotations:
           summary: "The lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions"
           description: They have no leader, or the group's coordinator cannot reach it. The lag metrics are too low meanwhile.
+
+      - alert: OttlaQueueDroppedRecords
+        expr: >-
+          ottla_queue_dropped_total{job=~"ottla.*"} > 0
+          and ignoring (reason) time() - ottla_queue_last_drop_time_seconds{job=~"ottla.*"} < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.group }} has dropped {{ $value }} records of {{ $labels.topic }} ({{ $labels.reason }})"
+          description: They were not accepted and have no dead letters. Run ottla doctor.
+
+      - alert: OttlaQueueDeadLetters
+        # Not increase(): the count is a sum over leaders, and falls in part when one changes.
+        expr: >-
+          ottla_queue_dead_lettered_total{job=~"ottla.*"}
+          > min_over_time(ottla_queue_dead_lettered_total{job=~"ottla.*"}[1h])
+        labels: { severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.group }} has new dead letters from {{ $labels.topic }} ({{ $labels.reason }})"
+          description: Remove the cause, then run ottla redrive.
+
+      - alert: OttlaQueueDeadLettersStuck
+        expr: ottla_queue_dead_letters_pending{job=~"ottla.*"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Queue {{ $labels.group }} cannot write {{ $value }} dead letters"
+          description: Run ottla doctor for the cause.

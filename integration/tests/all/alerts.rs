@@ -13,6 +13,7 @@ use ottla_integration::raw::now_ms;
 use ottla_integration::tools::{or_skip, promtool};
 use serde_json::json;
 
+use crate::cluster_faults::command_output;
 use crate::monitoring::{Observed, monitored, run};
 use crate::repair::{DAMAGED, RECORD, REPAIRS, first_segment, flip, with_topic};
 use crate::resource_limits::SmallDisk;
@@ -99,6 +100,7 @@ const QUORUM_LOST: [&str; 3] = ["NodeDown", "NodeNotReady", "NoActiveController"
 const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderElection"];
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
+const JOBS_FAIL: [&str; 3] = ["QueueDeadLettersStuck", "QueueDroppedRecords", "QueueDeadLetters"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
 const LOG_DAMAGED: [&str; 2] = ["LogDamaged", "LogRepaired"];
 const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
@@ -107,12 +109,13 @@ const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
 fn every_alert_is_caused_by_a_test() {
     let rules = rules();
     let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
-    let caused: [&[&str]; 9] = [
+    let caused: [&[&str]; 10] = [
         &BROKER_DOWN,
         &QUORUM_LOST,
         &UNCLEAN_ELECTION,
         &DISK_FAILED,
         &CONSUMER_BEHIND,
+        &JOBS_FAIL,
         &CLEANER_STUCK,
         &LOG_DAMAGED,
         &TRANSACTION_HANGS,
@@ -239,4 +242,29 @@ fn an_uncleanable_partition_and_a_paused_cleaner_raise_an_alert() {
     let mut paused = Observed::start_with(1, &monitored().set("log.cleaner.threads", 0));
     let paused = paused.wait_for_metric("ottla_log_cleaner_running", 0.0);
     assert_alerts(&healthy, &paused, &CLEANER_STUCK);
+}
+
+#[test]
+fn dropped_records_and_dead_letters_raise_alerts() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let options = monitored().set("share.coordinator.state.topic.num.partitions", 1);
+    let mut cluster = Observed::start_with(1, &options);
+    let configure = "configs --alter --group g --add-config";
+    let reject = "console-share-consumer --topic t --group g --reject --max-messages 1";
+    cluster.succeed("topics create t", "");
+    cluster.succeed("produce t", "a\nb\n");
+    cluster.succeed(&format!("{configure} share.auto.offset.reset=earliest"), "");
+    let healthy = cluster.scrape();
+    cluster.succeed(reject, "");
+    cluster.wait_for_metric("ottla_queue_dropped_total", 1.0);
+    let report = command_output("doctor", &cluster.nodes.node(1).bootstrap());
+    assert!(report.contains("has dropped 1 record: rejected by a consumer"), "{report}");
+
+    cluster.succeed(&format!("{configure} errors.deadletterqueue.topic.name=dlq.t"), "");
+    cluster.succeed(reject, "");
+    let stuck = cluster.wait_for_metric("ottla_queue_dead_letters_pending", 1.0);
+    assert_alerts(&healthy, &stuck, &JOBS_FAIL[..2]);
+    cluster.succeed("topics create dlq.t --config errors.deadletterqueue.group.enable=true", "");
+    let written = cluster.wait_for_metric("ottla_queue_dead_lettered_total", 1.0);
+    assert_alerts(&stuck, &written, &JOBS_FAIL[1..]);
 }

@@ -1,19 +1,26 @@
-//! Checks that share groups can write their dead letters, and reports those that wait.
+//! Reports the records that share groups have dropped, and checks their dead letters.
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
 use ottla_config::DEAD_LETTER_ENABLE;
+use ottla_coordinator::share_partition::Reason;
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
+use crate::lag::GroupSample;
 use crate::queues::setting;
 use crate::sample::Sample;
-use crate::{Error, counted};
+use crate::{Error, counted, now_ms};
 
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// How long dropped records are a warning, as in the alert `OttlaQueueDroppedRecords`.
+const RECENT_MS: i64 = 3_600_000;
 
 pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section) {
+    for (id, group) in &sample.groups {
+        report_drops(id, group, section);
+    }
     for (id, queue) in &sample.queues {
         let Some(topic) = &queue.dead_letter_topic else { continue };
         let fault = fault_of(admin, topic).await;
@@ -29,6 +36,21 @@ pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section)
             let advice = "remove the cause, then queue them again with `ottla redrive GROUP`";
             section.add(Severity::Note, id, what, advice);
         }
+    }
+}
+
+fn report_drops(id: &str, group: &GroupSample, section: &mut Section) {
+    let all = || group.shared.values().filter_map(|it| it.statistics.as_ref());
+    let is_recent = all().any(|it| it.dropped_at_ms > now_ms() - RECENT_MS);
+    for reason in Reason::ALL {
+        let count = all().map(|it| it.exits.dropped[reason as usize]).fold(0, i64::saturating_add);
+        let Ok(count @ 1..) = usize::try_from(count) else { continue };
+        let what = format!("has dropped {}: {}", counted(count, "record"), reason.message());
+        let advice = match reason {
+            Reason::Deleted => "unless they were purged, raise the retention or add workers",
+            _ => "set the group's errors.deadletterqueue.topic.name to keep such records",
+        };
+        section.add(if is_recent { Severity::Warning } else { Severity::Note }, id, what, advice);
     }
 }
 
