@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_coordinator::share_partition::QueueStatistics;
 use tokio::time::Instant;
 
 /// The number of a record, which is also its value.
@@ -12,8 +13,9 @@ struct Job {
     /// The wall-clock time before which no worker may get the record.
     due_ms: Option<i64>,
     is_produced: bool,
-    /// Whether a worker has accepted the record, confirmed or not, or it is a dead letter.
-    is_handled: bool,
+    /// Whether a worker has accepted the record, confirmed or not.
+    is_accepted: bool,
+    is_dead_letter: bool,
     /// When a broker confirmed that the record was accepted or rejected.
     confirmed_at: Option<Instant>,
     /// When the worker that got this confirmation had received the record.
@@ -43,8 +45,33 @@ impl Jobs {
         self.job(id).is_produced = true;
     }
 
-    pub(crate) fn on_handled(&mut self, id: JobId) {
-        self.job(id).is_handled = true;
+    pub(crate) fn on_accepted(&mut self, id: JobId) {
+        self.job(id).is_accepted = true;
+    }
+
+    pub(crate) fn on_dead_letter(&mut self, id: JobId) {
+        self.job(id).is_dead_letter = true;
+    }
+
+    /// Checks that the brokers' figures account for every record of a drained queue, and agree with
+    /// what the clients have seen. An acceptance may have come too late to count.
+    pub(crate) fn check_balance(&self, reported: &QueueStatistics) -> Result<(), String> {
+        let QueueStatistics { depth, exits, .. } = *reported;
+        let count = |is: fn(&Job) -> bool| self.jobs.values().filter(|job| is(job)).count() as i64;
+        let produced = count(|job| job.is_produced);
+        let accepted = count(|job| job.is_accepted);
+        let letters = count(|job| job.is_dead_letter);
+        let is_balanced = produced == exits.total() + depth
+            && accepted >= exits.accepted
+            && letters == exits.dead_lettered.iter().sum::<i64>()
+            && self.unfinished().len() as i64 <= exits.dropped.iter().sum::<i64>();
+        if is_balanced && depth == 0 {
+            return Ok(());
+        }
+        Err(format!(
+            "of {produced} jobs, {accepted} were accepted and {letters} are dead letters, but the \
+             brokers report a depth of {depth} and {exits:?}"
+        ))
     }
 
     /// Checks a delivery whose fetch was not sent before `requested_after`.
@@ -86,7 +113,10 @@ impl Jobs {
 
     /// The acknowledged records that are neither accepted nor dead letters.
     pub(crate) fn unfinished(&self) -> Vec<JobId> {
-        let open = self.jobs.iter().filter(|(_, job)| job.is_produced && !job.is_handled);
+        let open = self
+            .jobs
+            .iter()
+            .filter(|(_, job)| job.is_produced && !job.is_accepted && !job.is_dead_letter);
         open.filter(|_| !self.is_excused).map(|(id, _)| *id).collect()
     }
 }

@@ -7,10 +7,13 @@ use futures_util::future::{join_all, try_join_all, try_join3};
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{
     AcknowledgeType, Admin, Consumer, ConsumerConfig, ConsumerRecord, NewRecord, Producer,
-    ResetPolicy, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
+    ResetPolicy, Route, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
 };
 use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
+use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_runtime::{now, random};
+use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
+use ottla_wire::messages::describe_share_group_offsets_request as describe;
 use ottla_wire::record::{DELIVER_AT_HEADER, Header};
 use tokio::time::{Instant, sleep};
 
@@ -29,13 +32,15 @@ const LONGEST_FETCH: Duration = Duration::from_secs(6);
 impl Clients {
     /// Gives the share group its settings.
     pub(super) async fn configure_queue(&self, admin: &Admin) -> Result<(), String> {
+        // Drops can be checked only while no leader loses its counters.
+        let drops = self.is_fault_free && one_in(3);
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("share.delivery.count.limit", one_of(&["2", "4"])),
             ("share.partition.max.record.locks", one_of(&["100", "2000"])),
             ("ottla.share.backoff.ms", one_of(&["0", "100"])),
             ("ottla.share.key.order.enable", one_of(&["false", "false", "true"])),
-            (DEAD_LETTER_TOPIC, DEAD_LETTERS),
+            (DEAD_LETTER_TOPIC, if drops { "" } else { DEAD_LETTERS }),
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ];
         let changes = settings.map(|(key, value)| ConfigChange::Set(key.into(), value.into()));
@@ -95,17 +100,26 @@ impl Clients {
 
     async fn wait_until_drained(&self) -> Result<(), String> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
-        loop {
-            let unfinished = self.env.jobs.borrow().unfinished();
-            let Some(first) = unfinished.first() else { return Ok(()) };
+        let admin = Admin::start(self.config("admin")).map_err(text)?;
+        while let Err(violation) = self.check_drained(&admin).await {
             if Instant::now() > deadline {
-                let count = unfinished.len();
-                return Err(format!(
-                    "{count} jobs, from {first}, are neither accepted nor dead letters"
-                ));
+                return Err(violation);
             }
             sleep(POLL_INTERVAL).await;
         }
+        admin.close().await;
+        Ok(())
+    }
+
+    async fn check_drained(&self, admin: &Admin) -> Result<(), String> {
+        if self.is_fault_free {
+            let reported = queue_statistics(admin).await?;
+            return self.env.jobs.borrow().check_balance(&reported);
+        }
+        let unfinished = self.env.jobs.borrow().unfinished();
+        let Some(first) = unfinished.first() else { return Ok(()) };
+        let count = unfinished.len();
+        Err(format!("{count} jobs, from {first}, are neither accepted nor dead letters"))
     }
 
     /// Runs one worker after another. Each ends with a close or a crash.
@@ -116,6 +130,7 @@ impl Clients {
             config.client = self.config("worker");
             config.client.transport = process.clone();
             config.record_limit = one_in(2);
+            config.max_poll_records = one_of(&[3, 500]);
             let worker = ShareConsumer::start(config).map_err(text)?;
             worker.subscribe(&[QUEUE]);
             self.work(&worker).await?;
@@ -127,10 +142,13 @@ impl Clients {
         Ok(())
     }
 
-    /// Works until the run ends or, at random, stops with records in hand.
+    /// Works until the run ends or, at random, stops with records in hand. Some workers fetch
+    /// ahead, like franz-go. Now and then one hangs beyond its locks, and acknowledges too late.
     async fn work(&self, worker: &ShareConsumer) -> Result<(), String> {
         let started = Instant::now();
         let mut requested_after = started;
+        let prefetches = one_in(3);
+        let mut prefetched = (Vec::new(), started);
         while !self.done.get() {
             let records = match worker.poll(POLL_INTERVAL).await {
                 Ok(records) => records,
@@ -149,8 +167,13 @@ impl Clients {
                 requested_after = started + started.elapsed().saturating_sub(LONGEST_FETCH);
             } else if one_in(30) {
                 break;
-            } else {
-                let received_at = Instant::now();
+            }
+            let mut next = (records, Instant::now());
+            if prefetches {
+                std::mem::swap(&mut next, &mut prefetched);
+            }
+            let (records, received_at) = next;
+            if !records.is_empty() {
                 pause(if one_in(20) { 2 * LOCK_MS } else { 50 }).await;
                 self.acknowledge(worker, &records, received_at).await?;
             }
@@ -175,7 +198,7 @@ impl Clients {
             };
             worker.acknowledge(record, kind);
             if matches!(kind, AcknowledgeType::Accept) {
-                self.env.jobs.borrow_mut().on_handled(id);
+                self.env.jobs.borrow_mut().on_accepted(id);
             }
             if !matches!(kind, AcknowledgeType::Release) {
                 finished.push((TopicPartition::new(QUEUE, record.partition), id));
@@ -221,7 +244,7 @@ impl Clients {
             {
                 // The letter of a record that the log has lost has no value.
                 for letter in letters.iter().filter(|letter| letter.value.is_some()) {
-                    self.env.jobs.borrow_mut().on_handled(job_of(letter)?);
+                    self.env.jobs.borrow_mut().on_dead_letter(job_of(letter)?);
                 }
             }
             reader.close().await;
@@ -229,6 +252,29 @@ impl Clients {
         }
         Ok(())
     }
+}
+
+/// The depth and the counters that the brokers report, summed over all partitions.
+async fn queue_statistics(admin: &Admin) -> Result<QueueStatistics, String> {
+    let group_id = ottla_wire::codec::text(GROUP).into();
+    let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(groups);
+    let route = Route::Coordinator(GROUP.to_owned());
+    let response = admin.request_with(
+        route,
+        1,
+        move |_| request.clone(),
+        |response| response.groups.first().map_or(0, |it| it.error_code),
+    );
+    let topics = response.await.map_err(text)?.groups.into_iter().flat_map(|it| it.topics);
+    let mut sum = QueueStatistics::default();
+    for partition in topics.flat_map(|it| it.partitions) {
+        let statistics = QueueStatistics::decode(&partition.statistics);
+        let statistics = statistics.ok_or("a partition of the queue has no statistics")?;
+        sum.depth += statistics.depth;
+        sum.exits += statistics.exits;
+    }
+    Ok(sum)
 }
 
 fn job_of(record: &ConsumerRecord) -> Result<JobId, String> {
