@@ -36,6 +36,7 @@ mod supervisor;
 mod threads;
 mod timers;
 mod times;
+mod tree_entry;
 mod workers;
 mod world;
 
@@ -66,4 +67,5 @@ pub use spawn::spawn;
 pub use supervisor::{Child, LastResort, Supervisor};
 pub use timers::{run_interval, run_later, sleep, timeout};
 pub use times::{BOUNDS, Histogram, HistogramTotals};
+pub use tree_entry::TreeEntry;
 pub use world::{SimulatedWorld, new_id, random, serial};

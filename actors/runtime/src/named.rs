@@ -12,7 +12,7 @@ use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Context};
 
 /// The mailbox capacity of an actor started with `start_here`.
-const HERE_MAILBOX: usize = 16;
+pub(super) const HERE_MAILBOX: usize = 16;
 
 use super::Activity;
 use super::actor_stats::Stopwatch;

@@ -165,7 +165,8 @@ impl Supervisor {
         addr.downcast().expect("the address of this type of actor")
     }
 
-    fn supervise(&self, child: ChildSettings, actor: Arc<dyn AnyActor>) -> AnyAddr {
+    /// Adds an actor to the tree, and returns the counters of its kind.
+    pub(super) fn list(&self, activity: &Arc<Activity>) -> Arc<Kind> {
         let mut children = self.0.children.lock();
         if children.len() == children.capacity() {
             children.retain(|it| it.strong_count() > 0);
@@ -174,11 +175,15 @@ impl Supervisor {
             let living = children.len();
             children.reserve(living);
         }
-        let activity = Arc::new(Activity::new(Arc::clone(&child.name), child.core, child.mailbox));
-        children.push(Arc::downgrade(&activity));
+        children.push(Arc::downgrade(activity));
         drop(children);
+        self.0.stats.kind(&activity.name)
+    }
+
+    fn supervise(&self, child: ChildSettings, actor: Arc<dyn AnyActor>) -> AnyAddr {
+        let activity = Arc::new(Activity::new(Arc::clone(&child.name), child.core, child.mailbox));
         let supervised = Supervised {
-            kind: self.0.stats.kind(&child.name),
+            kind: self.list(&activity),
             supervisor: Arc::clone(&self.0),
             child,
             actor,
