@@ -105,6 +105,25 @@ impl Schema {
         if let Parsed::Protobuf(it) = &self.parsed { Some(&it.serialized) } else { None }
     }
 
+    /// The first message type of a Protobuf schema.
+    #[doc(hidden)]
+    pub fn protobuf_type(&self) -> Result<prost_reflect::MessageDescriptor> {
+        self.protobuf()?.message(None)
+    }
+
+    /// Reads a key or value of a Protobuf schema.
+    #[doc(hidden)]
+    pub fn protobuf_message(&self, framed: &Framed<'_>) -> Result<prost_reflect::DynamicMessage> {
+        self.protobuf()?.read(framed)
+    }
+
+    fn protobuf(&self) -> Result<&Protobuf> {
+        match &self.parsed {
+            Parsed::Protobuf(protobuf) => Ok(protobuf),
+            _ => fail(format!("expected PROTOBUF, found {}", self.format())),
+        }
+    }
+
     /// The full name of a record's type; for JSON Schema, the title.
     #[doc(hidden)]
     pub fn record_name(&self, framed: &Framed<'_>) -> Result<String> {

@@ -93,7 +93,13 @@ impl Protobuf {
         check_fields(&DynamicMessage::decode(kind, payload).or_else(fail)?)
     }
 
-    fn message(&self, name: Option<&str>) -> Result<MessageDescriptor> {
+    pub(crate) fn read(&self, framed: &Framed<'_>) -> Result<DynamicMessage> {
+        let (kind, payload) = self.split(framed)?;
+        memory::check(&kind, payload)?;
+        DynamicMessage::decode(kind, payload).or_else(fail)
+    }
+
+    pub(crate) fn message(&self, name: Option<&str>) -> Result<MessageDescriptor> {
         let find = |name: &str| self.file.parent_pool().get_message_by_name(name);
         let found = match name {
             None => self.file.messages().next(),
