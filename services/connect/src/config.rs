@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use regex::Regex;
 
@@ -129,6 +130,11 @@ impl Config {
     #[must_use]
     pub fn int(&self, key: &str) -> i64 {
         self.string(key).parse().unwrap_or(0)
+    }
+
+    /// The value of a [`Setting::int`] in milliseconds; zero if it is missing or negative.
+    pub(crate) fn millis(&self, key: &str) -> Duration {
+        Duration::from_millis(self.int(key).try_into().unwrap_or(0))
     }
 
     /// The value of a [`Setting::boolean`], or false.

@@ -4,29 +4,72 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
+};
 use hyper::{HeaderMap, Request, Response, Uri};
 use ottla_client::{ClientConfig, HttpConnection, Security};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use tokio::time::timeout;
 
-use crate::data::parse;
-use crate::data::print::Style;
-use crate::{Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Value};
+use super::http_request::{BodyFormat, Target};
+use crate::{Config, Error, Offsets, Problem, Result, Setting, Sink, SinkRecord};
 
 const URL: &str = "http.api.url";
 /// A longer response is not read to its end. Its status still counts.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// Settings of the other connectors that would change where or what this one sends.
 const UNSUPPORTED: [&str; 4] = ["http.proxy.", "oauth2.", "regex.patterns", "batch.key.pattern"];
 
+/// `behavior.on.null.values`.
+#[derive(Clone, Copy)]
+enum Tombstones {
+    Ignore,
+    Log,
+    Delete,
+    Fail,
+}
+
+struct Settings {
+    method: String,
+    body: BodyFormat,
+    max_batch: usize,
+    tombstones: Tombstones,
+    timeout: Duration,
+    min_backoff: Duration,
+}
+
+impl Settings {
+    fn new(config: &Config) -> Self {
+        Self {
+            method: config.string("request.method").to_owned(),
+            body: BodyFormat::new(config),
+            max_batch: match (config.get("batching.enabled"), config.int("batch.max.size")) {
+                (Some("true"), 0) => 500,
+                (Some("false"), _) | (_, 0) => 1,
+                (_, size) => size as usize,
+            },
+            tombstones: match config.string("behavior.on.null.values") {
+                "log" => Tombstones::Log,
+                "delete" => Tombstones::Delete,
+                "fail" => Tombstones::Fail,
+                _ => Tombstones::Ignore,
+            },
+            timeout: match config.millis("http.request.timeout.ms") {
+                Duration::ZERO => Duration::from_secs(config.int("http.timeout").unsigned_abs()),
+                timeout => timeout,
+            },
+            min_backoff: config.millis("retry.backoff.ms"),
+        }
+    }
+}
+
 pub(crate) struct HttpSink {
+    settings: Settings,
+    /// Removes secrets from the responses that are quoted.
     config: Config,
     client: HttpConnection,
-    /// The URL's path and query, with their placeholders.
-    target: String,
+    target: Target,
     headers: HeaderMap,
 }
 
@@ -76,37 +119,33 @@ impl Sink for HttpSink {
     }
 
     fn max_batch(&self) -> usize {
-        match (self.config.get("batching.enabled"), self.config.int("batch.max.size")) {
-            (Some("true"), 0) => 500,
-            (Some("false"), _) | (_, 0) => 1,
-            (_, size) => size as usize,
-        }
+        self.settings.max_batch
     }
 
     /// One put is one request, so that a retry repeats nothing that the server has accepted.
     fn batch_len(&self, records: &[SinkRecord]) -> usize {
         let request =
-            |it: &SinkRecord| (self.target_of(&it.record), it.record.value.value.is_null());
+            |it: &SinkRecord| (self.target.of(&it.record), it.record.value.value.is_null());
         let first = records.first().map(request);
         records.iter().take_while(|it| Some(request(it)) == first).count()
     }
 
     async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
         let Some(SinkRecord { record, offset, .. }) = records.first() else { return Ok(()) };
-        let (method, body) = match self.config.string("behavior.on.null.values") {
+        let (method, body) = match self.settings.tombstones {
             _ if !record.value.value.is_null() => {
                 let all = Vec::from_iter(records.iter().map(|it| &it.record));
-                (self.config.string("request.method"), self.body(&all))
+                (self.settings.method.as_str(), self.settings.body.write(&all))
             }
-            "delete" => ("DELETE", Vec::new()),
-            "fail" => return Err(Error::bad_record("the value is null")),
-            "log" => {
+            Tombstones::Delete => ("DELETE", Vec::new()),
+            Tombstones::Fail => return Err(Error::bad_record("the value is null")),
+            Tombstones::Log => {
                 tracing::info!(topic = &*record.topic, offset, "skipping tombstones");
                 return Ok(());
             }
-            _ => return Ok(()),
+            Tombstones::Ignore => return Ok(()),
         };
-        let request = Request::builder().method(method).uri(self.target_of(record)?).body(body);
+        let request = Request::builder().method(method).uri(self.target.of(record)?).body(body);
         self.send(request.map_err(Error::bad_record)?).await
     }
 }
@@ -145,70 +184,27 @@ impl HttpSink {
                 host,
                 port,
             ),
-            target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+            target: Target::new(target).map_err(|reason| Problem::new(URL, reason))?,
+            settings: Settings::new(config),
             headers: headers(config, authority)?,
             config: config.clone(),
         })
     }
 
-    fn target_of(&self, record: &Record) -> Result<String> {
-        let mut target = self.target.clone();
-        let key = record.key.view().to_plain().unwrap_or_default();
-        for (placeholder, text) in [("${topic}", record.topic.as_bytes()), ("${key}", &key)] {
-            // Such a path would name the collection or its parent.
-            if target.contains(placeholder) && matches!(text, b"" | b"." | b"..") {
-                return Err(Error::bad_record(format!("{placeholder} is empty or only dots")));
-            }
-            target = target.replace(placeholder, &percent_encode(text, RESERVED).to_string());
-        }
-        Ok(target)
-    }
-
-    fn body(&self, records: &[&Record]) -> Vec<u8> {
-        let config = &self.config;
-        let is_json = config.string("request.body.format") == "json";
-        let [prefix, separator, suffix] = match is_json {
-            true if records.len() > 1 || config.boolean("batch.json.as.array") => ["[", ",", "]"],
-            true => [""; 3],
-            false => {
-                // Confluent's connector separates by commas, and Aiven's ends each line.
-                let end = if config.boolean("batching.enabled") { "\n" } else { "" };
-                let between = if config.get("http.url").is_some() { "\n" } else { "," };
-                [("batch.prefix", ""), ("batch.separator", between), ("batch.suffix", end)]
-                    .map(|(key, default)| config.written(key).unwrap_or(default))
-            }
-        };
-        let mut body = Vec::new();
-        for (index, Record { value, .. }) in records.iter().enumerate() {
-            body.extend(if index == 0 { prefix } else { separator }.bytes());
-            let is_document = matches!(&value.value, Value::String(text)
-                if text.starts_with(['{', '[']) && parse::value(text, None).is_ok());
-            if is_json && !is_document {
-                Style::READABLE.write(value.view(), &mut body);
-            } else {
-                value.view().write_plain(&mut body);
-            }
-        }
-        body.extend(suffix.bytes());
-        body
-    }
-
     async fn send(&mut self, mut request: Request<Vec<u8>>) -> Result<()> {
-        let Self { config, client, headers, .. } = self;
+        let Self { settings, config, client, headers, .. } = self;
         request.headers_mut().clone_from(headers);
         // A deletion that is repeated finds nothing.
         let gone: &[u16] = if request.method() == "DELETE" { &[404, 410] } else { &[] };
-        let millis = |key| Duration::from_millis(config.int(key).unsigned_abs());
-        let limit = Some(millis("http.request.timeout.ms")).filter(|it| !it.is_zero());
         let response = client.send(request, MAX_RESPONSE_BYTES);
-        let error = match timeout(limit.unwrap_or(millis("http.timeout") * 1000), response).await {
+        let error = match timeout(settings.timeout, response).await {
             Ok(Ok(response)) if response.status().is_success() => return Ok(()),
             Ok(Ok(response)) if gone.contains(&response.status().as_u16()) => return Ok(()),
             Ok(Ok(response)) => refusal(&response.map(|body| body.bytes), config),
             Ok(Err(error)) => Error::retriable(error),
             Err(_) => Error::retriable("no response in time"),
         };
-        let delay = error.delay.max(millis("retry.backoff.ms"));
+        let delay = error.delay.max(settings.min_backoff);
         Err(error.retry_after(delay).within(format!("{}:{}", client.host, client.port)))
     }
 }
@@ -219,8 +215,11 @@ fn headers(config: &Config, host: &str) -> Result<HeaderMap, Problem> {
     let basic = format!("Basic {}", BASE64_STANDARD.encode(login));
     let is_json = config.string("request.body.format") == "json";
     let media_type = if is_json { "application/json" } else { "text/plain; charset=utf-8" };
-    let mut all =
-        vec![(URL, format!("{HOST}:{host}")), (URL, format!("{CONTENT_TYPE}:{media_type}"))];
+    let mut all = vec![
+        (URL, format!("{HOST}:{host}")),
+        (URL, format!("{CONTENT_TYPE}:{media_type}")),
+        (URL, format!("{USER_AGENT}:ottla/{}", env!("CARGO_PKG_VERSION"))),
+    ];
     if config.string("auth.type") == "BASIC" {
         all.push(("auth.type", format!("{AUTHORIZATION}:{basic}")));
     }
@@ -277,6 +276,7 @@ fn retry_after(text: &str, now_ms: i64) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Record, Value};
 
     fn sink(pairs: &[(&str, &str)]) -> Result<HttpSink, Problem> {
         let url = [(URL, "http://127.0.0.1:1/${topic}/${key}")];
@@ -287,16 +287,39 @@ mod tests {
     fn a_record_cannot_change_the_request() {
         let sink = sink(&[("request.body.format", "json")]).unwrap();
         let record = |text| Record::new("t", text).with_key(text);
-        assert_eq!(sink.target_of(&record("../a?b\r\n")).unwrap(), "/t/..%2Fa%3Fb%0D%0A");
-        assert!(sink.target_of(&record("..")).is_err());
+        assert_eq!(sink.target.of(&record("../a?b\r\n")).unwrap(), "/t/..%2Fa%3Fb%0D%0A");
+        assert!(sink.target.of(&record("..")).is_err());
         assert_eq!(sink.batch_len(&["a", "a", "b"].map(|it| SinkRecord::new(record(it), 0, 0))), 2);
-        assert_eq!(sink.body(&[&record("{}"), &record("{},{}")]), br#"[{},"{},{}"]"#);
+        assert_eq!(
+            sink.settings.body.write(&[&record("{}"), &record("{},{}")]),
+            br#"[{},"{},{}"]"#
+        );
+    }
+
+    #[test]
+    fn a_deletion_always_names_its_key() {
+        let tombstone = Record::new("t", Value::Null);
+        for (path, expected) in [
+            ("/users", "/users/7"),
+            ("/users/?v=2", "/users/7?v=2"),
+            ("/users#${key}", "/users/7"),
+            ("/users?id=${key}", "/users?id=7"),
+            ("", "/7"),
+        ] {
+            let target = Target::new(path).unwrap();
+            assert_eq!(target.of(&tombstone.clone().with_key("7")).unwrap(), expected);
+            assert!(target.of(&tombstone).is_err(), "{path}");
+        }
+        let target = Target::new("/users").unwrap();
+        assert_eq!(target.of(&Record::new("t", "ann").with_key("7")).unwrap(), "/users");
+        assert!(target.of(&tombstone.with_key(Value::Map(vec![("id".into(), 7.into())]))).is_err());
     }
 
     #[test]
     fn invalid_settings_are_named() {
         for (key, value) in [
             (URL, "http://${key}/"),
+            (URL, "http://127.0.0.1/users/${id}"),
             (URL, "ftp://127.0.0.1/"),
             (URL, "http://127.0.0.1:99999/"),
             ("headers", "A:b\r\nC:d"),

@@ -4,6 +4,7 @@ mod archive;
 mod cursor;
 mod file;
 mod http;
+mod http_request;
 mod tail;
 #[cfg(test)]
 mod tail_tests;
