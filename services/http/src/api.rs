@@ -103,6 +103,12 @@ async fn add_slash(request: HttpRequest) -> HttpResponse {
 
 /// The root as Kafka Connect serves it, which tools use as a health check.
 async fn version(state: web::Data<State>) -> HttpResponse {
-    let (version, id) = (env!("CARGO_PKG_VERSION"), state.node.cluster_id());
-    HttpResponse::Ok().json(json!({"version": version, "commit": "", "kafka_cluster_id": id}))
+    /// Tools such as kcctl enable their commands by the release of Kafka whose API is served.
+    const CONNECT_API: &str = "4.3.0";
+    HttpResponse::Ok().json(json!({
+        "version": CONNECT_API,
+        "commit": "",
+        "kafka_cluster_id": state.node.cluster_id(),
+        "ottla_version": env!("CARGO_PKG_VERSION"),
+    }))
 }

@@ -112,14 +112,30 @@ struct NewOffsets {
 #[serde(rename_all = "camelCase")]
 struct Kinds {
     /// False adds converters and transforms.
-    connectors_only: Option<bool>,
+    #[param(value_type = Option<bool>)]
+    connectors_only: Option<Flag>,
 }
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default, rename_all = "camelCase")]
 struct Which {
-    include_tasks: bool,
-    only_failed: bool,
+    #[param(value_type = bool)]
+    include_tasks: Flag,
+    #[param(value_type = bool)]
+    only_failed: Flag,
+}
+
+/// A boolean in either case, as Java reads it. Python clients send `True`.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(try_from = "String")]
+struct Flag(bool);
+
+impl TryFrom<String> for Flag {
+    type Error = std::str::ParseBoolError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.to_ascii_lowercase().parse().map(Self)
+    }
 }
 
 fn worker(caller: &Caller) -> ApiResult<&Worker> {
@@ -175,7 +191,7 @@ async fn health(caller: Caller) -> ApiResult<HttpResponse> {
 }
 
 async fn plugins(caller: Caller, kinds: Query<Kinds>) -> Reply {
-    Ok(Json(worker(&caller)?.plugins().list(kinds.connectors_only.unwrap_or(true)).into()))
+    Ok(Json(worker(&caller)?.plugins().list(kinds.connectors_only.is_none_or(|it| it.0)).into()))
 }
 
 async fn settings(caller: Caller, class: Name) -> Reply {
@@ -262,12 +278,12 @@ async fn restart_task(caller: Caller, path: Path<(String, u32)>) -> ApiResult<Ht
 async fn restart(caller: Caller, name: Name, which: Query<Which>) -> ApiResult<HttpResponse> {
     let mut connector = worker(&caller)?.status(&name).await?;
     for task in
-        connector.tasks.iter_mut().filter(|it| !which.only_failed || it.state == State::Failed)
+        connector.tasks.iter_mut().filter(|it| !which.only_failed.0 || it.state == State::Failed)
     {
         worker(&caller)?.restart(&name, Some(task.id)).await?;
         (task.state, connector.state) = (State::Restarting, State::Restarting);
     }
-    Ok(match which.include_tasks || which.only_failed {
+    Ok(match which.include_tasks.0 || which.only_failed.0 {
         true => HttpResponse::Accepted().json(status(&name, &connector)),
         false => HttpResponse::NoContent().finish(),
     })
