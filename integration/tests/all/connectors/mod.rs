@@ -1,6 +1,7 @@
 //! Tests of the connector runtime, in brokers, workers and applications. kcat reads the results.
 
 mod embedded;
+mod files;
 mod http_sink;
 mod nginx;
 mod rest;

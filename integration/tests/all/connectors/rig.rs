@@ -131,14 +131,24 @@ impl Worker {
     }
 
     pub(super) fn run(tool: &str, bootstrap: &str, properties: &str, files: &[&Path]) -> Self {
+        let mut command = Command::new(binary::ottla());
+        command.arg(tool);
+        Self::run_command(command, bootstrap, properties, files)
+    }
+
+    pub(super) fn run_command(
+        mut command: Command,
+        bootstrap: &str,
+        properties: &str,
+        files: &[&Path],
+    ) -> Self {
         let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
         let properties = format!(
             "bootstrap.servers={bootstrap}\nlisteners=http://127.0.0.1:{port}\ngroup.id=workers\n\
              session.timeout.ms=6000\nottla.connect.secret=for tests\n{properties}"
         );
         fs::write(directory.path().join("worker.properties"), properties).unwrap();
-        let mut command = Command::new(binary::ottla());
-        command.current_dir(&directory).args([tool, "--port-file", "ready", "worker.properties"]);
+        command.current_dir(&directory).args(["--port-file", "ready", "worker.properties"]);
         let process = launch(command.args(files), directory.path());
         Self { rest: Rest(format!("127.0.0.1:{port}")), process, command, directory }
     }

@@ -61,6 +61,12 @@ impl Archive {
         file.metadata().is_ok_and(|it| modified(&it) == self.modified)
     }
 
+    /// Whether `other` is this archive under the name of another log, as `app-1.log.gz` becomes
+    /// `app-2.log.gz`.
+    pub(super) fn is_same_file(&self, other: &Self) -> bool {
+        self.modified == other.modified && self.bytes == other.bytes
+    }
+
     /// Decompresses into a temporary file without a name; `None` if `path` is another file by now.
     pub(super) fn unpack(&self, config: &Config, path: &Path) -> Result<Option<File>> {
         let packed = open(config, path, File::options().read(true));

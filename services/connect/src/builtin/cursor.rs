@@ -39,6 +39,11 @@ fn read(file: &File, start: u64, end: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Whether the file starts with the byte order mark of UTF-16.
+pub(super) fn is_utf16(file: &File) -> bool {
+    read(file, 0, 2).is_ok_and(|it| matches!(it[..], [0xff, 0xfe] | [0xfe, 0xff]))
+}
+
 fn first_line(bytes: &[u8]) -> u32 {
     let bytes = &bytes[..bytes.len().min(WINDOW as usize)];
     crc32c(bytes.split(|it| *it == b'\n').next().unwrap_or_default())
@@ -96,7 +101,7 @@ impl Mark {
     /// Moves past the next lines of `file`. If `is_final`, the last one needs no line feed.
     pub(super) fn advance(&mut self, file: &File, is_final: bool) -> io::Result<Next> {
         let (known, length) = (self.position.min(WINDOW) as usize, file.metadata()?.len());
-        if length <= self.position {
+        if length <= self.position || (self.position == 0 && is_utf16(file)) {
             return Ok(Next::End);
         }
         for size in [READ_BYTES, MAX_LINE_BYTES / 8, MAX_LINE_BYTES] {

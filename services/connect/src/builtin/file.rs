@@ -10,13 +10,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::cursor::{MAX_LINE_BYTES, Next, open};
-use super::tail::{self, Followed, Tail};
+use super::rotation;
+use super::tail::{Followed, Tail};
 use crate::{
     Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Source,
     SourceContext, Text,
 };
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_WARNINGS: usize = 5;
 
 pub(crate) struct FileSource;
 
@@ -31,7 +33,7 @@ impl Source for FileSource {
     async fn validate(config: &Config) -> Vec<Problem> {
         let path = Path::new(config.string("file"));
         let error = open(config, path, File::options().read(true)).err().filter(|_| path.exists());
-        tail::pattern(config)
+        rotation::pattern(config)
             .err()
             .into_iter()
             .chain(error.map(|it| Problem::new("file", it)))
@@ -57,15 +59,16 @@ impl Source for FileSource {
 }
 
 fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
-    match &tail.lost {
-        Some(path) => Some(format!(
-            "{} is gone or replaced, and no copy is recognised: its last lines may be missing",
-            path.display()
-        )),
-        None if tail.files.is_empty() => {
+    let warnings = tail.warnings(Instant::now());
+    match warnings.len() {
+        0 if tail.files.is_empty() => {
             Some(format!("no file matches {} on this worker", config.string("file")))
         }
-        None => None,
+        0 => None,
+        1..=MAX_WARNINGS => Some(warnings.join("; ")),
+        count => {
+            Some(format!("{}; {} more", warnings[..MAX_WARNINGS].join("; "), count - MAX_WARNINGS))
+        }
     }
 }
 
@@ -100,9 +103,6 @@ async fn send_lines(
             let reason =
                 format!("{path}: the line at byte {position} exceeds {MAX_LINE_BYTES} bytes");
             return context.reject(Error::bad_record(reason)).map(|()| true);
-        }
-        Next::Lines(it) if position == 0 && matches!(*it, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
-            return Err(Error::fatal(format!("{path} is UTF-16: convert it to UTF-8")));
         }
         Next::Lines(bytes) => Text::lossy(bytes),
     };

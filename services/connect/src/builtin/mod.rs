@@ -5,6 +5,7 @@ mod cursor;
 mod file;
 mod http;
 mod http_request;
+mod rotation;
 mod tail;
 #[cfg(test)]
 mod tail_tests;

@@ -19,14 +19,17 @@ use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use super::archive::{Archive, is_archive};
-use super::cursor::{Mark, Next, open};
-use crate::{Config, Error, Problem, Result};
+use super::cursor::{Mark, Next, is_utf16, open};
+use super::rotation::{log_of, originals, pattern};
+use crate::{Config, Error, ErrorKind, Result};
 
 const MAX_FILES: usize = 10_000;
 /// How long a file that was deleted or moved away stays open after its last line.
 const LINGER: Duration = Duration::from_secs(60);
 /// How long a rotated file is quiet before its last line counts without a line feed.
 const SETTLE: Duration = Duration::from_secs(5);
+/// How long bytes wait for their line feed before the status says so.
+pub(super) const UNENDED_WARNING: Duration = Duration::from_secs(10);
 
 /// A device and an inode.
 type FileId = (u64, u64);
@@ -37,6 +40,8 @@ struct Listing {
     archives: BTreeMap<Archive, PathBuf>,
     /// The rotated files that were written to lately, after their archives were made.
     overwritten: BTreeSet<FileId>,
+    /// The directories that cannot be listed.
+    unreadable: BTreeMap<PathBuf, Error>,
 }
 
 /// Where the lines of an archive are.
@@ -59,6 +64,8 @@ pub(super) struct Followed {
     active_at: Instant,
     /// When it stopped fitting its mark, if no scan has succeeded since.
     rewritten_at: Option<Instant>,
+    /// Since when the bytes after the mark have lacked a line feed.
+    unended_since: Option<Instant>,
 }
 
 impl Followed {
@@ -70,11 +77,26 @@ impl Followed {
             is_live: false,
             active_at: Instant::now(),
             rewritten_at: None,
+            unended_since: None,
         }
     }
 
     fn is_behind(&self) -> bool {
-        self.file.metadata().is_ok_and(|it| it.len() > self.mark.position)
+        self.file.metadata().is_ok_and(|it| it.len() > self.mark.position) && !self.is_utf16()
+    }
+
+    fn is_utf16(&self) -> bool {
+        self.mark.position == 0 && is_utf16(&self.file)
+    }
+
+    fn warning(&self, now: Instant) -> Option<String> {
+        let path = self.path.display();
+        if self.is_utf16() {
+            return Some(format!("{path} is not read, because it is UTF-16: convert it to UTF-8"));
+        }
+        (now >= self.unended_since? + UNENDED_WARNING && self.is_behind()).then(|| {
+            format!("{path}: the bytes from {} on wait for a line feed", self.mark.position)
+        })
     }
 
     pub(super) fn next(&mut self) -> Result<Next> {
@@ -83,6 +105,9 @@ impl Followed {
         let next = next.map_err(|error| Error::from(error).within(self.path.display()))?;
         if !matches!(next, Next::End) {
             self.active_at = Instant::now();
+            self.unended_since = None;
+        } else if self.is_behind() {
+            self.unended_since.get_or_insert_with(Instant::now);
         }
         Ok(next)
     }
@@ -93,6 +118,13 @@ struct Orphan {
     path: PathBuf,
     mark: Mark,
     was_live: bool,
+}
+
+impl Orphan {
+    /// Whether lines may follow the mark.
+    fn may_be_behind(&self) -> bool {
+        self.was_live || self.mark.behind
+    }
 }
 
 pub(super) struct Tail<'a> {
@@ -106,29 +138,8 @@ pub(super) struct Tail<'a> {
     saved: BTreeMap<String, Mark>,
     /// The last file that has vanished before it was known to be read to its end.
     pub(super) lost: Option<PathBuf>,
-}
-
-pub(super) fn pattern(config: &Config) -> Result<Pattern, Problem> {
-    // The paths that a search returns have no `.` and no doubled separator.
-    let parts = Path::new(config.string("file")).components();
-    let path = PathBuf::from_iter(parts.filter(|it| *it != std::path::Component::CurDir));
-    Pattern::new(&path.to_string_lossy()).map_err(|error| Problem::new("file", error))
-}
-
-/// The names of which `path` could be a rotated form.
-fn originals(path: &Path) -> impl Iterator<Item = PathBuf> {
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    name.match_indices(['.', '-', '_']).filter_map(move |(at, _)| {
-        let suffix = &name[at + 1..];
-        let is_number = suffix.starts_with(|it: char| it.is_ascii_digit())
-            && suffix.chars().all(|it| it.is_ascii_digit() || ".-_:T".contains(it));
-        (is_number || suffix == "old").then(|| path.with_file_name(&name[..at]))
-    })
-}
-
-/// The name that all rotated forms of a file share.
-fn log_of(path: &Path) -> PathBuf {
-    originals(path).next().unwrap_or_else(|| path.to_owned())
+    /// The files and directories that the last scan could not open.
+    unreadable: BTreeMap<PathBuf, Error>,
 }
 
 fn id_of(path: &Path) -> Option<FileId> {
@@ -146,6 +157,12 @@ fn has_just_outlived(plain: &Path, archive: &Path) -> bool {
     })
 }
 
+/// Whether the file was changed within [`SETTLE`].
+fn is_fresh(path: &Path) -> bool {
+    let modified = path.metadata().and_then(|it| it.modified());
+    modified.is_ok_and(|it| it.elapsed().is_ok_and(|age| age < SETTLE))
+}
+
 fn id_of_open(file: &File) -> Result<FileId> {
     Ok(file.metadata().map(|it| (it.dev(), it.ino()))?)
 }
@@ -155,10 +172,17 @@ impl<'a> Tail<'a> {
         config: &'a Config,
         offsets: impl Iterator<Item = (Json, &'o Json)>,
     ) -> Result<Self> {
-        let (pattern, (files, orphans, archives, saved, lost)) =
-            (pattern(config)?, Default::default());
-        let mut tail =
-            Self { config, pattern, files, orphans, archives, is_first_scan: true, saved, lost };
+        let mut tail = Self {
+            config,
+            pattern: pattern(config)?,
+            files: BTreeMap::new(),
+            orphans: Vec::new(),
+            archives: BTreeMap::new(),
+            is_first_scan: true,
+            saved: BTreeMap::new(),
+            lost: None,
+            unreadable: BTreeMap::new(),
+        };
         for (partition, offset) in offsets {
             let path = PathBuf::from(
                 partition["filename"].as_str().unwrap_or_default().trim_start_matches("./"),
@@ -199,7 +223,14 @@ impl<'a> Tail<'a> {
         let wide = format!("{}*", self.pattern.as_str().trim_end_matches('*'));
         let mut listing = Listing::default();
         for path in glob::glob(&wide).map_err(Error::fatal)? {
-            let path = path.map_err(Error::retriable)?;
+            let path = match path {
+                Ok(path) => path,
+                Err(failure) => {
+                    let error = Error::retriable(failure.error()).within(failure.path().display());
+                    listing.unreadable.insert(failure.path().to_owned(), error);
+                    continue;
+                }
+            };
             let plain = path.with_extension("");
             if !is_archive(&path) && self.covers(&path) {
                 listing.plain.extend(id_of(&path).map(|id| (id, path)));
@@ -232,6 +263,36 @@ impl<'a> Tail<'a> {
         Ok(Some(Followed::new(path.to_owned(), file?)))
     }
 
+    /// Notes a file that cannot be opened, so that it does not stop the others.
+    fn pass_over(&mut self, path: &Path, error: Error) -> Result<()> {
+        if error.kind() != ErrorKind::Retriable {
+            return Err(error);
+        }
+        self.unreadable.insert(path.to_owned(), error);
+        Ok(())
+    }
+
+    /// Whether the content of an orphan may be in a file that cannot be opened.
+    fn may_be_unreadable(&self, orphan: &Orphan) -> bool {
+        self.unreadable.keys().any(|path| {
+            orphan.path.starts_with(path)
+                || id_of(path).is_some_and(|(_, inode)| orphan.mark.inode == Some(inode))
+                || (orphan.may_be_behind() && log_of(path) == log_of(&orphan.path))
+        })
+    }
+
+    /// Why lines are missing or late.
+    pub(super) fn warnings(&self, now: Instant) -> Vec<String> {
+        let lost = self.lost.iter().map(|path| {
+            format!(
+                "{} is gone or replaced, and no copy is recognised: its last lines may be missing",
+                path.display()
+            )
+        });
+        let unreadable = self.unreadable.values().map(|error| format!("cannot read {error}"));
+        lost.chain(unreadable).chain(self.files.values().filter_map(|it| it.warning(now))).collect()
+    }
+
     /// Finds the content of new archives, and adds to `new` what no open file has. False if a
     /// rotation has interfered.
     fn open_archives(
@@ -241,7 +302,15 @@ impl<'a> Tail<'a> {
     ) -> Result<bool> {
         for (archive, path) in &listing.archives {
             if !self.archives.contains_key(archive) {
-                let Some(content) = self.locate(archive, path, listing)? else { return Ok(false) };
+                let content = match self.locate(archive, path, listing) {
+                    Ok(Some(content)) => content,
+                    Ok(None) => return Ok(false),
+                    Err(error) if open(self.config, path, File::options().read(true)).is_err() => {
+                        self.pass_over(&path.with_extension(""), error)?;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                };
                 self.archives.insert(archive.clone(), content);
             }
             if let Some(Content::Unpacked(file)) = self.archives.get(archive) {
@@ -254,19 +323,36 @@ impl<'a> Tail<'a> {
         Ok(true)
     }
 
-    fn locate(&self, archive: &Archive, path: &Path, listing: &Listing) -> Result<Option<Content>> {
+    fn locate(
+        &mut self,
+        archive: &Archive,
+        path: &Path,
+        listing: &Listing,
+    ) -> Result<Option<Content>> {
         if self.is_first_scan {
             return Ok(Some(Content::Done));
         }
-        let mut gone = self
-            .files
-            .iter()
-            .filter(|(id, it)| !listing.plain.contains_key(id) && log_of(&it.path) == archive.log);
+        let is_renamed =
+            |it: &&Archive| it.is_same_file(archive) && !listing.archives.contains_key(*it);
+        if let Some(former) = self.archives.keys().find(is_renamed).cloned() {
+            return Ok(self.archives.remove(&former));
+        }
+        // The content decides and not the name: Logback turns `app.log` into `app-DATE.0.log.gz`.
+        let mut gone = self.files.iter().filter(|(id, _)| !listing.plain.contains_key(id));
         // This spares the usual rotation the unpacking.
-        if let Some((id, _)) = gone.clone().find(|(_, it)| archive.has_time_of(&it.file)) {
+        let is_source =
+            |it: &Followed| log_of(&it.path) == archive.log && archive.has_time_of(&it.file);
+        if let Some((id, _)) = gone.clone().find(|(_, it)| is_source(it)) {
             return Ok(Some(Content::Followed(*id)));
         }
-        let Some(file) = archive.unpack(self.config, path)? else { return Ok(None) };
+        // A compressor may still be reading a file that it has given a temporary name.
+        let may_be_unfinished = is_fresh(path)
+            && gone.clone().any(|(_, it)| it.file.metadata().is_ok_and(|it| it.nlink() > 0));
+        let file = match archive.unpack(self.config, path) {
+            Ok(Some(file)) => file,
+            Err(error) if !may_be_unfinished => return Err(error),
+            _ => return Ok(None),
+        };
         let end = Mark::at_end(&file)?;
         Ok(Some(match gone.find(|(_, it)| end.fits(&it.file).unwrap_or(false)) {
             _ if end.position == 0 => Content::Done,
@@ -303,6 +389,7 @@ impl<'a> Tail<'a> {
     pub(super) fn scan(&mut self) -> Result<bool> {
         self.release_truncated()?;
         let listing = self.list()?;
+        self.unreadable = listing.unreadable.clone();
         let has_offsets = !self.orphans.is_empty() || !self.archives.is_empty();
         if listing == Listing::default() && self.files.is_empty() && has_offsets {
             // The files may be on another worker, or not mounted yet, so their offsets stay.
@@ -319,12 +406,23 @@ impl<'a> Tail<'a> {
         let unread = self
             .files
             .extract_if(.., |id, it| it.mark.position == 0 && listing.plain.contains_key(id));
-        let unread = BTreeMap::from_iter(unread.map(|(id, it)| (id, it.active_at)));
+        let unread =
+            BTreeMap::from_iter(unread.map(|(id, it)| (id, (it.active_at, it.unended_since))));
         let mut new = BTreeMap::new();
-        for (id, path) in listing.plain.iter().filter(|(id, _)| !self.files.contains_key(id)) {
-            let Some(followed) = self.open(*id, path)? else { return Ok(false) };
-            let active_at = unread.get(id).copied().unwrap_or(followed.active_at);
-            new.insert(*id, Followed { active_at, ..followed });
+        for (id, path) in &listing.plain {
+            if self.files.contains_key(id) {
+                continue;
+            }
+            match self.open(*id, path) {
+                Ok(Some(mut followed)) => {
+                    if let Some(times) = unread.get(id) {
+                        (followed.active_at, followed.unended_since) = *times;
+                    }
+                    new.insert(*id, followed);
+                }
+                Ok(None) => return Ok(false),
+                Err(error) => self.pass_over(path, error)?,
+            }
         }
         if !self.open_archives(&listing, &mut new)? {
             return Ok(false);
@@ -342,7 +440,10 @@ impl<'a> Tail<'a> {
             self.files.insert(id, followed);
         }
         self.is_first_scan = false;
-        self.archives.retain(|archive, _| listing.archives.contains_key(archive));
+        self.archives.retain(|archive, _| {
+            listing.archives.contains_key(archive)
+                || listing.unreadable.keys().any(|it| archive.log.starts_with(it))
+        });
         for content in self.archives.values_mut() {
             if let Content::Unpacked(file) = content
                 && let Some(id) = Some(id_of_open(file)?).filter(|id| self.files.contains_key(id))
@@ -417,7 +518,12 @@ impl<'a> Tail<'a> {
             }
         }
         for orphan in orphans {
-            if !self.search_directory(&orphan)? && (orphan.was_live || orphan.mark.behind) {
+            if self.search_directory(&orphan)? {
+                continue;
+            }
+            if self.may_be_unreadable(&orphan) {
+                self.orphans.push(orphan);
+            } else if orphan.may_be_behind() {
                 self.lost = Some(orphan.path);
             }
         }
@@ -451,7 +557,10 @@ impl<'a> Tail<'a> {
             }
             (followed.mark.inode, followed.rewritten_at) = (Some(id.1), None);
             followed.path = listed.unwrap_or(&followed.path).clone();
-            listed.is_some() || followed.active_at.elapsed() < LINGER || followed.is_behind()
+            listed.is_some()
+                || followed.active_at.elapsed() < LINGER
+                || followed.is_behind()
+                || self.unreadable.keys().any(|it| followed.path.starts_with(it) && it.is_dir())
         });
         self.files = files;
     }
@@ -489,6 +598,15 @@ impl<'a> Tail<'a> {
             }
             followed.mark.behind = !followed.is_live && followed.is_behind();
             save(partition, followed.mark);
+        }
+        for orphan in &self.orphans {
+            let Orphan { path, mark, .. } = orphan;
+            // The first line tells apart the marks of a file that was truncated repeatedly.
+            let partition =
+                json!({"filename": path.to_string_lossy(), "inode": mark.inode, "head": mark.head});
+            let mut mark = *mark;
+            mark.behind = orphan.may_be_behind();
+            save(partition, mark);
         }
         for (archive, content) in &mut self.archives {
             match content {

@@ -8,9 +8,10 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value as Json, json};
+use tokio::time::Instant;
 
 use super::cursor::{MAX_LINE_BYTES, Next};
-use super::tail::Tail;
+use super::tail::{Tail, UNENDED_WARNING};
 use crate::Config;
 
 /// What the transactions of a source would hold.
@@ -257,5 +258,70 @@ fn a_shredded_file_is_continued_in_its_archive() {
         fs::remove_file(at("a.log.1")).unwrap();
         committed.read(&mut tail);
         assert_eq!((&*committed.text, tail.lost), ("1\n2\n3\n", None), "{meanwhile}");
+    }
+}
+
+#[test]
+fn an_archive_is_recognised_under_any_name() {
+    for restarts in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name| directory.path().join(name);
+        let config = config(&at("*.log"));
+        let mut committed = Committed::default();
+        let mut tail = committed.start(&config);
+        let mut read = || {
+            if restarts {
+                tail = committed.start(&config);
+            }
+            committed.read(&mut tail);
+        };
+        fs::write(at("app.log"), "1\n").unwrap();
+        read();
+        append(&at("app.log")).write_all(b"2\n").unwrap();
+        fs::rename(at("app.log"), at("app-1.log")).unwrap();
+        compress(&at("app-1.log"), 1);
+        fs::write(at("app.log"), "3\n").unwrap();
+        read();
+        fs::rename(at("app-1.log.gz"), at("app-2.log.gz")).unwrap();
+        read();
+        read();
+        assert_eq!(committed.text, "1\n2\n3\n");
+    }
+}
+
+#[test]
+fn a_numbered_sibling_is_no_rotation() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(&directory.path().join("tenant"));
+    let mut committed = Committed::default();
+    committed.read(&mut committed.start(&config));
+    for suffix in ["-2", "_17", "-2.1", "-2-20260131", ".1", "-20260131", "-2026-01-31"] {
+        fs::write(directory.path().join(format!("tenant{suffix}")), format!("{suffix}\n")).unwrap();
+    }
+    committed.read(&mut committed.start(&config));
+    let mut lines = Vec::from_iter(committed.text.lines());
+    lines.sort_unstable();
+    assert_eq!(lines, ["-2026-01-31", "-20260131", ".1"]);
+}
+
+#[test]
+fn files_that_give_no_lines_are_named_and_do_not_stop_the_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
+    fs::write(at("wide.log"), b"\xff\xfea\0\n\0").unwrap();
+    fs::write(at("cr.log"), "a\rb\r").unwrap();
+    fs::write(at("open.log"), "1\n2").unwrap();
+    let config = config(&at("*.log"));
+    let mut committed = Committed::default();
+    let mut tail = committed.start(&config);
+    let start = Instant::now();
+    committed.read(&mut tail);
+    let later = Instant::now() + UNENDED_WARNING;
+    committed.read(&mut tail);
+    assert_eq!(committed.text, "1\n");
+    assert_eq!(tail.warnings(start).len(), 1);
+    let warnings = tail.warnings(later).join("; ");
+    for part in ["wide.log is not read", "cr.log: the bytes from 0", "open.log: the bytes from 2"] {
+        assert!(warnings.contains(part), "{warnings}");
     }
 }
