@@ -14,6 +14,7 @@ use ottla_metadata::{
     ResourceType,
 };
 use ottla_registry::{Registry, Rights};
+use ottla_runtime::Supervisor;
 use ottla_wire::base::Principal;
 
 use super::node::EngineNode;
@@ -83,6 +84,10 @@ impl Host for BrokerHost {
     fn registry(&self, creator: Option<&Creator>) -> Option<Registry> {
         let rights = CreatorRights(Arc::clone(&self.access), identity(creator));
         Some(self.registry.with_rights(Arc::new(rights)))
+    }
+
+    fn supervisor(&self) -> Option<Supervisor> {
+        self.node.upgrade().map(|node| node.supervisor.clone())
     }
 
     fn is_in_use(&self) -> bool {

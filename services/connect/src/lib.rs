@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A [`Worker`] keeps the connectors' settings in a compacted topic, shares their tasks with the
-//! other members of a consumer group, and runs each on a thread of the client's task runtime.
+//! other members of a consumer group, and runs each as an actor on a thread of its own.
 
 mod allowed;
 mod builtin;

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::{Config, Error, ErrorKind, Result};
-
 /// The state of a connector or a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -121,26 +119,5 @@ impl Monitor {
         if topics.len() < Self::MAX_TOPICS && !topics.contains(topic) {
             topics.insert(topic.to_owned());
         }
-    }
-
-    /// Counts and logs a bad record if the connector tolerates those, or else returns the error.
-    pub(crate) fn tolerate(&self, config: &Config, error: Error) -> Result<()> {
-        if error.kind() != ErrorKind::BadRecord {
-            return Err(error);
-        }
-        if config.string("errors.tolerance") != "all" {
-            return Err(Error::fatal(format!(
-                "{error}. To pass over such records, set errors.tolerance=all and \
-                 errors.deadletterqueue.topic.name"
-            )));
-        }
-        let skipped = self.update(|it| {
-            it.skipped += 1;
-            it.skipped
-        });
-        if config.boolean("errors.log.enable") || skipped.is_power_of_two() {
-            tracing::warn!(error = config.scrub(&error), skipped, "skipping a bad record");
-        }
-        Ok(())
     }
 }

@@ -10,14 +10,14 @@ use ottla_registry::{Part, Registry};
 use crate::convert::{Converter, is_class};
 use crate::status::Monitor;
 use crate::transform::Chain;
-use crate::{Config, Error, Problem, Result, Setting};
+use crate::{Config, Error, ErrorKind, Problem, Result, Setting};
 
 /// How long a stopping task may take to finish what it has begun.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
 pub(crate) const MAX_TASKS: u32 = 256;
 pub(crate) const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
 const DEAD_LETTER_REPLICAS: &str = "errors.deadletterqueue.topic.replication.factor";
-pub(crate) const CONTEXT_HEADERS: &str = "errors.deadletterqueue.context.headers.enable";
+const CONTEXT_HEADERS: &str = "errors.deadletterqueue.context.headers.enable";
 
 pub(crate) const SETTINGS: &[Setting] = &[
     Setting::string("name", "The connector's name."),
@@ -39,6 +39,34 @@ pub(crate) const SETTINGS: &[Setting] = &[
         .range(0, 86_400_000),
     Setting::string("ottla.worker", "The id of the only worker that may run the connector."),
 ];
+
+/// The `errors.*` settings.
+#[derive(Clone)]
+pub(crate) struct ErrorSettings {
+    tolerates_bad_records: bool,
+    logs_every_record: bool,
+    dead_letter_topic: Option<NewTopic>,
+    pub(crate) adds_context_headers: bool,
+    /// When an outage becomes a failure.
+    pub(crate) retry_timeout: Option<Duration>,
+    pub(crate) max_backoff: Duration,
+}
+
+impl ErrorSettings {
+    pub(crate) fn new(config: &Config) -> Self {
+        let replication_factor = config.int(DEAD_LETTER_REPLICAS).try_into().unwrap_or(-1);
+        Self {
+            tolerates_bad_records: config.string("errors.tolerance") == "all",
+            logs_every_record: config.boolean("errors.log.enable"),
+            dead_letter_topic: config
+                .get(DEAD_LETTERS)
+                .map(|name| NewTopic { replication_factor, ..NewTopic::new(name, 1) }),
+            adds_context_headers: config.boolean(CONTEXT_HEADERS),
+            retry_timeout: Some(config.millis("errors.retry.timeout")).filter(|it| !it.is_zero()),
+            max_backoff: config.millis("errors.retry.delay.max.ms"),
+        }
+    }
+}
 
 /// The client settings that a connector may override. None changes its identity or its cluster.
 const OVERRIDES: [(&str, &str); 3] = [
@@ -82,6 +110,7 @@ impl Storage {
 #[derive(Clone)]
 pub(crate) struct Task {
     pub(crate) config: Config,
+    pub(crate) errors: ErrorSettings,
     /// Has the rights of the connector's creator, as does the registry.
     pub(crate) client: Client,
     pub(crate) registry: Option<Registry>,
@@ -177,10 +206,29 @@ impl Task {
 
     /// The dead-letter topic, if bad records go to one.
     pub(crate) fn dead_letter_topic(&self) -> Option<NewTopic> {
-        let name = self.config.get(DEAD_LETTERS)?;
-        let replication_factor = self.config.int(DEAD_LETTER_REPLICAS).try_into().unwrap_or(-1);
-        let is_used = self.config.string("errors.tolerance") == "all";
-        is_used.then(|| NewTopic { replication_factor, ..NewTopic::new(name, 1) })
+        self.errors.dead_letter_topic.clone().filter(|_| self.errors.tolerates_bad_records)
+    }
+
+    /// Counts and logs a bad record if the connector tolerates those, or else returns the error.
+    pub(crate) fn tolerate(&self, error: Error) -> Result<()> {
+        if error.kind() != ErrorKind::BadRecord {
+            return Err(error);
+        }
+        if !self.errors.tolerates_bad_records {
+            return Err(Error::fatal(format!(
+                "{error}. To pass over such records, set errors.tolerance=all and \
+                 errors.deadletterqueue.topic.name"
+            )));
+        }
+        let skipped = self.monitor.update(|it| {
+            it.skipped += 1;
+            it.skipped
+        });
+        if self.errors.logs_every_record || skipped.is_power_of_two() {
+            let error = self.config.scrub(&error);
+            tracing::warn!(error, skipped, "skipping a bad record");
+        }
+        Ok(())
     }
 }
 

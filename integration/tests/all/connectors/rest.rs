@@ -27,9 +27,14 @@ fn a_connector_is_paused_rewound_and_deleted_and_its_offsets_remain() {
     rest.call("PATCH", "/connectors/out/config", &json!({"value.converter": "StringConverter"}));
     expect("one\ntwo\n", || content(&output));
     assert_eq!(call("GET", "/in/topics").1, json!({"in": {"topics": ["lines"]}}));
+    assert_eq!(call("PUT", "/in/topics/reset").0, 202);
+    assert_eq!(call("GET", "/in/topics").1, json!({"in": {"topics": []}}));
+    let actors = || broker.http().get("/api/brokers/1/actors?contains=connector").body;
+    assert!(actors().contains("connector in-0"), "{}", actors());
 
     assert_eq!((call("PUT", "/in/pause").0, call("DELETE", "/in/offsets").0), (202, 400));
     rest.wait_for("in", "PAUSED");
+    wait_for("the actor's end", WAIT, || (!actors().contains("connector in-0")).then_some(()));
     append(&input, "ee\n");
     assert_eq!(call("PUT", "/out/stop").0, 204);
     let partition = json!({"kafka_topic": "lines", "kafka_partition": 0});

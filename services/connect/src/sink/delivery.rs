@@ -6,7 +6,7 @@ use ottla_client::task::dead_letter;
 use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
 
 use super::{AnySink, Offsets, SinkRecord, TopicIds};
-use crate::task::{CONTEXT_HEADERS, Stages, Task, ensure_topic};
+use crate::task::{Stages, Task, ensure_topic};
 use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
 
 /// The bad records of a delivery that has not succeeded yet. Its retries do not report them again.
@@ -135,7 +135,7 @@ impl<'a> Delivery<'a> {
             return Ok(());
         }
         let place = format!("topic {topic}, partition {partition}, offset {offset}");
-        self.task.monitor.tolerate(&self.task.config, failure.0.clone().within(place))?;
+        self.task.tolerate(failure.0.clone().within(place))?;
         if let Some((topic, producer)) = &self.dead_letters {
             let sent = async { producer.send(self.letter(topic, raw, &failure)).await?.await };
             sent.await.map_err(|cause| ottla_client::Error::send(topic.clone(), cause))?;
@@ -149,7 +149,7 @@ impl<'a> Delivery<'a> {
         let mut message = config.scrub(error);
         message.truncate(message.floor_char_boundary(2048));
         let mut letter = dead_letter(topic, &self.task.group(), raw, &message, 1);
-        if config.boolean(CONTEXT_HEADERS) {
+        if self.task.errors.adds_context_headers {
             let context = [
                 ("topic", raw.topic.to_string()),
                 ("partition", raw.partition.to_string()),

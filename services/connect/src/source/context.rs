@@ -277,7 +277,7 @@ impl SourceContext {
             error = error.within(format!("a record for topic {}", record.topic));
         }
         let message = self.task.config.scrub(&error);
-        self.task.monitor.tolerate(&self.task.config, error)?;
+        self.task.tolerate(error)?;
         let Some(topic) = self.dead_letters.clone() else { return Ok(()) };
         let letter = Record { topic, ..Record::default() }
             .with_header("ottla.error.message", &message[..message.floor_char_boundary(2048)]);

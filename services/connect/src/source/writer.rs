@@ -30,6 +30,7 @@ pub(super) struct Outlet {
 pub(super) struct Writer<'a> {
     task: &'a Task,
     producer: &'a mut TransactionalProducer,
+    commit_interval: Duration,
     output: Rc<RefCell<Output>>,
     chunks: mpsc::Receiver<Chunk>,
     checkpointed: Rc<Notify>,
@@ -51,10 +52,19 @@ impl<'a> Writer<'a> {
             committed: committed.subscribe(),
         };
         outlet.output.borrow_mut().next_commit = Some(Instant::now());
-        (
-            Self { task, producer, output, chunks, checkpointed, committed, records, deliveries },
-            outlet,
-        )
+        let commit_interval = task.config.millis("transaction.boundary.interval.ms");
+        let writer = Self {
+            task,
+            producer,
+            commit_interval,
+            output,
+            chunks,
+            checkpointed,
+            committed,
+            records,
+            deliveries,
+        };
+        (writer, outlet)
     }
 
     /// Returns once the source is gone and its last checkpoint is committed.
@@ -114,9 +124,7 @@ impl<'a> Writer<'a> {
         }
         self.producer.commit().await?;
         monitor.update(|it| it.records += self.records.take().unwrap_or(0));
-        let interval = config.int("transaction.boundary.interval.ms").unsigned_abs();
-        self.output.borrow_mut().next_commit =
-            Some(Instant::now() + Duration::from_millis(interval));
+        self.output.borrow_mut().next_commit = Some(Instant::now() + self.commit_interval);
         self.committed.send_replace(checkpoint);
         Ok(())
     }

@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::Addr;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use ottla_client::admin::{NewTopic, ResourceKind};
 use ottla_client::task::{self, Backoff, StopSignal, TableReader, TaskHandle};
 use ottla_client::{Consumer, ConsumerRecord, TopicPartition};
+use ottla_runtime::tell;
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
-use tracing::Instrument;
 
+use super::actor::{ConnectorActor, ResetTopics, STOP_TIMEOUT};
 use super::assignor::{Assignor, Plan};
 use super::runner::Runner;
 use super::shared::{Shared, record};
@@ -24,12 +26,13 @@ use crate::{Error, Result, TaskStatus};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_secs(10);
-/// How long a stopped task is waited for. A connector that blocks its thread is left behind.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Running {
     /// `None` once the task is told to stop.
     revision: Option<i64>,
+    /// The offset of the last [`ResetTopics`] that the actor was told.
+    topics_reset: Option<i64>,
+    actor: Addr<ConnectorActor>,
     handle: TaskHandle,
 }
 
@@ -238,29 +241,19 @@ fn reconcile(shared: &Arc<Shared>, tables: &Tables, plan: &Plan, tasks: &mut Tas
                 target,
                 monitor,
             };
-            let handle = start(runner, tasks.remove(&id))?;
-            tasks.insert(id.clone(), Running { revision: Some(revision), handle });
+            let predecessor = tasks.remove(&id).map(|it| it.handle);
+            let (actor, handle) = ConnectorActor::spawn(runner, predecessor)?;
+            let task = Running { revision: Some(revision), topics_reset: None, actor, handle };
+            tasks.insert(id, task);
         }
-        let (mut report, reset) =
-            (monitors[&id].0.lock(), tables.mark(TOPICS_RESET, &id.connector));
-        if std::mem::replace(&mut report.topics_reset, reset) != reset {
-            report.topics.clear();
+    }
+    for (id, task) in tasks {
+        let offset = tables.mark(TOPICS_RESET, &id.connector);
+        if task.topics_reset.replace(offset) != Some(offset) {
+            tell(&task.actor, ResetTopics { offset });
         }
     }
     Ok(())
-}
-
-fn start(runner: Runner, predecessor: Option<Running>) -> Result<TaskHandle> {
-    let (client, name) = (runner.shared.client.clone(), runner.id.to_string());
-    let span = tracing::error_span!("connector", task = name);
-    let run = |stop| async move {
-        if let Some(predecessor) = predecessor {
-            _ = timeout(STOP_TIMEOUT, predecessor.handle.finished()).await;
-        }
-        tracing::info!(target_state = ?runner.target, "the task starts");
-        runner.run(stop).await;
-    };
-    Ok(task::spawn(&client, &name, |stop| run(stop).instrument(span))?)
 }
 
 /// Writes each report that differs from the status topic, which also corrects a late write of a

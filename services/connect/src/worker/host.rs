@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use futures_util::future::BoxFuture;
 use ottla_client::Client;
 use ottla_registry::Registry;
+use ottla_runtime::Supervisor;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
@@ -28,6 +29,11 @@ pub trait Host: Send + Sync {
 
     /// The built-in schema registry, with the creator's rights.
     fn registry(&self, creator: Option<&Creator>) -> Option<Registry>;
+
+    /// The supervisor in whose actor tree the tasks appear.
+    fn supervisor(&self) -> Option<Supervisor> {
+        None
+    }
 
     /// Whether connectors may exist. Until they do, reading about them starts nothing.
     fn is_in_use(&self) -> bool;

@@ -9,11 +9,13 @@
 //! | `assignor` | the distribution of tasks in the consumer group |
 //! | `host` | what differs between a broker and a process of its own |
 //! | `shared` | the state that all of the following use |
-//! | `runner` | one supervised task: fencing, and the reaction to failures |
+//! | `runner` | one attempt of a task: fencing, and the reaction to a failure |
+//! | `actor` | the actor of a task: its messages, and the order of its attempts |
 //! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
 //! | `handle`, `submit`, `offsets` | the calls of [`Worker`] |
 //! | `builder`, `submission` | the settings of the worker and of a connector |
 
+mod actor;
 mod assignor;
 mod builder;
 mod handle;

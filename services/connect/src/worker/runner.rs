@@ -1,15 +1,16 @@
-//! One task under the client's supervisor: how an attempt takes it over from its predecessor, and
-//! what the `errors.*` settings make of a failure. A panic counts as an outage.
+//! The attempts of a task: how each takes the task over from its predecessor, and what the
+//! `errors.*` settings make of a failure. A panic counts as an outage.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::task::{Backoff, Outage, StopSignal, Supervised, run_supervised};
+use ottla_client::task::{Backoff, Outage, StopSignal, panic_text};
 use ottla_client::{Route, TransactionalProducer};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::shared::Shared;
 use super::tables::{Stored, TaskId};
@@ -17,7 +18,7 @@ use crate::plugin::Code;
 use crate::sink::Session;
 use crate::source::{self, offsets};
 use crate::status::Monitor;
-use crate::task::{self, STOP_GRACE};
+use crate::task::{self, ErrorSettings, STOP_GRACE};
 use crate::{Config, Error, ErrorKind, Result, State};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -37,45 +38,62 @@ pub(super) struct Runner {
 }
 
 /// A running task, with what must outlive an attempt that is cancelled or panics.
-struct Attempts<'a> {
-    runner: &'a Runner,
-    stop: &'a StopSignal,
+pub(super) struct Attempts {
+    runner: Arc<Runner>,
+    stop: StopSignal,
     config: Config,
     producer: Option<TransactionalProducer>,
     session: Session,
-    /// The task's count of records when the attempt began.
-    records: u64,
+    outage: Outage,
 }
 
-impl Supervised for Attempts<'_> {
-    type Error = Error;
-
-    async fn attempt(&mut self) -> Result<()> {
-        let (runner, stop) = (self.runner, self.stop);
-        self.records = runner.monitor.update(|it| it.records);
-        tokio::select! {
-            result = runner.attempt(self, stop) => result,
-            () = stop.requested().then(|()| sleep(STOP_GRACE)) => Ok(()),
+impl Attempts {
+    pub(super) fn new(runner: Runner, stop: StopSignal) -> Self {
+        Self {
+            config: Config::new(task::SETTINGS, &runner.stored.properties),
+            runner: Arc::new(runner),
+            stop,
+            producer: None,
+            session: Session::default(),
+            outage: Outage { failures: 0, since: Instant::now() },
         }
     }
 
-    /// Time alone proves nothing, because an attempt may spend it waiting for a dead server.
-    fn had_recovered(&self, time: Duration) -> bool {
-        let monitor = &self.runner.monitor;
-        monitor.update(|it| it.records > self.records || it.retries == 0 && time > HEALTHY_AFTER)
-    }
-
-    async fn on_failure(&mut self, error: &Error, outage: Outage) -> Option<Duration> {
+    /// Makes one attempt, and returns the wait before the next, if there is to be one.
+    pub(super) async fn run_one(&mut self) -> Option<Duration> {
+        let runner = Arc::clone(&self.runner);
+        let stop = self.stop.clone();
+        let started = Instant::now();
+        let records = runner.monitor.update(|it| it.records);
+        let attempt = AssertUnwindSafe(runner.attempt(self, &stop).boxed_local()).catch_unwind();
+        let result = tokio::select! {
+            result = attempt => result.unwrap_or_else(|panic| {
+                Err(ottla_client::Error::Panic(panic_text(&*panic)).into())
+            }),
+            () = stop.requested().then(|()| sleep(STOP_GRACE)) => Ok(()),
+        };
+        // Time alone proves nothing, because an attempt may spend it waiting for a dead server.
+        let had_recovered = runner.monitor.update(|it| {
+            it.records > records || (it.retries == 0 && started.elapsed() > HEALTHY_AFTER)
+        });
         self.end_attempt().await;
-        let delay = self.report(error, outage)?;
+        let error = result.err().filter(|_| !stop.is_requested())?;
+        if self.outage.failures == 0 || had_recovered {
+            self.outage = Outage { failures: 0, since: Instant::now() };
+        }
+        self.outage.failures = self.outage.failures.saturating_add(1);
+        let delay = self.report(&error)?;
         if !std::mem::take(&mut self.session.is_resumable) || delay > MAX_WAIT_IN_GROUP {
             self.session.close().await;
         }
         Some(delay)
     }
-}
 
-impl Attempts<'_> {
+    /// Leaves a sink's group.
+    pub(super) async fn close(mut self) {
+        self.session.close().await;
+    }
+
     async fn end_attempt(&mut self) {
         if let Some(producer) = self.producer.take() {
             producer.close(STOP_GRACE).await;
@@ -84,11 +102,11 @@ impl Attempts<'_> {
     }
 
     /// Shows an error in the status and the log, and returns when to retry.
-    fn report(&self, error: &Error, Outage { failures, since }: Outage) -> Option<Duration> {
-        let millis = |key| Duration::from_millis(self.config.int(key).try_into().unwrap_or(0));
-        let limit = millis("errors.retry.timeout");
-        let retries =
-            error.kind() == ErrorKind::Retriable && (limit.is_zero() || since.elapsed() < limit);
+    fn report(&self, error: &Error) -> Option<Duration> {
+        let Outage { failures, since } = self.outage;
+        let settings = ErrorSettings::new(&self.config);
+        let retries = error.kind() == ErrorKind::Retriable
+            && settings.retry_timeout.is_none_or(|limit| since.elapsed() < limit);
         let mut trace = self.config.scrub(error);
         trace.truncate(trace.floor_char_boundary(MAX_TRACE_BYTES));
         if !retries {
@@ -101,24 +119,13 @@ impl Attempts<'_> {
             (it.state, it.trace, it.retries) = (state, Some(trace), failures);
             it.errors += 1;
         });
-        let max = millis("errors.retry.delay.max.ms").max(INITIAL_BACKOFF);
+        let max = settings.max_backoff.max(INITIAL_BACKOFF);
         retries.then(|| Backoff { initial: INITIAL_BACKOFF, max }.delay(failures).max(error.delay))
     }
 }
 
 impl Runner {
-    pub(super) async fn run(self, stop: StopSignal) {
-        let config = Config::new(task::SETTINGS, &self.stored.properties);
-        let (producer, session, records) = Default::default();
-        let mut attempts =
-            Attempts { runner: &self, stop: &stop, config, producer, session, records };
-        // The status has the error.
-        _ = run_supervised(&stop, &mut attempts).await;
-        attempts.end_attempt().await;
-        attempts.session.close().await;
-    }
-
-    async fn attempt(&self, held: &mut Attempts<'_>, stop: &StopSignal) -> Result<()> {
+    async fn attempt(&self, held: &mut Attempts, stop: &StopSignal) -> Result<()> {
         let Self { shared, id, stored, monitor, .. } = self;
         let fence =
             |config, timeout| offsets::fence(config, &shared.storage, &id.connector, timeout);

@@ -16,7 +16,7 @@ use super::{Creator, Host};
 use crate::allowed::{Allowed, resolve};
 use crate::plugin::Plugin;
 use crate::status::Monitor;
-use crate::task::{Storage, Task, is_override};
+use crate::task::{ErrorSettings, Storage, Task, is_override};
 use crate::{Config, Error, Plugins, Problem, Properties, Result, SECRET_KEY, secret};
 
 const OVERRIDE_POLICY: &str = "connector.client.config.override.policy";
@@ -173,7 +173,15 @@ impl Shared {
         }
         let (client, registry) =
             (self.host.client(creator, plugin.is_sink()), self.host.registry(creator));
-        let task = Task { config, client, registry, storage: self.storage.clone(), monitor, stop };
+        let task = Task {
+            errors: ErrorSettings::new(&config),
+            config,
+            client,
+            registry,
+            storage: self.storage.clone(),
+            monitor,
+            stop,
+        };
         if problems.is_empty() {
             problems.extend(plugin.check(&task).err());
         }
