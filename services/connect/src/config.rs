@@ -74,18 +74,6 @@ impl Config {
         self.define(settings).into_iter().next().map_or(Ok(self), Err)
     }
 
-    /// Like [`Self::checked`], and refuses other keys, because ignoring one would change the data.
-    pub(crate) fn strict(self, settings: &[Setting], also: &[&str]) -> Result<Self, Problem> {
-        let is_known =
-            |key: &str| also.contains(&key) || settings.iter().any(|it| it.is_called(key));
-        if let Some(key) = self.values.keys().find(|key| !is_known(key)) {
-            let known = settings.iter().map(|it| it.name).chain(also.iter().copied());
-            let known = Vec::from_iter(known).join(", ");
-            return Err(self.problem(key, format!("not supported: remove it, or use {known}")));
-        }
-        self.checked(settings)
-    }
-
     pub(crate) fn problem(&self, key: &str, message: impl fmt::Display) -> Problem {
         Problem::new(self.prefix.clone() + key, message)
     }

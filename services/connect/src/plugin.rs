@@ -108,6 +108,7 @@ impl Plugins {
         if !connectors_only {
             all.extend(convert::CLASSES.map(|class| (class, "converter")));
             all.extend(transform::CLASSES.map(|(class, _)| (class, "transformation")));
+            all.extend(transform::PREDICATES.map(|class| (class, "predicate")));
         }
         let version = env!("CARGO_PKG_VERSION");
         all.iter()

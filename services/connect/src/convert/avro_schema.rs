@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
+use super::{full_identifier, identifier};
 use crate::data::parse;
 use crate::{Field, Schema, Type, Value, View};
 
@@ -47,15 +48,8 @@ pub(super) fn to_json(view: View<'_>) -> Json {
     serde_json::from_slice(&text).unwrap_or_default()
 }
 
-/// Replaces what Avro does not allow in a name.
-fn identifier(name: &str) -> String {
-    let is_valid = name.starts_with(|it: char| !it.is_ascii_digit());
-    let rest = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-    if is_valid { rest } else { format!("_{rest}") }
-}
-
 pub(super) fn record_name(schema: &Schema) -> String {
-    Vec::from_iter(schema.name().unwrap_or(DEFAULT_NAME).split('.').map(identifier)).join(".")
+    full_identifier(schema.name().unwrap_or(DEFAULT_NAME))
 }
 
 /// Writes a schema. Holds the records defined so far, which Avro refers to by name.

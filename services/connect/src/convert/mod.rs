@@ -37,6 +37,18 @@ pub(crate) fn is_class(class: &str, suffix: &str, name: &str) -> bool {
     [class, simple, simple.trim_end_matches(suffix)].contains(&name.trim())
 }
 
+/// Replaces what Avro and Protobuf do not allow in a name.
+fn identifier(name: &str) -> String {
+    let is_valid = name.starts_with(|it: char| !it.is_ascii_digit());
+    let rest = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+    if is_valid { rest } else { format!("_{rest}") }
+}
+
+/// Like [`identifier`], for a name with dots.
+pub(crate) fn full_identifier(name: &str) -> String {
+    Vec::from_iter(name.split('.').map(identifier)).join(".")
+}
+
 impl Converter {
     /// Builds the converter that `config` names. `registry` serves Avro without a URL.
     pub(crate) fn new(

@@ -317,3 +317,18 @@ impl<T> SchemaCache<T> {
         self.0.insert(Arc::as_ptr(&schema.0).addr(), (schema.clone(), value));
     }
 }
+
+impl SchemaCache<Schema> {
+    /// Returns what `derive` makes of `schema`, and calls it only the first time.
+    pub(crate) fn derive(
+        &mut self,
+        schema: &Schema,
+        derive: impl FnOnce(&Schema) -> Schema,
+    ) -> Schema {
+        self.get(schema).cloned().unwrap_or_else(|| {
+            let derived = derive(schema);
+            self.insert(schema, derived.clone());
+            derived
+        })
+    }
+}

@@ -1,12 +1,9 @@
-//! `InsertField`, `ReplaceField`, `ExtractField` and `ValueToKey`.
+//! `InsertField`, `ReplaceField`, `ExtractField`, `ValueToKey` and `SetSchemaMetadata`.
 
 use super::reshape::{Reshaper, no_field, set};
-use super::{Built, COMMON, part_of};
-use crate::{Config, Data, Schema, Setting, Text, Type, Value};
-
-fn names(config: &Config, key: &str) -> Vec<Text> {
-    config.list(key).into_iter().map(Text::from).collect()
-}
+use super::{Built, checked, names, part_of};
+use crate::data::SchemaCache;
+use crate::{Config, Data, Error, Schema, Setting, Text, Type, Value};
 
 pub(super) fn insert(config: Config) -> Built {
     let sources = [
@@ -17,8 +14,7 @@ pub(super) fn insert(config: Config) -> Built {
         ("static.field", Schema::new(Type::String)),
     ];
     let keys = sources.iter().map(|(key, _)| *key).chain(["static.value"]);
-    let config =
-        config.strict(&Vec::from_iter(keys.map(|key| Setting::string(key, ""))), COMMON)?;
+    let config = checked(config, &Vec::from_iter(keys.map(|key| Setting::string(key, ""))))?;
     let constant = Value::from(config.written("static.value"));
     if config.get("static.field").is_some() && constant.is_null() {
         return Err(config.problem("static.value", "a value is required with static.field"));
@@ -50,7 +46,7 @@ pub(super) fn replace(config: Config) -> Built {
         Setting::list("include", "").aliases(&["whitelist"]),
         Setting::list("renames", ""),
     ];
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
     let (excluded, included) = (names(&config, "exclude"), names(&config, "include"));
     let renames = config.list("renames").into_iter().map(|pair| {
         pair.split_once(':').map(|(from, to)| (Text::from(from.trim()), Text::from(to.trim())))
@@ -79,7 +75,7 @@ pub(super) fn extract(config: Config) -> Built {
         Setting::string("field", "The field to keep.").required(),
         Setting::string("field.syntax.version", "").one_of(&["V1", "V2"]),
     ];
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
     // In version 2 (KIP-821) dots lead into nested fields, except between backticks.
     let (is_nested, mut is_quoted) = (config.string("field.syntax.version") == "V2", false);
     let path = config.string("field").split(|it| {
@@ -94,8 +90,7 @@ pub(super) fn extract(config: Config) -> Built {
 }
 
 pub(super) fn value_to_key(config: Config) -> Built {
-    let config =
-        config.strict(&[Setting::list("fields", "The key's fields.").required()], COMMON)?;
+    let config = checked(config, &[Setting::list("fields", "The key's fields.").required()])?;
     let (names, mut reshaper) = (names(&config, "fields"), Reshaper::new(&config));
     Ok(Box::new(move |record, _| {
         if record.value.value.is_null() {
@@ -108,6 +103,35 @@ pub(super) fn value_to_key(config: Config) -> Built {
             None => Err(no_field(name)),
         });
         record.key = reshaper.join(schema.as_ref(), None, fields.collect::<Result<_, _>>()?);
+        Ok(true)
+    }))
+}
+
+pub(super) fn set_metadata(config: Config) -> Built {
+    const SETTINGS: &[Setting] = &[
+        Setting::string("schema.name", ""),
+        Setting::int("schema.version", "").range(i32::MIN as i64, i32::MAX as i64),
+    ];
+    let config = checked(config, SETTINGS)?;
+    let name = config.get("schema.name").map(str::to_owned);
+    let version = config.string("schema.version").parse::<i32>().ok();
+    if name.is_none() && version.is_none() {
+        return Err(config.problem("schema.name", "set this or schema.version"));
+    }
+    let part = part_of(&config);
+    let mut schemas = SchemaCache::<Schema>::default();
+    Ok(Box::new(move |record, _| {
+        let data = part(record);
+        match &mut data.schema {
+            Some(schema) => {
+                *schema = schemas.derive(schema, |old| {
+                    let named = name.as_deref().into_iter().fold(old.clone(), Schema::named);
+                    version.into_iter().fold(named, Schema::with_version)
+                });
+            }
+            None if data.value.is_null() => {}
+            None => return Err(Error::bad_record("it needs a schema: check the converter")),
+        }
         Ok(true)
     }))
 }

@@ -1,16 +1,21 @@
 //! Single message transforms (KIP-66) with their predicates (KIP-585).
 
+mod cast;
 mod fields;
+mod headers;
+mod mask;
+mod nesting;
 mod outbox;
 mod reshape;
 mod route;
+mod table_router;
 #[cfg(test)]
 mod tests;
 mod timestamp;
 mod unwrap;
 
 use crate::convert::is_class;
-use crate::{Config, Data, Problem, Record, Result, Setting};
+use crate::{Config, Data, Problem, Record, Result, Setting, Text};
 
 /// Changes a record, given its offset in a sink, and returns whether to keep it.
 type Transform = Box<dyn FnMut(&mut Record, Option<i64>) -> Result<bool>>;
@@ -18,25 +23,78 @@ type Predicate = Box<dyn Fn(&Record) -> bool>;
 type Built = Result<Transform, Problem>;
 type Builder = fn(Config) -> Built;
 
-pub(crate) const CLASSES: [(&str, Builder); 14] = [
+pub(crate) const CLASSES: [(&str, Builder); 30] = [
+    ("io.debezium.transforms.ByLogicalTableRouter", table_router::build),
+    ("io.debezium.transforms.ToLogicalTopicRouter", table_router::build),
     ("io.debezium.transforms.ExtractNewRecordState", unwrap::build),
     ("io.debezium.transforms.outbox.EventRouter", outbox::build),
+    ("org.apache.kafka.connect.transforms.Cast$Key", cast::build),
+    ("org.apache.kafka.connect.transforms.Cast$Value", cast::build),
+    ("org.apache.kafka.connect.transforms.DropHeaders", headers::remove),
     ("org.apache.kafka.connect.transforms.ExtractField$Key", fields::extract),
     ("org.apache.kafka.connect.transforms.ExtractField$Value", fields::extract),
     ("org.apache.kafka.connect.transforms.Filter", |_| Ok(Box::new(|_, _| Ok(false)))),
+    ("org.apache.kafka.connect.transforms.Flatten$Key", nesting::flatten),
+    ("org.apache.kafka.connect.transforms.Flatten$Value", nesting::flatten),
+    ("org.apache.kafka.connect.transforms.HeaderFrom$Key", headers::from_fields),
+    ("org.apache.kafka.connect.transforms.HeaderFrom$Value", headers::from_fields),
+    ("org.apache.kafka.connect.transforms.HoistField$Key", nesting::hoist),
+    ("org.apache.kafka.connect.transforms.HoistField$Value", nesting::hoist),
     ("org.apache.kafka.connect.transforms.InsertField$Key", fields::insert),
     ("org.apache.kafka.connect.transforms.InsertField$Value", fields::insert),
+    ("org.apache.kafka.connect.transforms.InsertHeader", headers::insert),
+    ("org.apache.kafka.connect.transforms.MaskField$Key", mask::build),
+    ("org.apache.kafka.connect.transforms.MaskField$Value", mask::build),
     ("org.apache.kafka.connect.transforms.RegexRouter", route::by_regex),
     ("org.apache.kafka.connect.transforms.ReplaceField$Key", fields::replace),
     ("org.apache.kafka.connect.transforms.ReplaceField$Value", fields::replace),
+    ("org.apache.kafka.connect.transforms.SetSchemaMetadata$Key", fields::set_metadata),
+    ("org.apache.kafka.connect.transforms.SetSchemaMetadata$Value", fields::set_metadata),
     ("org.apache.kafka.connect.transforms.TimestampConverter$Key", timestamp::build),
     ("org.apache.kafka.connect.transforms.TimestampConverter$Value", timestamp::build),
     ("org.apache.kafka.connect.transforms.TimestampRouter", route::by_timestamp),
     ("org.apache.kafka.connect.transforms.ValueToKey", fields::value_to_key),
 ];
 
+pub(crate) const PREDICATES: [&str; 3] = [
+    "org.apache.kafka.connect.transforms.predicates.HasHeaderKey",
+    "org.apache.kafka.connect.transforms.predicates.RecordIsTombstone",
+    "org.apache.kafka.connect.transforms.predicates.TopicNameMatches",
+];
+
 /// The keys that every transform takes.
 const COMMON: &[&str] = &["type", "predicate", "negate", "replace.null.with.default"];
+/// Settings of Debezium's transforms that change the data there, and are not implemented.
+const UNSUPPORTED: [&str; 3] =
+    ["drop.fields.", "table.field.event.schema.version", "operation.header"];
+
+/// Checks the settings of a transform. Kafka ignores unknown keys, and published configurations
+/// have some. A misspelled key is refused, because `exlude` would let a private field through.
+fn checked(config: Config, settings: &[Setting]) -> Result<Config, Problem> {
+    let own = settings.iter().flat_map(|it| [&it.name].into_iter().chain(it.aliases));
+    let known = Vec::from_iter(own.chain(COMMON).copied());
+    for (key, _) in config.iter().filter(|(key, _)| !known.contains(key)) {
+        if UNSUPPORTED.iter().any(|prefix| key.starts_with(prefix)) {
+            return Err(config.problem(key, "not supported: remove it"));
+        }
+        let is_meant = |name: &str| {
+            config.get(name).is_none() && strsim::levenshtein(&key.to_lowercase(), name) <= 2
+        };
+        // Without any setting of its own, the transform would not do what was meant either.
+        let is_configured =
+            config.iter().any(|(key, _)| settings.iter().any(|it| it.is_called(key)));
+        if known.iter().copied().any(is_meant) || !is_configured {
+            let known = known.join(", ");
+            return Err(config.problem(key, format!("not supported: remove it, or use {known}")));
+        }
+        tracing::warn!("{}", config.problem(key, "the transform has no such setting; ignoring it"));
+    }
+    config.checked(settings)
+}
+
+fn names(config: &Config, key: &str) -> Vec<Text> {
+    config.list(key).into_iter().map(Text::from).collect()
+}
 
 /// Selects the key or the value, by the end of the transform's class name.
 fn part_of(config: &Config) -> fn(&mut Record) -> &mut Data {

@@ -6,7 +6,7 @@ use time::format_description::well_known::Rfc3339;
 use super::reshape::{Reshaper, no_field};
 use super::route::Router;
 use super::unwrap::operation;
-use super::{Built, COMMON};
+use super::{Built, checked};
 use crate::data::parse;
 use crate::{Config, Data, Error, Field, Record, Result, Schema, Setting, Text, Type, Value, View};
 
@@ -57,8 +57,38 @@ impl Placement {
     }
 }
 
+struct Settings {
+    id_column: String,
+    key_column: String,
+    payload_column: String,
+    route_column: String,
+    timestamp_column: Option<String>,
+    requires_placed_columns: bool,
+    expands_json: bool,
+    keeps_nulls: bool,
+    fails_on_update: bool,
+    empty_is_tombstone: bool,
+}
+
+impl Settings {
+    fn new(config: &Config) -> Self {
+        Self {
+            id_column: config.string("table.field.event.id").to_owned(),
+            key_column: config.string("table.field.event.key").to_owned(),
+            payload_column: config.string("table.field.event.payload").to_owned(),
+            route_column: config.string("route.by.field").to_owned(),
+            timestamp_column: config.get("table.field.event.timestamp").map(str::to_owned),
+            requires_placed_columns: config.boolean("table.fields.additional.error.on.missing"),
+            expands_json: config.boolean("table.expand.json.payload"),
+            keeps_nulls: config.string("table.json.payload.null.behavior") == "optional_bytes",
+            fails_on_update: config.string("table.op.invalid.behavior") == "fatal",
+            empty_is_tombstone: config.boolean("route.tombstone.on.empty.payload"),
+        }
+    }
+}
+
 struct Outbox {
-    config: Config,
+    settings: Settings,
     router: Router,
     placements: Vec<Placement>,
     reshaper: Reshaper,
@@ -72,7 +102,7 @@ impl Outbox {
         match operation(record.value.view()) {
             None => return Ok(!record.value.value.is_null()),
             Some("c" | "r") => return self.event(record).map(|it| *record = it).map(|()| true),
-            Some("u") if self.config.string("table.op.invalid.behavior") == "fatal" => {
+            Some("u") if self.settings.fails_on_update => {
                 return Err(Error::fatal(UPDATED));
             }
             Some("u") => tracing::warn!(topic = &*record.topic, "{UPDATED}"),
@@ -82,23 +112,22 @@ impl Outbox {
     }
 
     fn event(&mut self, change: &Record) -> Result<Record> {
-        let Self { config, router, placements, reshaper, last } = self;
+        let Self { settings, router, placements, reshaper, last } = self;
         let row = change.value.view().field("after").ok_or_else(|| no_field("after"))?;
-        let column =
-            |key| row.field(config.string(key)).ok_or_else(|| no_field(config.string(key)));
-        let route = column("route.by.field")?.to_plain();
+        let column = |name: &str| row.field(name).ok_or_else(|| no_field(name));
+        let route = column(&settings.route_column)?.to_plain();
         let route =
             route.ok_or_else(|| Error::bad_record("the column of route.by.field is null"))?;
         let mut event = Record::new(router.route(&Text::lossy(route.into())), Data::default())
-            .with_key(column("table.field.event.key")?.to_data())
-            .with_header("id", column("table.field.event.id")?.to_data());
+            .with_key(column(&settings.key_column)?.to_data())
+            .with_header("id", column(&settings.id_column)?.to_data());
         event.headers.extend(change.headers.iter().cloned());
-        event.timestamp = match config.get("table.field.event.timestamp") {
-            Some(_) => milliseconds(column("table.field.event.timestamp")?),
+        event.timestamp = match &settings.timestamp_column {
+            Some(name) => milliseconds(column(name)?),
             None => change.value.view().field("ts_ms").and_then(milliseconds),
         };
-        let payload = column("table.field.event.payload")?;
-        let expanded = expand(config, payload, last).unwrap_or_else(|| payload.to_data());
+        let payload = column(&settings.payload_column)?;
+        let expanded = expand(settings, payload, last).unwrap_or_else(|| payload.to_data());
         let mut envelope = vec![(Text::from_static("payload"), expanded)];
         for Placement { column, place, name } in placements {
             match (row.field(column), place) {
@@ -107,7 +136,7 @@ impl Outbox {
                 (Some(it), Place::Partition) => {
                     event.partition = it.value.as_i64().and_then(|it| it.try_into().ok());
                 }
-                _ if config.boolean("table.fields.additional.error.on.missing") => {
+                _ if settings.requires_placed_columns => {
                     return Err(no_field(column));
                 }
                 _ => {}
@@ -116,7 +145,7 @@ impl Outbox {
         let is_empty = payload.value.is_null() || payload.value.as_str() == Some("");
         let schema = row.schema.filter(|_| envelope[0].1.schema.is_some());
         event.value = match envelope.len() {
-            _ if is_empty && config.boolean("route.tombstone.on.empty.payload") => Data::default(),
+            _ if is_empty && settings.empty_is_tombstone => Data::default(),
             1 => envelope.remove(0).1,
             _ => reshaper.join(schema, None, envelope),
         };
@@ -138,13 +167,12 @@ fn milliseconds(time: View<'_>) -> Option<i64> {
 }
 
 /// Parses a payload of JSON text. It gets a schema if one describes it without loss.
-fn expand(config: &Config, payload: View<'_>, last: &mut Option<Schema>) -> Option<Data> {
-    let (Value::String(text), true) = (payload.value, config.boolean("table.expand.json.payload"))
-    else {
+fn expand(settings: &Settings, payload: View<'_>, last: &mut Option<Schema>) -> Option<Data> {
+    let (Value::String(text), true) = (payload.value, settings.expands_json) else {
         return None;
     };
     let mut json = parse::value(text, None).ok()?;
-    if config.string("table.json.payload.null.behavior") != "optional_bytes" {
+    if !settings.keeps_nulls {
         remove_nulls(&mut json);
     }
     let Some(schema) = infer(&json) else { return Some(json.into()) };
@@ -187,7 +215,7 @@ pub(super) fn infer(json: &Value) -> Option<Schema> {
 }
 
 pub(super) fn build(config: Config) -> Built {
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
     let placements: Option<_> = config.list(PLACEMENT).into_iter().map(Placement::parse).collect();
     let advice = "write each as column:header, column:envelope or column:partition, then any :name";
     let mut outbox = Outbox {
@@ -195,7 +223,7 @@ pub(super) fn build(config: Config) -> Built {
         router: Router::new(&config, "route.topic.regex", "route.topic.replacement")?,
         reshaper: Reshaper::new(&config),
         last: None,
-        config,
+        settings: Settings::new(&config),
     };
     Ok(Box::new(move |record, _| outbox.apply(record)))
 }

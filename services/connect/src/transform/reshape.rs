@@ -10,6 +10,7 @@ pub(super) type Fields = Vec<(Text, Data)>;
 
 pub(super) struct Reshaper {
     replaces_null: bool,
+    keeps_optional: bool,
     /// The last result for each input schema.
     schemas: SchemaCache<Schema>,
 }
@@ -36,7 +37,12 @@ fn without_schema(data: Data) -> Value {
 impl Reshaper {
     pub(super) fn new(config: &Config) -> Self {
         let replaces_null = config.boolean("replace.null.with.default");
-        Self { replaces_null, schemas: SchemaCache::default() }
+        Self { replaces_null, keeps_optional: false, schemas: SchemaCache::default() }
+    }
+
+    /// Lets an optional struct stay optional, as only some of Kafka's transforms do.
+    pub(super) fn keeping_optional(self) -> Self {
+        Self { keeps_optional: true, ..self }
     }
 
     /// Moves the fields out of `data`.
@@ -85,6 +91,7 @@ impl Reshaper {
             };
             let base = base.cloned().unwrap_or_else(|| Schema::new(Type::Struct(Vec::new())));
             let schema = base.with_fields(fields.iter().map(field).collect());
+            let schema = schema.with_optional(self.keeps_optional && input.is_optional());
             self.schemas.insert(input, schema.clone());
             schema
         });

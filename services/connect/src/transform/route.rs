@@ -3,7 +3,7 @@
 use regex::Regex;
 
 use super::timestamp::DateFormat;
-use super::{Built, COMMON};
+use super::{Built, checked};
 use crate::{Config, Error, Problem, Setting, Text};
 
 /// Renames the topics that match a pattern.
@@ -11,7 +11,7 @@ pub(super) struct Router {
     pattern: Regex,
     replacement: String,
     /// The last name and its result, because records come in runs.
-    last: Option<(Text, Text)>,
+    last: Option<(Text, Option<Text>)>,
 }
 
 impl Router {
@@ -41,8 +41,14 @@ impl Router {
     }
 
     pub(super) fn route(&mut self, name: &Text) -> Text {
+        self.route_matching(name).unwrap_or_else(|| name.clone())
+    }
+
+    /// The new name, if the pattern matches.
+    pub(super) fn route_matching(&mut self, name: &Text) -> Option<Text> {
         self.last.take_if(|(last, _)| last != name);
-        let routed = || (name.clone(), Text::from(&*self.pattern.replace(name, &self.replacement)));
+        let replace = || Text::from(&*self.pattern.replace(name, &self.replacement));
+        let routed = || (name.clone(), self.pattern.is_match(name).then(replace));
         self.last.get_or_insert_with(routed).1.clone()
     }
 }
@@ -52,7 +58,7 @@ pub(super) fn by_regex(config: Config) -> Built {
         Setting::string("regex", "A pattern for whole topic names.").required(),
         Setting::string("replacement", "The new name, with $1 for the first group.").required(),
     ];
-    let mut router = Router::new(&config.strict(SETTINGS, COMMON)?, "regex", "replacement")?;
+    let mut router = Router::new(&checked(config, SETTINGS)?, "regex", "replacement")?;
     Ok(Box::new(move |record, _| {
         record.topic = router.route(&record.topic);
         Ok(true)
@@ -64,11 +70,12 @@ pub(super) fn by_timestamp(config: Config) -> Built {
         Setting::string("topic.format", "").default("${topic}-${timestamp}"),
         Setting::string("timestamp.format", "").default("yyyyMMdd"),
     ];
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
+    let template = config.string("topic.format").to_owned();
     let format = DateFormat::new(&config, "timestamp.format")?;
     Ok(Box::new(move |record, _| {
         let time = record.timestamp.ok_or_else(|| Error::bad_record("the record has no time"))?;
-        let name = config.string("topic.format").replace("${timestamp}", &format.print(time)?);
+        let name = template.replace("${timestamp}", &format.print(time)?);
         record.topic = name.replace("${topic}", &record.topic).into();
         Ok(true)
     }))

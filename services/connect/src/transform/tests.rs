@@ -26,10 +26,8 @@ fn show(record: &Record) -> String {
 /// The results without and with a schema, as topic, key, value and header values.
 fn results(settings: &str, json: &str) -> [String; 2] {
     let plain = Data::from(parse::value(&json.replace('\'', "\"").into(), None).unwrap());
-    let schema = outbox::infer(&plain.value).unwrap();
-    let typed = Data::new(schema.clone(), parse::conform(plain.view(), &schema).unwrap());
     let mut chain = chain(settings).unwrap();
-    [plain, typed].map(|value| {
+    [plain, typed(json)].map(|value| {
         let mut first = Record { timestamp: Some(86_400_000), ..Record::new("db.t", value) };
         let mut second = first.clone();
         let is_kept = chain.apply(&mut first, Some(5)).unwrap();
@@ -103,11 +101,68 @@ fn outbox_rows_become_events() {
     check(&placed, &event("c"), "outbox.event.Order 'k' {'payload':{'n':1},'e':7} 7");
 }
 
+fn typed(json: &str) -> Data {
+    let plain = Data::from(parse::value(&json.replace('\'', "\"").into(), None).unwrap());
+    let schema = outbox::infer(&plain.value).unwrap();
+    Data::new(schema.clone(), parse::conform(plain.view(), &schema).unwrap())
+}
+
+#[test]
+fn fields_are_cast_masked_and_nested() {
+    let row = "{'a':1,'b':{'c':'2'}}";
+    check("Cast$Value;spec=a:string", row, "db.t null {'a':'1','b':{'c':'2'}}");
+    check("Cast$Value;spec=float32", "'0.1'", "db.t null 0.1");
+    check("MaskField$Value;fields=a;replacement=9", row, "db.t null {'a':9,'b':{'c':'2'}}");
+    check("Flatten$Value;delimiter=_;surplus=1", row, "db.t null {'a':1,'b_c':'2'}");
+    check("HoistField$Value;field=line", "'x'", "db.t null {'line':'x'}");
+    check("HoistField$Value;field=line", "null", "db.t null null");
+    check("HeaderFrom$Value;fields=a;headers=h;operation=move", row, "db.t null {'b':{'c':'2'}} 1");
+}
+
+#[test]
+fn a_transform_that_would_lose_data_rejects_the_record() {
+    for settings in ["Cast$Value;spec=a_b:int8", "Flatten$Value;delimiter=_"] {
+        let mut record = Record::new("t", typed("{'a_b':300,'a':{'b':1}}"));
+        let error = chain(settings).unwrap().apply(&mut record, None).unwrap_err();
+        assert!(error.to_string().contains("a_b"), "{error}");
+    }
+}
+
+#[test]
+fn a_mask_that_fails_leaves_nothing_for_the_dead_letter() {
+    let mut record = Record::new("t", typed("{'pin':1234,'name':'Ann'}"));
+    let mut chain = chain("MaskField$Value;fields=pin,name;replacement=*").unwrap();
+    assert!(chain.apply(&mut record, None).is_err());
+    assert_eq!(show(&record), "t null {'pin':null,'name':'*'}");
+}
+
+#[test]
+fn shards_share_a_topic_and_keep_their_keys_apart() {
+    let topics = r"ByLogicalTableRouter;topic.regex=(.*)_\d;topic.replacement=$1";
+    let keys = r"key.field.name=shard;key.field.regex=.*_(\d);key.field.replacement=$1";
+    let mut chain = chain(&format!("{topics};{keys}")).unwrap();
+    let mut route = |topic: &str, value: &str| {
+        let mut record = Record::new(topic, typed(value)).with_key(typed("{'id':7}"));
+        assert!(chain.apply(&mut record, None).unwrap());
+        record
+    };
+    assert_eq!(show(&route("db.t_1", "null")), "db.t {'id':7,'shard':'1'} null");
+    assert_eq!(show(&route("db.u", "null")), "db.u {'id':7} null");
+    let event = route("db.t_2", "{'after':{'id':7},'source':{},'op':'c'}");
+    let parts = [event.key.view(), event.value.view(), event.value.view().field("after").unwrap()];
+    let names = parts.map(|it| it.schema.unwrap().name().unwrap());
+    assert_eq!(names, ["db.t.Key", "db.t.Envelope", "db.t.Value"]);
+}
+
 #[test]
 fn a_setting_that_cannot_be_honoured_is_named() {
     for (settings, key) in [
         ("Unknown", "transforms.t.type"),
         ("ReplaceField$Value;exlude=a", "transforms.t.exlude"),
+        ("ReplaceField$Value;renames=a:b;exlude=a", "transforms.t.exlude"),
+        ("ReplaceField$Value;fields=a", "transforms.t.fields"),
+        ("Cast$Value;spec=int8,a:int8", "transforms.t.spec"),
+        ("HeaderFrom$Key;fields=a,b;headers=a;operation=copy", "transforms.t.headers"),
         ("RegexRouter;regex=a;replacement=$1", "transforms.t.replacement"),
         ("TimestampRouter;timestamp.format=G", "transforms.t.timestamp.format"),
         ("Filter;predicate=other", "predicates.other.type"),

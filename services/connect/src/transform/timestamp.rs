@@ -5,8 +5,8 @@ use time::parsing::Parsed;
 use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
 
 use super::reshape::Reshaper;
-use super::{Built, COMMON, part_of};
-use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Type, Value};
+use super::{Built, checked, part_of};
+use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Type, Value, View};
 
 const DAY_MS: i64 = 86_400_000;
 const NANOS_PER_MS: i128 = 1_000_000;
@@ -94,6 +94,24 @@ impl DateFormat {
     }
 }
 
+/// A `Date`, `Time` or `Timestamp` as Kafka prints it; `None` for other values.
+pub(super) fn iso_text(view: View<'_>) -> Option<String> {
+    let name = view.schema?.name()?;
+    let ms = match name {
+        Schema::DATE => view.value.as_i64()?.checked_mul(DAY_MS)?,
+        Schema::TIME | Schema::TIMESTAMP => view.value.as_i64()?,
+        _ => return None,
+    };
+    let instant = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * NANOS_PER_MS).ok()?;
+    let (hour, minute, second, milli) = instant.to_hms_milli();
+    let time = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
+    Some(match name {
+        Schema::DATE => instant.date().to_string(),
+        Schema::TIME => time,
+        _ => format!("{}T{time}", instant.date()),
+    })
+}
+
 struct Conversion {
     /// The required and the optional schema of the result.
     schemas: [Schema; 2],
@@ -176,11 +194,12 @@ pub(super) fn build(config: Config) -> Built {
         Setting::string("format", ""),
         Setting::string("unix.precision", "").one_of(UNITS),
     ];
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
+    let field = config.get("field").map(str::to_owned);
     let (conversion, to_text) = conversions(&config)?;
     let (part, mut reshaper) = (part_of(&config), Reshaper::new(&config));
     Ok(Box::new(move |record, _| {
-        let Some(name) = config.get("field") else {
+        let Some(name) = field.as_deref() else {
             return conversion.apply(part(record)).map(|()| true);
         };
         reshaper.edit(part(record), |fields| {

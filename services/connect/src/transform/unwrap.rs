@@ -1,7 +1,7 @@
 //! Debezium's `ExtractNewRecordState`: replaces a change event by its row.
 
 use super::reshape::{Fields, Reshaper, no_field, set};
-use super::{Built, COMMON};
+use super::{Built, checked};
 use crate::data::SchemaCache;
 use crate::{Config, Data, Record, Result, Schema, Setting, Text, View};
 
@@ -67,10 +67,8 @@ impl Addition {
         let fields = parent.and_then(|it| it.schema).map_or(&[][..], Schema::fields);
         let field = fields.iter().find(|it| *it.name == self.field);
         let schema = &field.ok_or_else(|| no_field(&self.field))?.schema;
-        if self.optional.get(schema).is_none() {
-            self.optional.insert(schema, schema.clone().optional());
-        }
-        Ok((self.name.clone(), Data { schema: self.optional.get(schema).cloned(), value }))
+        let schema = self.optional.derive(schema, |it| it.clone().optional());
+        Ok((self.name.clone(), Data::new(schema, value)))
     }
 }
 
@@ -120,7 +118,7 @@ impl Unwrap {
 }
 
 pub(super) fn build(config: Config) -> Built {
-    let config = config.strict(SETTINGS, COMMON)?;
+    let config = checked(config, SETTINGS)?;
     let old = (config.get("delete.handling.mode"), config.get("drop.tombstones"));
     let (deletes, keeps_tombstones) = match (config.get(MODE), old) {
         (Some("drop"), _) => (Deletes::Drop, false),
