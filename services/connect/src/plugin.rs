@@ -106,7 +106,7 @@ impl Plugins {
             all.extend(plugin.classes.iter().map(|class| (*class, kind)));
         }
         if !connectors_only {
-            all.extend(convert::CLASSES.map(|class| (class, "converter")));
+            all.extend(convert::CLASSES.map(|(class, _)| (class, "converter")));
             all.extend(transform::CLASSES.map(|(class, _)| (class, "transformation")));
             all.extend(transform::PREDICATES.map(|class| (class, "predicate")));
         }

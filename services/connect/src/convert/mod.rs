@@ -5,30 +5,61 @@
 mod avro;
 mod avro_schema;
 mod json;
+mod json_schema;
+mod number;
+mod protobuf;
+mod protobuf_schema;
+mod registry;
+
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use ottla_client::Header;
-use ottla_registry::{Part, Registry};
+use ottla_registry::{Format, Part, Registry};
 
 use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Text, Type, Value};
-use avro::Avro;
 use json::Json;
+use registry::RegistryConverter;
 
-pub(crate) const CLASSES: [&str; 4] = [
-    "org.apache.kafka.connect.json.JsonConverter",
-    "org.apache.kafka.connect.storage.StringConverter",
-    "org.apache.kafka.connect.converters.ByteArrayConverter",
-    "io.confluent.connect.avro.AvroConverter",
+pub(crate) enum Kind {
+    Json,
+    String,
+    Bytes,
+    Number(Type),
+    Registry(Format),
+    Binary,
+}
+
+pub(crate) const CLASSES: [(&str, Kind); 15] = [
+    ("org.apache.kafka.connect.json.JsonConverter", Kind::Json),
+    ("org.apache.kafka.connect.storage.StringConverter", Kind::String),
+    ("org.apache.kafka.connect.converters.ByteArrayConverter", Kind::Bytes),
+    ("org.apache.kafka.connect.converters.BooleanConverter", Kind::Number(Type::Bool)),
+    ("org.apache.kafka.connect.converters.ShortConverter", Kind::Number(Type::Int16)),
+    ("org.apache.kafka.connect.converters.IntegerConverter", Kind::Number(Type::Int32)),
+    ("org.apache.kafka.connect.converters.LongConverter", Kind::Number(Type::Int64)),
+    ("org.apache.kafka.connect.converters.FloatConverter", Kind::Number(Type::Float32)),
+    ("org.apache.kafka.connect.converters.DoubleConverter", Kind::Number(Type::Float64)),
+    ("io.confluent.connect.avro.AvroConverter", Kind::Registry(Format::Avro)),
+    ("io.confluent.connect.protobuf.ProtobufConverter", Kind::Registry(Format::Protobuf)),
+    ("io.confluent.connect.json.JsonSchemaConverter", Kind::Registry(Format::Json)),
+    ("io.debezium.converters.BinaryDataConverter", Kind::Binary),
+    ("io.debezium.converters.ByteArrayConverter", Kind::Binary),
+    ("io.debezium.converters.ByteBufferConverter", Kind::Binary),
 ];
 
+const DELEGATE: &str = "delegate.converter.type";
 const ENCODING: Setting =
     Setting::string("encoding", "").aliases(&["converter.encoding"]).one_of(&["UTF-8", "UTF8"]);
 
 pub(crate) enum Converter {
     Json(Json),
     String,
-    Bytes(Schema),
-    Avro(Box<Avro>),
+    Bytes,
+    Number(Schema),
+    Registry(Box<RegistryConverter>),
+    /// Writes bytes as they are, and other values, such as heartbeats, with this converter.
+    BytesOr(Box<Self>),
 }
 
 /// Whether `name` stands for `class`: whole, without its package, or also without `suffix`.
@@ -50,34 +81,60 @@ pub(crate) fn full_identifier(name: &str) -> String {
 }
 
 impl Converter {
-    /// Builds the converter that `config` names. `registry` serves Avro without a URL.
+    /// Builds the converter that `config` names. `registry` serves if it names no URL.
     pub(crate) fn new(
         config: &Config,
         part: Part,
         registry: Option<&Registry>,
     ) -> Result<Self, Problem> {
-        let key = format!("{part}.converter");
-        let (name, own) = (config.get(&key).unwrap_or("Json"), config.section(&key));
-        Ok(match CLASSES.map(|class| is_class(class, "Converter", name)) {
-            [true, ..] => Self::Json(Json::new(own)?),
-            [_, true, ..] => own.checked(&[ENCODING]).map(|_| Self::String)?,
-            [.., true, _] => Self::Bytes(Schema::new(Type::Bytes).optional()),
-            [.., true] => Self::Avro(Box::new(Avro::new(own, part, registry)?)),
-            _ => {
-                let known = CLASSES.join(", ");
-                return Err(Problem::new(key, format!("{name} is not supported: use {known}")));
+        Self::named_by(&format!("{part}.converter"), config, part, registry)
+    }
+
+    fn named_by(
+        key: &str,
+        config: &Config,
+        part: Part,
+        registry: Option<&Registry>,
+    ) -> Result<Self, Problem> {
+        let name = config.get(key).unwrap_or("Json");
+        let Some((_, kind)) = CLASSES.into_iter().find(|(it, _)| is_class(it, "Converter", name))
+        else {
+            let known = CLASSES.map(|(class, _)| class).join(", ");
+            return Err(config.problem(key, format!("{name} is not supported: use {known}")));
+        };
+        let own = config.section(key);
+        Ok(match kind {
+            Kind::Json => Self::Json(Json::new(own)?),
+            Kind::String => own.checked(&[ENCODING]).map(|_| Self::String)?,
+            Kind::Binary if key != DELEGATE && own.get(DELEGATE).is_some() => {
+                Self::BytesOr(Box::new(Self::named_by(DELEGATE, &own, part, registry)?))
+            }
+            Kind::Bytes | Kind::Binary => Self::Bytes,
+            Kind::Number(kind) => Self::Number(Schema::new(kind).optional()),
+            Kind::Registry(format) => {
+                Self::Registry(Box::new(RegistryConverter::new(format, own, part, registry)?))
             }
         })
     }
 
     /// Whether [`Self::encode`] works without [`Self::prepare_encoding`].
     pub(crate) fn can_encode(&self, topic: &Text, data: &Data) -> bool {
-        if let Self::Avro(avro) = self { avro.can_encode(topic, data) } else { true }
+        match self {
+            Self::Registry(converter) => converter.can_encode(topic, data),
+            Self::BytesOr(other) => {
+                matches!(data.value, Value::Bytes(_)) || other.can_encode(topic, data)
+            }
+            _ => true,
+        }
     }
 
     pub(crate) async fn prepare_encoding(&mut self, topic: &Text, data: &Data) -> Result<()> {
+        if self.can_encode(topic, data) {
+            return Ok(());
+        }
         match self {
-            Self::Avro(avro) if !avro.can_encode(topic, data) => avro.register(topic, data).await,
+            Self::Registry(converter) => converter.register(topic, data).await,
+            Self::BytesOr(other) => Box::pin(other.prepare_encoding(topic, data)).await,
             _ => Ok(()),
         }
     }
@@ -93,12 +150,14 @@ impl Converter {
         match (self, &data.value) {
             (_, Value::Null) => return Ok(None),
             (Self::Json(json), _) => json.encode(data, buffer),
-            (Self::Avro(avro), _) => avro.encode(topic, data, buffer)?,
-            (Self::Bytes(_), Value::Bytes(bytes)) => buffer.extend_from_slice(bytes),
-            (Self::String, _) | (Self::Bytes(_), Value::String(_)) => {
-                data.view().write_plain(buffer)
+            (Self::Registry(converter), _) => converter.encode(topic, data, buffer)?,
+            (Self::Number(schema), value) => number::write(schema.kind(), value, buffer)?,
+            (Self::Bytes | Self::BytesOr(_), Value::Bytes(bytes)) => {
+                buffer.extend_from_slice(bytes)
             }
-            (Self::Bytes(_), _) => {
+            (Self::BytesOr(other), _) => return other.encode(topic, data, buffer),
+            (Self::String, _) | (Self::Bytes, Value::String(_)) => data.view().write_plain(buffer),
+            (Self::Bytes, _) => {
                 return Err(Error::bad_record("ByteArrayConverter takes only bytes and strings"));
             }
         }
@@ -110,12 +169,47 @@ impl Converter {
         bytes: Option<&Bytes>,
         headers: &[Header],
     ) -> Result<Data> {
+        static BYTES: LazyLock<Schema> = LazyLock::new(|| Schema::new(Type::Bytes).optional());
         let Some(bytes) = bytes else { return Ok(Data::default()) };
         match self {
             Self::Json(json) => json.decode(bytes),
             Self::String => Ok(Data::optional_string(Text::lossy(bytes.clone()))),
-            Self::Bytes(schema) => Ok(Data::new(schema.clone(), bytes.clone().into())),
-            Self::Avro(avro) => avro.decode(bytes, headers).await,
+            Self::Bytes | Self::BytesOr(_) => Ok(Data::new(BYTES.clone(), bytes.clone().into())),
+            Self::Number(schema) => {
+                Ok(Data::new(schema.clone(), number::read(schema.kind(), bytes)?))
+            }
+            Self::Registry(converter) => converter.decode(bytes, headers).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(pairs: &[(&str, &str)], value: Value) -> Result<Vec<u8>> {
+        let pairs = pairs.iter().map(|(key, value)| (format!("value.converter{key}"), *value));
+        let converter = Converter::new(&Config::new(&[], pairs), Part::Value, None)?;
+        Ok(converter.encode(&"t".into(), &value.into(), &mut Vec::new())?.unwrap().to_vec())
+    }
+
+    #[test]
+    fn numbers_are_big_endian_and_must_fit() {
+        let short = [("", "ShortConverter")];
+        assert_eq!(encode(&short, Value::Int(-2)).unwrap(), [0xff, 0xfe]);
+        assert!(encode(&short, Value::Int(40_000)).is_err());
+        assert_eq!(number::read(&Type::Int16, &[0xff, 0xfe]), Ok(Value::Int(-2)));
+        assert!(number::read(&Type::Int64, &[0xff, 0xfe]).is_err());
+    }
+
+    #[test]
+    fn the_binary_converter_delegates_all_but_bytes() {
+        let binary = [
+            ("", "io.debezium.converters.BinaryDataConverter"),
+            (".delegate.converter.type", "JsonConverter"),
+            (".delegate.converter.type.schemas.enable", "false"),
+        ];
+        assert_eq!(encode(&binary, Value::Bytes(vec![0xff].into())).unwrap(), [0xff]);
+        assert_eq!(encode(&binary, Value::Map(Vec::new())).unwrap(), b"{}");
     }
 }

@@ -1,0 +1,315 @@
+//! The converters for Avro, Protobuf and JSON Schema, in the schema registry's wire format.
+
+use std::sync::{Arc, LazyLock};
+
+use ottla_client::Header;
+use ottla_registry::{
+    Definition, Format, Framed, JsonStyle, Part, Registry, RegistryError, SchemaId,
+};
+use ottla_wire::base::HashMap;
+use prost_reflect::{MessageDescriptor, ReflectMessage};
+
+use super::protobuf_schema::Nullables;
+use super::{avro, avro_schema, json_schema, protobuf, protobuf_schema};
+use crate::data::print::Style;
+use crate::data::{SchemaCache, parse};
+use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Text, Type, Value};
+
+const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+const BY_RECORD: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+const BY_BOTH: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+const STRATEGIES: [&str; 3] = [BY_TOPIC, BY_RECORD, BY_BOTH];
+const SETTINGS: &[Setting] = &[
+    Setting::boolean("auto.register.schemas", "").default("true"),
+    Setting::boolean("use.latest.version", ""),
+    Setting::int("use.schema.id", "").default("-1").range(-1, i32::MAX as i64),
+    Setting::string("key.subject.name.strategy", "").one_of(&STRATEGIES),
+    Setting::string("value.subject.name.strategy", "").one_of(&STRATEGIES),
+    Setting::boolean("optional.for.nullables", "").default("true"),
+    Setting::boolean("wrapper.for.nullables", ""),
+    Setting::boolean("object.additional.properties", "").default("true"),
+    Setting::boolean("json.fail.invalid.schema", ""),
+    Setting::boolean("replace.null.with.default", ""),
+    Setting::string("decimal.format", "").one_of(&["BASE64", "NUMERIC"]),
+];
+const MAX_READERS: usize = 4096;
+
+type Registered = Arc<ottla_registry::Schema>;
+
+/// What a subject is named after.
+enum Strategy {
+    Topic,
+    Record,
+    TopicAndRecord,
+}
+
+/// Which schema records are written with.
+#[derive(Clone, Copy)]
+enum Choice {
+    /// The one that is derived from the data's, which is registered if it is new.
+    Register,
+    /// The same, which must be registered already.
+    LookUp,
+    Latest,
+    Id(i32),
+}
+
+struct Settings {
+    strategy: Strategy,
+    choice: Choice,
+    nullables: Nullables,
+    json: json_schema::Writer,
+    validates_json: bool,
+}
+
+impl Settings {
+    fn new(config: &Config, part: Part) -> Self {
+        Self {
+            strategy: match config.string(&format!("{part}.subject.name.strategy")) {
+                BY_RECORD => Strategy::Record,
+                BY_BOTH => Strategy::TopicAndRecord,
+                _ => Strategy::Topic,
+            },
+            choice: match i32::try_from(config.int("use.schema.id")) {
+                _ if config.boolean("auto.register.schemas") => Choice::Register,
+                Ok(id @ 0..) => Choice::Id(id),
+                _ if config.boolean("use.latest.version") => Choice::Latest,
+                _ => Choice::LookUp,
+            },
+            nullables: if config.boolean("wrapper.for.nullables") {
+                Nullables::Wrapper
+            } else if config.boolean("optional.for.nullables") {
+                Nullables::Optional
+            } else {
+                Nullables::Zero
+            },
+            json: json_schema::Writer {
+                style: Style {
+                    numeric_decimals: config.string("decimal.format") != "BASE64",
+                    replaces_null: config.boolean("replace.null.with.default"),
+                },
+                is_open: config.boolean("object.additional.properties"),
+            },
+            validates_json: config.boolean("json.fail.invalid.schema"),
+        }
+    }
+}
+
+/// How the data of one schema is written to one topic.
+struct Target {
+    id: i32,
+    encoding: Encoding,
+}
+
+enum Encoding {
+    DerivedAvro,
+    GivenAvro(Registered),
+    Protobuf(MessageDescriptor),
+    Json { validator: Option<Registered> },
+}
+
+/// How the records of one schema are read.
+struct Reader {
+    registered: Registered,
+    /// For Avro and JSON Schema, if Connect's schemas can express it.
+    schema: Option<Schema>,
+    /// A Protobuf schema has several types of record.
+    messages: protobuf_schema::Reader,
+}
+
+pub(crate) struct RegistryConverter {
+    format: Format,
+    settings: Settings,
+    part: Part,
+    registry: Registry,
+    targets: HashMap<Text, SchemaCache<Target>>,
+    readers: HashMap<SchemaId, Reader>,
+}
+
+/// An outage or a missing right is not the record's fault.
+fn of_registry(error: RegistryError) -> Error {
+    let message = format!("schema registry: {error}");
+    match error.code {
+        _ if error.is_retriable() => Error::retriable(message),
+        409 | 40403 | 40901 | 42201 => Error::bad_record(message),
+        _ => Error::fatal(message),
+    }
+}
+
+/// The data's schema, or one for a value without it.
+fn schema_of(data: &Data) -> &Schema {
+    static PLAIN: LazyLock<[Schema; 6]> = LazyLock::new(|| {
+        [
+            Type::Bool,
+            Type::Int64,
+            Type::Float64,
+            Type::Bytes,
+            Type::String,
+            Type::Struct(Vec::new()),
+        ]
+        .map(Schema::new)
+    });
+    let [boolean, int, float, bytes, string, nested] = &*PLAIN;
+    data.schema.as_ref().unwrap_or(match data.value {
+        Value::Bool(_) => boolean,
+        Value::Int(_) => int,
+        Value::Float(_) => float,
+        Value::Map(_) | Value::Array(_) => nested,
+        Value::Bytes(_) => bytes,
+        _ => string,
+    })
+}
+
+impl RegistryConverter {
+    pub(super) fn new(
+        format: Format,
+        config: Config,
+        part: Part,
+        own: Option<&Registry>,
+    ) -> Result<Self, Problem> {
+        const URL: &str = "schema.registry.url";
+        let config = config.checked(SETTINGS)?;
+        config.check_locations()?;
+        let registry = match (config.get(URL), own) {
+            (None, Some(own)) => own.clone(),
+            (None, None) => return Err(config.problem(URL, "a value is required outside a broker")),
+            _ => Registry::from_properties(config.iter()).map_err(|it| config.problem(URL, it))?,
+        };
+        Ok(Self {
+            format,
+            settings: Settings::new(&config, part),
+            part,
+            registry,
+            targets: HashMap::default(),
+            readers: HashMap::default(),
+        })
+    }
+
+    fn target(&self, topic: &Text, data: &Data) -> Option<&Target> {
+        self.targets.get(topic)?.get(schema_of(data))
+    }
+
+    pub(super) fn can_encode(&self, topic: &Text, data: &Data) -> bool {
+        data.value.is_null() || self.target(topic, data).is_some()
+    }
+
+    /// Finds the id under which `data` is written to `topic`.
+    pub(super) async fn register(&mut self, topic: &Text, data: &Data) -> Result<()> {
+        let schema = schema_of(data);
+        let is_nested = matches!(data.value, Value::Map(_) | Value::Array(_));
+        let is_derived = matches!(self.settings.choice, Choice::Register | Choice::LookUp);
+        if is_nested && data.schema.is_none() && is_derived {
+            return Err(Error::bad_record(
+                "the converter needs a schema, and this record has none",
+            ));
+        }
+        let record_name = match self.format {
+            Format::Protobuf => protobuf_schema::message_name(schema),
+            Format::Json => schema.name().unwrap_or(schema.kind().name()).to_owned(),
+            _ => avro_schema::record_name(schema),
+        };
+        let subject = match self.settings.strategy {
+            Strategy::Topic => self.part.subject(topic),
+            Strategy::Record => record_name,
+            Strategy::TopicAndRecord => format!("{topic}-{record_name}"),
+        };
+        let target = self.look_up(&subject, schema).await;
+        let target = target.map_err(|error| error.within(format!("subject {subject}")))?;
+        self.targets.entry(topic.clone()).or_default().insert(schema, target);
+        Ok(())
+    }
+
+    fn derive(&self, schema: &Schema) -> Result<Definition> {
+        let text = match self.format {
+            Format::Protobuf => protobuf_schema::write(schema, self.settings.nullables)?,
+            Format::Json => self.settings.json.required(schema).to_string(),
+            _ => avro_schema::Writer::default().required(schema).to_string(),
+        };
+        Ok(Definition::new(self.format, text))
+    }
+
+    async fn look_up(&self, subject: &str, schema: &Schema) -> Result<Target> {
+        let Self { settings, registry, .. } = self;
+        let id = match settings.choice {
+            Choice::Register => registry.register(subject, &self.derive(schema)?).await,
+            Choice::LookUp => registry.lookup(subject, &self.derive(schema)?).await.map(|it| it.id),
+            Choice::Latest => registry.version(subject, None).await.map(|it| it.id),
+            Choice::Id(id) => Ok(id),
+        };
+        let id = id.map_err(of_registry)?;
+        let is_given = matches!(settings.choice, Choice::Latest | Choice::Id(_));
+        let registered = async { registry.schema(id).await.map_err(of_registry) };
+        let encoding = match self.format {
+            Format::Protobuf => {
+                Encoding::Protobuf(registered.await?.protobuf_type().map_err(Error::fatal)?)
+            }
+            Format::Json if is_given || settings.validates_json => {
+                Encoding::Json { validator: Some(registered.await?) }
+            }
+            Format::Json => Encoding::Json { validator: None },
+            _ if is_given => Encoding::GivenAvro(registered.await?),
+            _ => Encoding::DerivedAvro,
+        };
+        Ok(Target { id, encoding })
+    }
+
+    pub(super) fn encode(&self, topic: &Text, data: &Data, out: &mut Vec<u8>) -> Result<()> {
+        let Target { id, encoding } = self.target(topic, data).expect("the schema is registered");
+        out.push(0);
+        out.extend(id.to_be_bytes());
+        match encoding {
+            Encoding::DerivedAvro => avro::write(schema_of(data), &data.value, out),
+            Encoding::GivenAvro(given) => {
+                let bytes =
+                    given.encode(*id, &avro_schema::to_json(data.view()), JsonStyle::Raw, None);
+                bytes.map(|bytes| *out = bytes).map_err(Error::bad_record)
+            }
+            Encoding::Protobuf(kind) => protobuf::write(kind, data.view(), out),
+            Encoding::Json { validator } => {
+                self.settings.json.style.write(data.view(), out);
+                match validator.as_ref().zip(Framed::parse(out, None)) {
+                    Some((schema, framed)) => schema.validate(&framed).map_err(Error::bad_record),
+                    None => Ok(()),
+                }
+            }
+        }
+    }
+
+    async fn add_reader(&mut self, id: SchemaId) -> Result<()> {
+        let registered = self.registry.schema(id).await.map_err(of_registry)?;
+        let schema = match (self.format, registered.format()) {
+            (Format::Json, Format::Json) => json_schema::read(&registered.definition().text),
+            _ => registered.avro_json().and_then(|it| avro_schema::Reader::default().read(&it, "")),
+        };
+        if self.readers.len() == MAX_READERS {
+            self.readers.clear();
+        }
+        self.readers.insert(id, Reader { registered, schema, messages: Default::default() });
+        Ok(())
+    }
+
+    /// What Connect's schemas cannot express is read as plain JSON.
+    pub(super) async fn decode(&mut self, bytes: &[u8], headers: &[Header]) -> Result<Data> {
+        let header = headers.iter().rfind(|it| it.key == self.part.header());
+        let framed = Framed::parse(bytes, header.and_then(|it| it.value.as_deref()));
+        let framed =
+            framed.ok_or_else(|| Error::bad_record("it has no schema id: check the converter"))?;
+        if !self.readers.contains_key(&framed.id) {
+            Box::pin(self.add_reader(framed.id)).await?;
+        }
+        let Reader { registered, schema, messages } =
+            self.readers.get_mut(&framed.id).expect("the reader was added");
+        if self.format == Format::Protobuf {
+            let message = registered.protobuf_message(&framed).map_err(Error::bad_record)?;
+            if let Some(schema) = messages.message(&message.descriptor(), 0) {
+                return protobuf::read(&message, &schema).map(|value| Data::new(schema, value));
+            }
+        } else if self.settings.validates_json {
+            registered.validate(&framed).map_err(Error::bad_record)?;
+        }
+        let style = if schema.is_some() { JsonStyle::Raw } else { JsonStyle::Plain };
+        let json = registered.decode(&framed, style).map_err(Error::bad_record)?;
+        let value = parse::value(&json.into(), schema.as_ref()).map_err(Error::bad_record)?;
+        Ok(Data { schema: schema.clone(), value })
+    }
+}
