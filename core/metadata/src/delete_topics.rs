@@ -128,6 +128,13 @@ pub fn delete_topics(
     }
     let mut records = Vec::new();
     for (id, name) in to_delete {
+        if holds_registry(image, &name) {
+            let text = "without _schemas, records cannot be decoded and their schema ids are \
+                        assigned again: to delete it anyway, first set its cleanup.policy=delete";
+            let error = ApiError::new(ResponseError::PolicyViolation, text);
+            requested.results.push(topic_result(Some(&name), id, Err(&error)));
+            continue;
+        }
         records.push(MetadataRecord::RemoveTopic { topic_id: id });
         requested.results.push(topic_result(Some(&name), id, Ok(())));
     }
@@ -135,6 +142,13 @@ pub fn delete_topics(
         records,
         response: DeleteTopicsResponse::default().with_responses(requested.results),
     }
+}
+
+/// Whether a topic has the name and the settings that the brokers' schema registry gives its own.
+fn holds_registry(image: &MetadataImage, topic: &str) -> bool {
+    let has =
+        |key: &str, value: &str| image.topic_config(topic).get(key).is_some_and(|it| it == value);
+    topic == "_schemas" && has("cleanup.policy", "compact") && has("flush.messages", "1")
 }
 
 /// The response when `delete.topic.enable` is false: every topic in the request is rejected.

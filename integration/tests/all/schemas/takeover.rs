@@ -41,7 +41,9 @@ fn karapaces_topic_keeps_its_answers_and_ids_with_either_tombstone() {
         let mark = cli(at, "consume _schemas --max-messages 21 --timeout-ms 60000", "").unwrap();
         assert!(mark.ends_with("{\"ottla.max.id\":10}\n"), "{mark}");
         assert_eq!(http.post("/subjects/new/versions", &fixed(1)).ok()["id"], 11);
-        assert!(cli(at, "topics --describe --topic _schemas", "").unwrap().contains("=compact"));
+        let refusal = cli(at, "topics --delete --topic _schemas", "").unwrap_err();
+        assert!(refusal.contains("cleanup.policy=delete"), "{refusal}");
+        cli(at, "configs --alter --topic _schemas --add-config cleanup.policy=delete", "").unwrap();
         cli(at, "topics --delete --topic _schemas", "").unwrap();
     }
 }
