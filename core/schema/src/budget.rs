@@ -15,6 +15,8 @@ use crate::memory::MAX_PARSED_BYTES;
 /// What each thread may use without a reservation, so that ordinary records never wait.
 const FREE_BYTES: usize = 1 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(10);
+/// More than the parsers need at the limits on nesting and imports, without optimisation.
+const PARSER_STACK_BYTES: usize = 16 << 20;
 
 static LIMIT: AtomicUsize = AtomicUsize::new(MAX_PARSED_BYTES);
 static RESERVED: Mutex<usize> = Mutex::new(0);
@@ -95,6 +97,30 @@ pub fn metered<T>(work: impl FnOnce() -> T) -> std::result::Result<T, Overloaded
 pub fn measure<T>(parse: impl FnOnce() -> T) -> (T, usize) {
     PEAK.set(0);
     (parse(), PEAK.get())
+}
+
+/// Continues this thread's work on another, because a parser may need more stack than it has.
+pub(crate) fn on_large_stack<T: Send>(parse: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let mut work = CURRENT.take();
+    let joined = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("ottla-parse".to_owned());
+        let thread = thread.stack_size(PARSER_STACK_BYTES).spawn_scoped(scope, || {
+            CURRENT.set(work.take());
+            let measured = measure(parse);
+            work = CURRENT.take();
+            measured
+        });
+        thread.map(|thread| thread.join())
+    });
+    CURRENT.set(work);
+    let Ok(joined) = joined else {
+        let reason = "this node cannot start a parser's thread";
+        set_overloaded(reason);
+        return fail(reason);
+    };
+    let (result, peak) = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    PEAK.set(PEAK.get().max(peak));
+    result
 }
 
 fn overload() -> Option<Overloaded> {

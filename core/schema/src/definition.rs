@@ -146,6 +146,26 @@ pub struct Import {
     pub text: String,
 }
 
+/// Where a schema comes from, which decides how it is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// A caller has sent it.
+    #[default]
+    New,
+    /// A registry holds it, so records may depend on it.
+    Stored,
+    /// It was stored by a release of Ottla whose Protobuf message indexes counted the entry type
+    /// of a `map` field at the position of that field, as `protoc` does.
+    Legacy,
+}
+
+impl Origin {
+    /// The factor by which a schema may exceed the limits on names and patterns.
+    pub(crate) fn allowance(self) -> usize {
+        if self == Self::New { 1 } else { 4 }
+    }
+}
+
 pub(crate) fn without_bom(text: &str) -> &str {
     text.trim_start_matches('\u{feff}')
 }

@@ -10,6 +10,7 @@ pub mod budget;
 mod conversion_tests;
 mod definition;
 mod error;
+mod fingerprint;
 mod framing;
 mod json;
 mod memory;
@@ -19,11 +20,12 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
-pub use definition::{Definition, Format, Import, JsonStyle, Reference};
+pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference};
 pub use error::SchemaError;
+pub use fingerprint::{Fingerprint, fingerprint};
 pub use framing::{Framed, Part, SchemaId};
 pub use memory::{check_memory, json_memory, parse_value};
-pub use schema::{Schema, fingerprint};
+pub use schema::Schema;
 
 /// How deeply the types of a schema may nest.
 const MAX_SCHEMA_DEPTH: usize = 64;

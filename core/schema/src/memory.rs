@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::error::{Result, fail};
-use crate::{Definition, Format, Import, budget};
+use crate::{Definition, Format, Import, Origin, budget};
 
 /// The most memory that one parsed value may take in a process without a memory limit, in bytes.
 pub(crate) const MAX_PARSED_BYTES: usize = 128 << 20;
@@ -74,11 +74,12 @@ pub(crate) fn check_schema(definition: &Definition, imports: &[Import]) -> Resul
 }
 
 /// Checks the total length of a schema's full names, of which the parsers keep several copies.
-pub(crate) fn check_full_names(bytes: usize) -> Result<()> {
-    if bytes <= budget::limit() / 2 {
+pub(crate) fn check_full_names(bytes: usize, origin: Origin) -> Result<()> {
+    let max_bytes = budget::limit() / 2 * origin.allowance();
+    if bytes <= max_bytes {
         return budget::reserve(2 * bytes);
     }
-    let limit = (budget::limit() / 2) >> 20;
+    let limit = max_bytes >> 20;
     fail(format!("the names are too long: spelled in full, they would take over {limit} MiB"))
 }
 

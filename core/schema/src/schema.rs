@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::avro::{self, Avro};
+use crate::budget::on_large_stack;
 use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
@@ -14,7 +15,7 @@ use crate::json::{self, JsonSchema};
 use crate::memory::{check_full_names, check_schema, full_name_bytes, parse_value};
 use crate::numbers::RoundedNumbers;
 use crate::protobuf::{Longs, Protobuf};
-use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
+use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, Origin, SchemaError};
 
 /// A schema that is parsed together with the schemas that it references.
 pub struct Schema {
@@ -28,52 +29,75 @@ enum Parsed {
     Json(Box<JsonSchema>),
 }
 
-/// A digest that all spellings of a schema share. Unlike Avro's canonical form, it covers defaults,
-/// documentation and logical types. Only Protobuf needs the imports.
-pub fn fingerprint(definition: &Definition, imports: &[Import]) -> Result<[u8; 16]> {
-    check_schema(definition, imports)?;
-    let sorted = |mut json: Value| {
-        json.sort_all_objects();
-        json.to_string()
+/// Calls `parse` with a schema and its imports as plain JSON, if they are within the limits.
+pub(crate) fn with_json_texts<T>(
+    definition: &Definition,
+    imports: &[Import],
+    origin: Origin,
+    parse: impl FnOnce(&str, &[Import]) -> Result<T>,
+) -> Result<T> {
+    let plain = |text: &str| match definition.format {
+        Format::Avro => avro::without_comments(text),
+        _ => text.to_owned(),
     };
-    let text = match definition.format {
-        Format::Avro => sorted(avro::normalized(&definition.text)?),
-        Format::Json => sorted(parse_json(&definition.text)?),
-        Format::Protobuf => Protobuf::parse(&definition.text, imports)?.printed(),
-    };
-    let mut normal = Definition { text, references: definition.references.clone(), ..*definition };
-    normal.references.sort();
-    Ok(normal.guid(&definition.format.to_string()))
+    let definition = Definition::new(definition.format, plain(&definition.text));
+    let imports: Vec<_> =
+        imports.iter().map(|it| Import { name: it.name.clone(), text: plain(&it.text) }).collect();
+    check_schema(&definition, &imports)?;
+    let texts = imports.iter().map(|import| &import.text).chain([&definition.text]);
+    let documents = texts.filter_map(|text| parse_json(text).ok());
+    check_full_names(documents.map(|json| full_name_bytes(&json, 0)).sum(), origin)?;
+    parse(&definition.text, &imports)
 }
 
 impl Schema {
-    /// Parses a schema. `imports` holds its direct and indirect references.
+    /// Parses a new schema. `imports` holds its direct and indirect references.
     #[doc(hidden)]
-    pub fn parse(mut definition: Definition, imports: &[Import]) -> Result<Self> {
-        check_schema(&definition, imports)?;
-        let text = &definition.text;
-        if definition.format != Format::Protobuf {
-            let texts = imports.iter().map(|import| &import.text).chain([text]);
-            let documents = texts.filter_map(|text| parse_json(text).ok());
-            check_full_names(documents.map(|json| full_name_bytes(&json, 0)).sum())?;
-        }
-        let parsed = match definition.format {
-            Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),
-            Format::Protobuf => Parsed::Protobuf(Protobuf::parse(text, imports)?),
-            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(text, imports)?)),
-        };
-        definition.text = match &parsed {
-            Parsed::Protobuf(protobuf) => protobuf.source(text),
-            _ => compact_json(text),
-        };
-        Ok(Self { definition, parsed })
+    pub fn parse(definition: Definition, imports: &[Import]) -> Result<Self> {
+        Self::parse_as(definition, imports, Origin::New)
     }
 
-    /// Fails for an Avro default of the wrong type. Other registries store such schemas, so they
-    /// must parse.
+    /// Like [`parse`](Self::parse), for a schema of any origin.
     #[doc(hidden)]
-    pub fn check_defaults(&self) -> Result<()> {
-        self.avro().map_or(Ok(()), Avro::check_defaults)
+    pub fn parse_as(definition: Definition, imports: &[Import], origin: Origin) -> Result<Self> {
+        check_schema(&definition, imports)?;
+        let (text, parsed) = on_large_stack(|| {
+            if definition.format == Format::Protobuf {
+                let protobuf = Protobuf::parse(&definition.text, imports, origin)?;
+                return Ok((protobuf.source(&definition.text), Parsed::Protobuf(protobuf)));
+            }
+            with_json_texts(&definition, imports, origin, |text, imports| {
+                let parsed = match definition.format {
+                    Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),
+                    _ => Parsed::Json(Box::new(JsonSchema::parse(text, imports, origin)?)),
+                };
+                Ok((compact_json(text), parsed))
+            })
+        })?;
+        Ok(Self { definition: Definition { text, ..definition }, parsed })
+    }
+
+    /// What Avro's specification forbids although records can be decoded, such as a hyphen in a
+    /// name or a default of the wrong type. Other registries hold such schemas, so they parse.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn violations(&self) -> Vec<String> {
+        self.avro().map(Avro::violations).unwrap_or_default()
+    }
+
+    /// The `.proto` text whose message indexes are those that Java's serializer writes with
+    /// `normalize.schemas=true`; `None` if this schema has them already.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn normalized_text(&self) -> Option<String> {
+        if let Parsed::Protobuf(it) = &self.parsed { it.normalized_text() } else { None }
+    }
+
+    /// Whether Java and `protoc` derive different message indexes from this `.proto` text.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_ambiguous_indexes(&self) -> bool {
+        matches!(&self.parsed, Parsed::Protobuf(it) if it.is_ambiguous)
     }
 
     /// The schema as a registry stores it: compact JSON, or the text of a `.proto` file.

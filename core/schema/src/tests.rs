@@ -1,5 +1,8 @@
 //! Tests of the three formats through [`Schema`].
 
+mod java;
+mod recursion;
+
 use serde_json::{Value, json};
 
 use crate::Format::{Avro, Json, Protobuf};
@@ -63,7 +66,7 @@ fn avro_values_survive_every_style_and_errors_name_the_field() {
             {"name": "next", "type": ["null", "R"]},
         ])),
     );
-    schema.check_defaults().unwrap();
+    assert!(schema.violations().is_empty());
     let next = json!({"id": "12", "price": "2.55", "tags": {}, "next": null});
     let value = json!({"id": i64::MAX, "price": "-0.50", "tags": {"\"": "/w=="}, "next": next});
     assert_eq!(round_trip(&schema, &value, JsonStyle::Plain).unwrap(), value);
@@ -94,15 +97,6 @@ fn avro_references_are_defined_once_in_their_own_namespace() {
     let value = json!({"a": {"u": "KM"}, "b": "KM"});
     assert_eq!(round_trip(&schema, &value, JsonStyle::Plain).unwrap(), value);
     assert!(parse_with(Avro, text, &[]).unwrap_err().starts_with("field a: unknown type geo.Leg"));
-}
-
-#[test]
-fn spellings_share_a_fingerprint_but_defaults_do_not() {
-    let of = |json: Value| fingerprint(&Definition::new(Avro, json.to_string()), &[]).unwrap();
-    let plain = of(record(json!([{"name": "a", "type": "int"}])));
-    let fields = json!([{"name": "a", "type": {"type": "int"}}]);
-    assert_eq!(plain, of(json!({"type": "record", "name": "n.R", "fields": fields})));
-    assert_ne!(plain, of(record(json!([{"name": "a", "type": "int", "default": 1}]))));
 }
 
 #[test]
@@ -166,22 +160,12 @@ fn a_descriptor_prints_as_text_that_compiles_to_the_same() {
     }
     let schema = parse(Protobuf, proto3);
     let bytes = schema.encode(1, &json!({"n": -1}), JsonStyle::Plain, Some("A.After")).unwrap();
-    assert_eq!(bytes[5..], [4, 0, 4, 8, 1]);
+    assert_eq!(bytes[5..], [4, 0, 2, 8, 1]);
     let decoded = schema.decode(&Framed::parse(&bytes, None).unwrap(), JsonStyle::Plain);
     assert_eq!(decoded.unwrap(), r#"{"n":"-1"}"#);
     let error = round_trip(&schema, &json!({"t": {"day": []}}), JsonStyle::Plain).unwrap_err();
     assert!(error.starts_with("field t.day: "), "{error}");
     assert!(schema.validate(&in_header(&[80, 1])).is_err());
-}
-
-#[test]
-fn a_map_may_be_spelled_as_javas_serializer_does() {
-    let spelled = proto(
-        "message A { repeated .A.MEntry m = 1;
-           message MEntry { option map_entry = true; string key = 1; int32 value = 2; } }",
-    );
-    let short = proto("message A { map<string, int32> m = 1; }");
-    assert_eq!(fingerprint(spelled.definition(), &[]), fingerprint(short.definition(), &[]));
 }
 
 #[test]
@@ -263,7 +247,7 @@ fn nesting_and_expansion_are_limited() {
     assert!(nulls.validate(&in_header(&[0xfe, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])).is_err());
     let endless = parse(Avro, record(json!([{"name": "a", "type": "R", "default": {}}])));
     assert!(endless.decode(&in_header(&[]), JsonStyle::Plain).is_err());
-    assert!(endless.check_defaults().is_err());
+    assert!(!endless.violations().is_empty());
 }
 
 #[test]

@@ -1,12 +1,14 @@
-//! Avro. `apache-avro` parses schemas and encodes Rust values. It has no JSON encoding, its limits
-//! are global to the process, and its checker ignores aliases, so the conversion of JSON and the
-//! compatibility check work on a small [`Model`] of the parsed schema.
+//! Avro. `apache-avro` encodes Rust values. It has no JSON encoding, its limits and its rules for
+//! names are global to the process, and its checker ignores aliases, so all else works on a small
+//! [`Model`] of the schema.
 
 mod compatibility;
 mod decode;
 mod encode;
 mod model;
+mod parse;
 mod rewrite;
+mod violations;
 
 use std::sync::OnceLock;
 
@@ -15,50 +17,39 @@ use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value as Datum;
 use apache_avro::writer::datum::GenericDatumWriter;
 use model::{Model, Named, Type};
-pub(crate) use rewrite::normalized;
+pub(crate) use rewrite::{normalized, without_comments};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::budget::on_large_stack;
 use crate::error::{Result, fail};
 use crate::numbers::RoundedNumbers;
-use crate::{Import, JsonStyle, SchemaError};
+use crate::{Import, JsonStyle};
 
 pub(crate) struct Avro {
     /// The schema with its references inlined.
     pub(crate) json: Value,
     model: Model,
-    without_defaults: Schema,
-    /// Parsed when a Rust type first uses the schema.
+    /// Parsed when a Rust type first reads a record of the schema.
+    without_defaults: OnceLock<Result<Schema>>,
+    /// Parsed when a Rust type first uses the schema as its own.
     with_defaults: OnceLock<Result<Schema>>,
 }
 
 impl Avro {
     pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
         let json = rewrite::inlined(text, imports)?;
-        let without_defaults =
-            Schema::parse(rewrite::hide_defaults(json.clone())?).or_else(fail)?;
-        let model = Model::of(&without_defaults)?;
-        Ok(Self { json, model, without_defaults, with_defaults: OnceLock::new() })
+        let model = parse::model(&json)?;
+        Ok(Self { json, model, without_defaults: OnceLock::new(), with_defaults: OnceLock::new() })
     }
 
     pub(crate) fn name(&self) -> &str {
         self.model.name_of(&self.model.root)
     }
 
-    pub(crate) fn check_defaults(&self) -> Result<()> {
-        let mut out = Vec::new();
-        let mut writer = encode::Writer::new(&self.model, JsonStyle::Avro, &mut out);
-        for named in &self.model.named {
-            for field in named.fields() {
-                let Some(default) = &field.default else { continue };
-                writer.write(&field.kind, default, 0).map_err(|error| {
-                    let reason = format!("its default does not have its type: {error}");
-                    SchemaError::new(reason).within(&field.name).within(&named.name)
-                })?;
-            }
-        }
-        Ok(())
+    pub(crate) fn violations(&self) -> Vec<String> {
+        violations::of(&self.model)
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
@@ -88,13 +79,14 @@ impl Avro {
         encode::Writer::new(&self.model, style, out).write_input(value, rounded)
     }
 
-    fn with_defaults(&self) -> Result<&Schema> {
-        let parse = || Schema::parse(self.json.clone()).or_else(fail);
-        self.with_defaults.get_or_init(parse).as_ref().map_err(Clone::clone)
+    fn library_schema(&self, has_defaults: bool) -> Result<&Schema> {
+        let parse = || Schema::parse(rewrite::for_library(&self.json, has_defaults)?).or_else(fail);
+        let slot = if has_defaults { &self.with_defaults } else { &self.without_defaults };
+        slot.get_or_init(|| on_large_stack(parse)).as_ref().map_err(Clone::clone)
     }
 
     pub(crate) fn serialize(&self, value: &impl Serialize, out: &mut Vec<u8>) -> Result<()> {
-        let schema = self.with_defaults()?;
+        let schema = self.library_schema(true)?;
         let value = apache_avro::to_value(value).and_then(|it| it.resolve(schema)).or_else(fail)?;
         let writer = GenericDatumWriter::builder(schema).validate(false).build().or_else(fail)?;
         writer.write_value_ref(out, &value).map(drop).or_else(fail)
@@ -107,11 +99,11 @@ impl Avro {
     ) -> Result<T> {
         // The library allocates what a length claims, before it has seen the bytes.
         self.validate(bytes)?;
-        let datum = GenericDatumReader::builder(&self.without_defaults).build();
+        let datum = GenericDatumReader::builder(self.library_schema(false)?).build();
         let mut value = datum.and_then(|it| it.read_value(&mut bytes)).or_else(fail)?;
         if !std::ptr::eq(self, reader) {
             self.apply_aliases(&self.model.root, &mut value, &reader.model);
-            value = value.resolve(reader.with_defaults()?).or_else(fail)?;
+            value = value.resolve(reader.library_schema(true)?).or_else(fail)?;
         }
         apache_avro::from_value(&value).or_else(fail)
     }

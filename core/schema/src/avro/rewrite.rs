@@ -1,4 +1,4 @@
-//! Rewrites of an Avro schema's JSON, which keep the properties that the parser would drop.
+//! Rewrites of an Avro schema's JSON, which keep the properties that the model lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use crate::definition::parse_json;
 use crate::error::{Result, fail};
 use crate::{Import, MAX_SCHEMA_DEPTH};
 
-/// The property under which a field's default passes the parser unchecked.
-pub(super) const HIDDEN_DEFAULT: &str = "ottla.default";
-
+/// The attributes that Java's parser drops from a type to which they do not apply.
+const RESERVED: [&str; 9] =
+    ["aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "values"];
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
@@ -50,11 +50,11 @@ fn fields(node: &mut Value) -> impl Iterator<Item = &mut Value> {
     node.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-fn namespace_of(name: &str) -> &str {
+pub(super) fn namespace_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
 }
 
-fn qualified(name: &str, namespace: &str) -> String {
+pub(super) fn qualified(name: &str, namespace: &str) -> String {
     match name.contains('.') || namespace.is_empty() {
         true => name.trim_start_matches('.').to_owned(),
         false => format!("{namespace}.{name}"),
@@ -62,7 +62,7 @@ fn qualified(name: &str, namespace: &str) -> String {
 }
 
 /// The full name of the type that `node` defines.
-fn defined_name(node: &Value, namespace: &str) -> Option<String> {
+pub(super) fn defined_name(node: &Value, namespace: &str) -> Option<String> {
     node["type"].as_str().filter(|it| ["record", "error", "enum", "fixed"].contains(it))?;
     Some(qualified(node["name"].as_str()?, node["namespace"].as_str().unwrap_or(namespace)))
 }
@@ -77,22 +77,74 @@ fn absolute(name: &str, namespace: &str) -> Value {
     if name.contains('.') || namespace.is_empty() { name.into() } else { format!(".{name}").into() }
 }
 
-/// Spells all names in full and all primitives as strings.
-pub(crate) fn normalized(text: &str) -> Result<Value> {
-    let mut json = parse_json(text)?;
+/// Replaces the comments that Java's parser allows with white space.
+pub(crate) fn without_comments(mut text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut in_string = false;
+    let mut is_escaped = false;
+    while let Some(letter) = text.chars().next() {
+        let comment = match text.as_bytes() {
+            [b'/', b'/', ..] if !in_string => Some(text.find('\n').unwrap_or(text.len())),
+            [b'/', b'*', ..] if !in_string => {
+                Some(text[2..].find("*/").map_or(text.len(), |at| at + 4))
+            }
+            _ => None,
+        };
+        in_string ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        plain.push(if comment.is_some() { ' ' } else { letter });
+        text = &text[comment.unwrap_or(letter.len_utf8())..];
+    }
+    plain
+}
+
+/// What remains of a schema once Java has parsed and printed it, with all names spelled in full.
+pub(crate) fn normalized(text: &str, imports: &[Import]) -> Result<Value> {
+    let mut json = inlined(text, imports)?;
     walk(&mut json, "", 0, &mut |node, namespace| {
-        if node.as_object().is_some_and(|it| it.len() == 1 && it.contains_key("type")) {
+        while node.is_object() && defined_name(node, namespace).is_none() && is_wrapper(node) {
             *node = node["type"].take();
         }
         if let Some(name) = used_name(node) {
             *node = qualified(name, namespace).into();
         } else if let Some(name) = defined_name(node, namespace) {
+            normalize_attributes(node, namespace_of(&name));
+            fields(node).for_each(|field| normalize_attributes(field, ""));
             node["namespace"] = namespace_of(&name).into();
             node["name"] = name.into();
+        } else if let Some(attributes) = node.as_object_mut() {
+            attributes
+                .retain(|key, _| key == "items" || key == "values" || !RESERVED.contains(&&**key));
         }
         Ok(())
     })?;
     Ok(json)
+}
+
+/// Whether an object that defines no name means the same as its attribute `type` alone.
+fn is_wrapper(node: &Value) -> bool {
+    let mut keys = node.as_object().into_iter().flat_map(|attributes| attributes.keys());
+    match used_name(&node["type"]) {
+        Some(name) => name != "array" && name != "map",
+        None if node["type"].get("name").is_some() => node.get("logicalType").is_none(),
+        None => keys.all(|key| key == "type" || RESERVED.contains(&key.as_str())),
+    }
+}
+
+/// Normalizes the attributes of a named type or a field.
+fn normalize_attributes(node: &mut Value, namespace: &str) {
+    let aliases = node["aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let aliases: BTreeSet<_> = aliases.map(|alias| qualified(alias, namespace)).collect();
+    let is_float = node["type"] == "float" || node["type"] == "double";
+    let float_default = node["default"].as_f64().filter(|_| is_float);
+    let Some(attributes) = node.as_object_mut() else { return };
+    attributes.insert("aliases".to_owned(), aliases.into_iter().collect());
+    attributes.extend(float_default.map(|number| ("default".to_owned(), number.into())));
+    attributes.retain(|key, value| match key.as_str() {
+        "doc" => !value.is_null(),
+        "order" => *value != "ascending",
+        _ => true,
+    });
 }
 
 /// Defines each imported type at its first use.
@@ -129,17 +181,24 @@ pub(super) fn inlined(text: &str, imports: &[Import]) -> Result<Value> {
     Ok(json)
 }
 
-/// Hides the fields' defaults from the parser, which rejects some that other registries accept.
-pub(super) fn hide_defaults(mut json: Value) -> Result<Value> {
+/// The schema as `apache-avro` accepts it. The names of types do not affect a Rust value.
+pub(super) fn for_library(json: &Value, has_defaults: bool) -> Result<Value> {
+    fn make_valid(name: &mut Value) {
+        if let Value::String(name) = name {
+            *name = name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "_");
+        }
+    }
+    let mut json = json.clone();
     walk(&mut json, "", 0, &mut |node, _| {
+        make_valid(node);
+        for key in ["name", "namespace"] {
+            node.get_mut(key).into_iter().for_each(make_valid);
+        }
         if node["type"] == "error" {
             node["type"] = "record".into();
         }
-        for field in fields(node).filter_map(Value::as_object_mut) {
-            match field.remove("default") {
-                Some(default) => field.insert(HIDDEN_DEFAULT.to_owned(), default),
-                None => field.remove(HIDDEN_DEFAULT),
-            };
+        if !has_defaults {
+            fields(node).filter_map(Value::as_object_mut).for_each(|it| _ = it.remove("default"));
         }
         Ok(())
     })?;

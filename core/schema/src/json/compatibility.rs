@@ -7,6 +7,7 @@ use jsonschema::canonical::{self, CanonicalSchema, Containment};
 use serde_json::Value;
 
 use super::document::Document;
+use crate::memory::children;
 
 /// How many differing subschemas an explanation compares, and how many bytes of schemas in all.
 const MAX_COMPARISONS: usize = 64;
@@ -15,7 +16,9 @@ const ANNOTATIONS: [&str; 6] = ["title", "description", "$comment", "$id", "defa
 
 pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Vec<String> {
     let root = Place::default();
-    if reader == writer || covers(reader, writer, &root) == Some(true) {
+    if reader.without_annotations() == writer.without_annotations()
+        || covers(reader, writer, &root) == Some(true)
+    {
         return Vec::new();
     }
     let (mut reader, mut writer) = (reader.clone(), writer.clone());
@@ -24,7 +27,7 @@ pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Ve
     each_object(&mut writer.json, drop_redundant_properties);
     let writer = &writer;
     let verdict = covers(&reader, writer, &root);
-    if verdict == Some(true) {
+    if verdict == Some(true) || verdict.is_none() && covers_changes(&reader, writer) {
         return Vec::new();
     }
     let limit = (MAX_COMPARED_BYTES / reader.json.to_string().len()).clamp(2, MAX_COMPARISONS);
@@ -35,6 +38,57 @@ pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Ve
             .to_owned()
     }));
     problems
+}
+
+/// Compares only what has changed, because the part that the library cannot decide may not have.
+fn covers_changes(reader: &Document, writer: &Document) -> bool {
+    let [mut reader, mut writer] = [reader, writer].map(Document::without_annotations);
+    let keeps_definitions = |keyword: &&str| {
+        let old = &writer.json[keyword];
+        keys(old).all(|name| reader.json[keyword].get(name).is_none_or(|it| *it == old[name]))
+    };
+    let parts_keep_their_meaning = reader.draft == writer.draft
+        && ["definitions", "$defs"].iter().all(keeps_definitions)
+        && has_independent_parts(&reader.json)
+        && has_independent_parts(&writer.json);
+    drop_common(&mut reader.json, &mut writer.json);
+    parts_keep_their_meaning && covers(&reader, &writer, &Place::default()) == Some(true)
+}
+
+/// Whether each subschema depends only on itself and on the definitions.
+fn has_independent_parts(json: &Value) -> bool {
+    let is_definition = |it: &str| it.starts_with("#/definitions/") || it.starts_with("#/$defs/");
+    let dependent = ["unevaluatedProperties", "unevaluatedItems", "$dynamicRef", "$recursiveRef"];
+    json["$ref"].as_str().is_none_or(is_definition)
+        && dependent.iter().all(|keyword| json.get(keyword).is_none())
+        && children(json)
+            .all(|it| !it["$id"].is_string() && !it["id"].is_string() && has_independent_parts(it))
+}
+
+/// Removes the constraints that both schemas put on the same value.
+fn drop_common(reader: &mut Value, writer: &mut Value) {
+    let (Value::Object(reader), Value::Object(writer)) = (reader, writer) else { return };
+    if reader == writer {
+        reader.clear();
+        writer.clear();
+    }
+    // Up to draft 7, the keywords beside `$ref` have no effect.
+    if reader.contains_key("$ref") || writer.contains_key("$ref") {
+        return;
+    }
+    for keyword in ["allOf", "anyOf", "oneOf", "not"] {
+        if reader.get(keyword) == writer.get(keyword) {
+            reader.remove(keyword);
+            writer.remove(keyword);
+        }
+    }
+    for (name, wanted) in
+        reader.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten()
+    {
+        if let Some(written) = writer.get_mut("properties").and_then(|it| it.get_mut(name)) {
+            drop_common(wanted, written);
+        }
+    }
 }
 
 /// As in Confluent's registry, a reader does not need a required property that has a default.

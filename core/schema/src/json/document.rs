@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jsonschema::{Draft, Retrieve, Uri};
 use serde_json::Value;
 
+use super::rewrite::{drop_annotations, each_schema, translate_patterns};
 use crate::definition::parse_json;
 use crate::error::{Result, fail};
 use crate::{Import, MAX_SCHEMA_DEPTH};
@@ -27,6 +28,16 @@ impl Document {
         let (json, draft) = read(text)?;
         Ok(Self { json, draft, imports: Imports(imports.collect::<Result<_>>()?) })
     }
+
+    pub(super) fn without_annotations(&self) -> Self {
+        let plain = |json: &Value| {
+            let mut json = json.clone();
+            each_schema(&mut json, drop_annotations);
+            json
+        };
+        let imports = self.imports.0.iter().map(|(name, json)| (name.clone(), plain(json)));
+        Self { json: plain(&self.json), draft: self.draft, imports: Imports(imports.collect()) }
+    }
 }
 
 /// Parses a document. As in Confluent's registry, an absent or unknown `$schema` means draft 7.
@@ -40,6 +51,7 @@ fn read(text: &str) -> Result<(Value, Draft)> {
         keywords.remove("$schema");
         draft = Draft::Draft7;
     }
+    each_schema(&mut json, translate_patterns);
     Ok((json, draft))
 }
 

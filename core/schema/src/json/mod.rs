@@ -5,6 +5,7 @@ mod deadline;
 mod document;
 mod patterns;
 mod references;
+mod rewrite;
 
 use document::Document;
 use jsonschema::Validator;
@@ -14,7 +15,7 @@ use serde_json::Value;
 use crate::definition::compact_json;
 use crate::error::{Result, fail};
 use crate::memory::{check_memory, children, value_memory};
-use crate::{Import, SchemaError, budget};
+use crate::{Import, Origin, SchemaError, budget};
 
 /// How often the explanation of an invalid value may visit one part of it.
 const MAX_VISITS: usize = 100_000;
@@ -24,24 +25,31 @@ const MAX_EXPLAINED_RECURSION: usize = 128;
 
 pub(crate) struct JsonSchema {
     document: Document,
-    validator: Validator,
-    growth: references::Growth,
+    /// An error only for a stored schema, whose records can be decoded without a validator.
+    compiled: Result<(Validator, references::Growth)>,
     /// How many copies of an invalid value its explanation may hold.
     explained_copies: usize,
 }
 
 impl JsonSchema {
-    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
+    pub(crate) fn parse(text: &str, imports: &[Import], origin: Origin) -> Result<Self> {
         let document = Document::parse(text, imports)?;
-        let growth = references::check(&document)?;
         let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
-        patterns::check(documents(), budget::limit())?;
-        let options = jsonschema::options().with_draft(document.draft);
-        let validator = options.with_retriever(document.imports.clone()).build(&document.json);
-        let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
+        let compiled = references::check(&document).and_then(|growth| {
+            patterns::check(documents(), budget::limit() * origin.allowance())?;
+            let options = jsonschema::options().with_draft(document.draft);
+            let validator = options.with_retriever(document.imports.clone()).build(&document.json);
+            Ok((validator.map_err(|error| at(error.instance_path().as_str(), &error))?, growth))
+        });
+        let compiled = match compiled {
+            Err(error) if origin == Origin::New || budget::is_overloaded() => return Err(error),
+            result => {
+                result.or_else(|error| fail(format!("the registered schema is invalid: {error}")))
+            }
+        };
         let explained_copies: usize =
             if documents().any(has_union) { documents().map(count_constraints).sum() } else { 0 };
-        Ok(Self { document, validator, growth, explained_copies })
+        Ok(Self { document, compiled, explained_copies })
     }
 
     pub(crate) fn title(&self) -> Result<&str> {
@@ -49,26 +57,30 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, value: &Value) -> Result<()> {
+        let (validator, growth) = self.compiled.as_ref().map_err(Clone::clone)?;
         let depth = document::depth(value);
-        let recursion = depth * self.growth.depth;
+        let recursion = depth * growth.depth;
         if recursion > MAX_RECURSION {
             return fail("the value nests too deeply for this schema");
         }
-        if self.validator.is_valid(value) {
+        if validator.is_valid(value) {
             return Ok(());
         }
         if recursion > MAX_EXPLAINED_RECURSION
-            || self.growth.fan_out.saturating_pow(depth as u32) > MAX_VISITS
+            || growth.fan_out.saturating_pow(depth as u32) > MAX_VISITS
             || check_memory(self.explained_copies.saturating_mul(value_memory(value))).is_err()
         {
             return fail("it does not match the schema");
         }
         // Errors reach logs, so they leave out the record's contents.
-        let result = self.validator.validate(value);
+        let result = validator.validate(value);
         result.map_err(|error| at(error.instance_path().as_str(), error.masked()))
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        if let Err(error) = self.compiled.as_ref().and(writer.compiled.as_ref()) {
+            return vec![format!("{error}: delete that version, or use the level NONE")];
+        }
         let problems =
             deadline::run([&self.document, &writer.document], move |[reader, writer]| {
                 compatibility::problems(&reader, &writer, is_new)

@@ -7,9 +7,14 @@ pub(super) fn source(path: &str) -> Option<String> {
         ("confluent/type" | "confluent/types", "decimal") => {
             ("confluent.type", message("Decimal", "bytes value; uint32 precision; int32 scale"))
         }
+        ("confluent/type", "variant") => {
+            ("confluent.type", message("Variant", "bytes metadata; bytes value"))
+        }
         ("confluent", "meta") => {
-            let meta =
-                message("Meta", "string doc; map<string, string> params; repeated string tags");
+            let fields = "string doc; map<string, string> params; repeated string tags; \
+                          repeated Rule rules";
+            let meta = message("Meta", fields)
+                + &message("Rule", "string name; string doc; string expr; string sql");
             let extensions = ["File", "Message", "Field", "Enum", "EnumValue"].map(|kind| {
                 let name = kind.replace('V', "_v").to_lowercase();
                 format!("extend google.protobuf.{kind}Options {{ Meta {name}_meta = 1088; }}")

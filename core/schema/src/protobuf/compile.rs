@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use prost::Message;
-use prost_reflect::FileDescriptor;
+use prost_reflect::prost_types::FileDescriptorProto;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
-use super::builtin;
 use super::memory::full_name_bytes;
+use super::{Protobuf, builtin, indexes, options};
 use crate::definition::without_bom;
 use crate::error::{Result, fail};
 use crate::memory::check_full_names;
-use crate::{Import, MAX_SCHEMA_DEPTH};
+use crate::{Import, MAX_SCHEMA_DEPTH, Origin};
 
 /// The file name that Confluent's clients give to a schema.
 const ROOT: &str = "default";
@@ -31,22 +31,73 @@ impl FileResolver for Files {
     }
 }
 
-/// Returns the compiled file, and its descriptor in base64.
-pub(super) fn compile(text: &str, imports: &[Import]) -> Result<(FileDescriptor, String)> {
+/// How far a text is adapted to the compiler, which is stricter about options than Java.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Leniency {
+    None,
+    ImportConfluentOptions,
+    IgnoreCustomOptions,
+}
+
+pub(super) fn compile(text: &str, imports: &[Import], origin: Origin) -> Result<Protobuf> {
     if text.trim().is_empty() {
         return fail("the schema is empty");
     }
+    let attempt = |leniency| compile_with(text, imports, origin, leniency);
+    attempt(Leniency::None)
+        .or_else(|_| attempt(Leniency::ImportConfluentOptions))
+        .or_else(|_| attempt(Leniency::IgnoreCustomOptions))
+}
+
+fn compile_with(
+    text: &str,
+    imports: &[Import],
+    origin: Origin,
+    leniency: Leniency,
+) -> Result<Protobuf> {
+    let mut files = Files(BTreeMap::new());
+    // These describe the schema's own file, which is read last.
+    let mut is_ambiguous = false;
+    let mut ignored_options = String::new();
     // Of two imports with one name, the more direct comes first and wins.
-    let texts = imports.iter().rev().map(|it| (&*it.name, &*it.text)).chain([(ROOT, text)]);
-    let files = texts.map(|(name, text)| Ok((name.to_owned(), read(name, text)?)));
-    let files = Files(files.collect::<Result<_>>()?);
-    check_full_names(files.0.values().map(|it| full_name_bytes(it.file_descriptor_proto())).sum())?;
+    for (name, text) in imports.iter().rev().map(|it| (&*it.name, &*it.text)).chain([(ROOT, text)])
+    {
+        // A registered copy of one of Google's files may be newer than the compiler.
+        let built_in = |error| GoogleFileResolver::new().open_file(name).map_err(|_| error);
+        let mut file = read(name, text).or_else(built_in)?;
+        is_ambiguous = false;
+        ignored_options.clear();
+        if file.source().is_some() {
+            let mut parsed = FileDescriptorProto::from(file);
+            if leniency >= Leniency::ImportConfluentOptions {
+                options::import_confluent(&mut parsed);
+            }
+            if leniency >= Leniency::IgnoreCustomOptions {
+                ignored_options = options::remove_custom(&mut parsed);
+            }
+            is_ambiguous = match origin {
+                Origin::Legacy => indexes::move_hidden_entries(&mut parsed.message_type.clone()),
+                _ => indexes::move_hidden_entries(&mut parsed.message_type),
+            };
+            file = parsed.into();
+        }
+        files.0.insert(name.to_owned(), file);
+    }
+    check_full_names(
+        files.0.values().map(|it| full_name_bytes(it.file_descriptor_proto())).sum(),
+        origin,
+    )?;
     let mut compiler = Compiler::with_file_resolver(files);
     compiler.open_file(ROOT).or_else(explain)?;
     // A set with one file is encoded like a message with one field of bytes.
     let encoded = Vec::<u8>::decode(&*compiler.encode_file_descriptor_set()).or_else(fail)?;
     let file = compiler.descriptor_pool().get_file_by_name(ROOT).expect("it was just compiled");
-    Ok((file, BASE64_STANDARD.encode(encoded)))
+    Ok(Protobuf {
+        file,
+        serialized: BASE64_STANDARD.encode(encoded),
+        is_ambiguous,
+        ignored_options,
+    })
 }
 
 fn explain<T>(error: Error) -> Result<T> {

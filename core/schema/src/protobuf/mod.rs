@@ -4,12 +4,16 @@ mod any;
 mod builtin;
 mod compatibility;
 mod compile;
+mod indexes;
 mod lossless;
 mod memory;
+mod options;
 mod print;
 
 use std::io;
 
+pub use indexes::Indexes;
+use print::Style;
 use prost::Message;
 use prost_reflect::{
     DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
@@ -20,7 +24,7 @@ use crate::definition::without_bom;
 use crate::error::{Result, fail};
 use crate::framing::{put_long, take_long};
 use crate::numbers::RoundedNumbers;
-use crate::{Framed, Import, SchemaError};
+use crate::{Framed, Import, Origin, SchemaError};
 
 /// Protobuf's usual limit on nested messages.
 const MAX_MESSAGE_DEPTH: usize = 100;
@@ -29,6 +33,10 @@ pub(crate) struct Protobuf {
     file: FileDescriptor,
     /// The `FileDescriptorProto` in base64.
     pub(crate) serialized: String,
+    /// Whether the text has a `map` field before a nested message.
+    pub(crate) is_ambiguous: bool,
+    /// Identifies the custom options if they did not compile.
+    ignored_options: String,
 }
 
 /// How 64-bit integers appear in JSON.
@@ -39,18 +47,27 @@ pub(crate) enum Longs {
 }
 
 impl Protobuf {
-    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
-        let (file, serialized) = compile::compile(text, imports)?;
-        Ok(Self { file, serialized })
+    pub(crate) fn parse(text: &str, imports: &[Import], origin: Origin) -> Result<Self> {
+        compile::compile(text, imports, origin)
     }
 
-    pub(crate) fn printed(&self) -> String {
-        print::file(&self.file)
+    /// A text that all spellings share, and what it leaves open.
+    pub(crate) fn identity(&self) -> (String, Indexes) {
+        (print::file(&self.file, Style::Sorted) + &self.ignored_options, Indexes::of(&self.file))
+    }
+
+    pub(crate) fn normalized_text(&self) -> Option<String> {
+        Indexes::of(&self.file)
+            .counts_entries()
+            .then(|| print::file(&self.file, Style::EntriesLast))
     }
 
     /// The `.proto` text of this schema, which was parsed from `given`.
     pub(crate) fn source(&self, given: &str) -> String {
-        compile::descriptor(given).map_or_else(|| without_bom(given).to_owned(), |_| self.printed())
+        compile::descriptor(given).map_or_else(
+            || without_bom(given).to_owned(),
+            |_| print::file(&self.file, Style::Exact),
+        )
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
@@ -63,7 +80,7 @@ impl Protobuf {
         let mut next = || take_long(&mut rest).ok().and_then(|it| usize::try_from(it).ok());
         let message = next().and_then(|count| {
             let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
-            (1..count).try_fold(outermost, |outer, _| outer.child_messages().nth(next()?))
+            (1..count).try_fold(outermost, |outer, _| indexes::nested(&outer, next()?))
         });
         match message {
             Some(message) => Ok((message, framed.header_rest.map_or(rest, |_| framed.body))),

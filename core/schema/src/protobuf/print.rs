@@ -1,5 +1,5 @@
 //! Prints a descriptor as `.proto` text. Messages keep their order, because records name them by
-//! index, and that includes the hidden messages of maps and groups.
+//! index.
 
 use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -8,9 +8,19 @@ use prost_reflect::{
     MessageDescriptor, OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
-pub(super) fn file(file: &FileDescriptor) -> String {
-    let mut out =
-        Printer { text: String::new(), depth: 0, is_proto3: file.syntax() == Syntax::Proto3 };
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Style {
+    /// Keeps all message indexes, and writes out the entry types of maps where that takes it.
+    Exact,
+    /// Keeps the indexes that result from skipping the entry types of maps.
+    EntriesLast,
+    /// Also sorts all whose order has no meaning. The result is only for comparisons.
+    Sorted,
+}
+
+pub(super) fn file(file: &FileDescriptor, style: Style) -> String {
+    let is_proto3 = file.syntax() == Syntax::Proto3;
+    let mut out = Printer { statements: Vec::new(), depth: 0, is_proto3, style };
     out.line(format!("syntax = \"proto{}\";", if out.is_proto3 { 3 } else { 2 }));
     if !file.package_name().is_empty() {
         out.line(format!("package {};", file.package_name()));
@@ -24,7 +34,7 @@ pub(super) fn file(file: &FileDescriptor) -> String {
     file.enums().for_each(|it| out.enumeration(&it));
     file.extensions().for_each(|it| out.extension(&it));
     file.services().for_each(|it| out.service(&it));
-    out.text
+    out.take_text()
 }
 
 pub(super) fn type_name(kind: &Kind) -> String {
@@ -91,25 +101,38 @@ fn default_json_name(name: &str) -> String {
 }
 
 struct Printer {
-    text: String,
+    /// Those of the current block.
+    statements: Vec<String>,
+    style: Style,
     depth: usize,
     is_proto3: bool,
 }
 
 impl Printer {
     fn line(&mut self, line: String) {
-        self.text.extend([&"  ".repeat(self.depth), &line, "\n"]);
+        self.statements.push(format!("{}{line}\n", "  ".repeat(self.depth)));
+    }
+
+    fn take_text(&mut self) -> String {
+        if self.style == Style::Sorted {
+            // The sort is stable, so messages and the values of a repeated option keep their order.
+            fn key(statement: &str) -> &str {
+                let statement = statement.trim_start();
+                let ordered =
+                    ["message ", "option "].into_iter().find(|it| statement.starts_with(it));
+                ordered.unwrap_or(statement)
+            }
+            self.statements.sort_by(|one, other| key(one).cmp(key(other)));
+        }
+        std::mem::take(&mut self.statements).concat()
     }
 
     fn block(&mut self, head: String, body: impl FnOnce(&mut Self)) {
-        if self.depth == 0 {
-            self.text.push('\n');
-        }
-        self.line(head + " {");
-        self.depth += 1;
-        body(self);
-        self.depth -= 1;
-        self.line("}".to_owned());
+        let mut inner = Self { statements: Vec::new(), depth: self.depth + 1, ..*self };
+        body(&mut inner);
+        let gap = if self.depth == 0 { "\n" } else { "" };
+        let indent = "  ".repeat(self.depth);
+        self.line(format!("{gap}{head} {{\n{}{indent}}}", inner.take_text()));
     }
 
     fn options(&mut self, all: &DynamicMessage) {
@@ -124,24 +147,28 @@ impl Printer {
         self.options(&message.options());
         let mut fields: Vec<_> = message.fields().collect();
         fields.sort_by(|one, other| one.path().cmp(other.path()));
+        let hides_entries = self.style != Style::Exact
+            || message.child_messages().is_sorted_by_key(|it| it.is_map_entry());
         let hidden_in = |field: &FieldDescriptor| {
-            field.kind().as_message().filter(|_| field.is_map() || field.is_group()).cloned()
+            let is_hidden = field.is_group() || field.is_map() && hides_entries;
+            field.kind().as_message().filter(|_| is_hidden).cloned()
         };
         let hidden: Vec<_> = fields.iter().filter_map(hidden_in).collect();
         let mut nested = message.child_messages().filter(|it| !hidden.contains(it)).peekable();
         for field in &fields {
             let own = hidden_in(field);
-            while let Some(it) =
-                nested.next_if(|it| own.as_ref().is_some_and(|own| it.path() < own.path()))
-            {
+            // With the nested messages before the first map, `protoc` counts as Java does.
+            while let Some(it) = nested.next_if(|it| {
+                own.as_ref().is_some_and(|own| own.is_map_entry() || it.path() < own.path())
+            }) {
                 self.message(&it);
             }
             match real_oneof(field) {
-                None => self.member(field),
+                None => self.member(field, hides_entries),
                 Some(oneof) if oneof.fields().next().as_ref() == Some(field) => {
                     self.block(format!("oneof {}", oneof.name()), |out| {
                         out.options(&oneof.options());
-                        oneof.fields().for_each(|it| out.member(&it));
+                        oneof.fields().for_each(|it| out.member(&it, hides_entries));
                     });
                 }
                 Some(_) => {}
@@ -164,11 +191,11 @@ impl Printer {
         self.line(format!("{word} {first}{end};"));
     }
 
-    fn member(&mut self, field: &FieldDescriptor) {
+    fn member(&mut self, field: &FieldDescriptor, hides_entries: bool) {
         let (proto, kind) = (field.field_descriptor_proto(), field.kind());
         let (label, number) = (self.label(proto), number(proto, &field.options()));
         match &kind {
-            Kind::Message(entry) if field.is_map() => {
+            Kind::Message(entry) if field.is_map() && hides_entries => {
                 let types: Vec<_> = entry.fields().map(|it| type_name(&it.kind())).collect();
                 self.line(format!("map<{}> {} = {number};", types.join(", "), field.name()));
             }
@@ -209,6 +236,9 @@ impl Printer {
             out.options(&it.options());
             let mut values: Vec<_> = it.values().collect();
             values.sort_by(|one, other| one.path().cmp(other.path()));
+            if out.style == Style::Sorted {
+                out.line(format!("default {}", it.default_value().name()));
+            }
             for value in values {
                 let options = bracketed(&options(&value.options()));
                 out.line(format!("{} = {}{options};", value.name(), value.number()));
