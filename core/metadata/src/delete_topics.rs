@@ -12,6 +12,7 @@ use ottla_wire::codec::reason;
 use super::ApiError;
 use super::decision::Decision;
 use super::image::MetadataImage;
+use super::names::SCHEMAS;
 use super::record::MetadataRecord;
 
 #[derive(Default)]
@@ -148,7 +149,7 @@ pub fn delete_topics(
 fn holds_registry(image: &MetadataImage, topic: &str) -> bool {
     let has =
         |key: &str, value: &str| image.topic_config(topic).get(key).is_some_and(|it| it == value);
-    topic == "_schemas" && has("cleanup.policy", "compact") && has("flush.messages", "1")
+    topic == SCHEMAS && has("cleanup.policy", "compact") && has("flush.messages", "1")
 }
 
 /// The response when `delete.topic.enable` is false: every topic in the request is rejected.

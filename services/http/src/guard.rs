@@ -20,6 +20,7 @@ use crate::{Access, ApiError, ApiResult, Caller, Resource, User};
 
 /// A name that no Kafka request can hold would be retried until the timeout.
 const MAX_PATH_BYTES: usize = 8192;
+pub(crate) const READ_ONLY: &str = "this server is read-only (ottla.http.read.only)";
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
@@ -68,7 +69,7 @@ async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiRe
     check_origin(request)?;
     let identity = state.logins.identify(&state.node, request).await?;
     if state.options.read_only && !rules.is_safe {
-        return Err(ApiError::forbidden("this server is read-only (ottla.http.read.only)"));
+        return Err(ApiError::forbidden(READ_ONLY));
     }
     state.unsent.check()?;
     let caller = Caller { state, identity };

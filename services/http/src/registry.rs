@@ -4,19 +4,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use actix_web::http::header::ContentType;
+use actix_web::http::header::{CONTENT_TYPE, ContentType, USER_AGENT};
 use actix_web::web::{Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
-use ottla_registry::api::{Arguments, Call, ENDPOINTS, Endpoint, Kind, Need};
+use ottla_registry::api::{Arguments, Call, ENDPOINTS, Endpoint, Kind, LOOKUP, Need, REGISTER};
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::body::allow_large_body;
+use crate::guard::READ_ONLY;
 use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
+const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+
 pub(crate) fn routes() -> Vec<Route> {
-    ENDPOINTS.iter().copied().map(route).collect()
+    let any = Access::Filtered("the id, as in Metadata");
+    let id = Route::get("/v1/metadata/id", any, "Returns the cluster's id", cluster_id);
+    ENDPOINTS.iter().copied().map(route).chain([id]).collect()
+}
+
+async fn cluster_id(caller: Caller) -> HttpResponse {
+    let id = caller.state.node.cluster_id();
+    let clusters = json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
+    HttpResponse::Ok().json(json!({"id": "", "scope": {"path": [], "clusters": clusters}}))
 }
 
 fn route(endpoint: &'static Endpoint) -> Route {
@@ -35,7 +46,9 @@ fn route(endpoint: &'static Endpoint) -> Route {
         }
         _ => Route::put(path, access, summary, with_body).example(r#"{"compatibility":"FULL"}"#),
     };
-    let route = route.media_type("application/vnd.schemaregistry.v1+json");
+    let mut route = route.media_type(MEDIA_TYPE);
+    // A read-only node answers a registration as a lookup.
+    route.rules.is_safe |= std::ptr::eq(endpoint, &REGISTER);
     if endpoint.kind == Kind::Change { route } else { route.safe() }
 }
 
@@ -43,9 +56,11 @@ fn access(need: Need) -> Access {
     Access::Checked(match need {
         Need::Cluster(operation) => return Access::Cluster(operation),
         Need::Filter => return Access::Filtered("Describe on a subject's topic; Read for schemas"),
-        Need::Schema => "Read or Write on the topic of a subject that has or references the schema",
+        Need::Schema | Need::Referrer(Operation::Read) => {
+            "Read or Write on the topic of a subject that has or references the schema"
+        }
         Need::Subject(Operation::Read) => "Read or Write on the subject's topic",
-        Need::Subject(Operation::Write) => "Write on the subject's topic",
+        Need::Referrer(_) => "Write on the topic of the subject, or of one that references it",
         Need::Subject(Operation::Delete) => "Delete on the subject's topic",
         Need::Subject(Operation::AlterConfigs) => "AlterConfigs on the subject's topic",
         Need::Subject(Operation::DescribeConfigs) => {
@@ -67,15 +82,55 @@ async fn serve(
     }
     let mut call = Call { endpoint, arguments: Arguments { parameters, body: Value::Null } };
     if let Some(payload) = payload {
-        call.authorize(Some(&caller))?;
+        caller.registry()?.authorize(&call).await?;
         allow_large_body(&request, &caller);
         let Body(body) = Body::from_request(&request, &mut payload.into_inner()).await?;
         call = call.body(body);
     }
-    Ok(match caller.registry()?.call(call).await? {
+    let only_looks_up = caller.options().read_only && std::ptr::eq(endpoint, &REGISTER);
+    if only_looks_up {
+        call.endpoint = &LOOKUP;
+    }
+    let mut response = match caller.registry()?.call(call).await {
+        Err(error) if only_looks_up && error.is_not_found() => {
+            return Err(ApiError::forbidden(READ_ONLY));
+        }
+        result => result?,
+    };
+    if may_be_old_java_client(&request) {
+        remove_newer_fields(endpoint, &mut response);
+    }
+    Ok(match response {
         Value::String(schema) => HttpResponse::Ok().content_type(ContentType::json()).body(schema),
         json => HttpResponse::Ok().json(json),
     })
+}
+
+/// Confluent's Java client fails on unknown fields before version 6.2. It does not send its
+/// version, but the versions that read the newer fields ask for them.
+fn may_be_old_java_client(request: &HttpRequest) -> bool {
+    let headers = request.headers();
+    let starts_with = |name, start: &str| {
+        headers.get(name).is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()))
+    };
+    starts_with(USER_AGENT, "Java/")
+        && starts_with(CONTENT_TYPE, MEDIA_TYPE)
+        && !headers.contains_key("confluent-accept-unknown-properties")
+}
+
+fn remove_newer_fields(endpoint: &Endpoint, response: &mut Value) {
+    if let Value::Array(versions) = response {
+        versions.iter_mut().for_each(|version| remove_newer_fields(endpoint, version));
+    }
+    let Value::Object(fields) = response else { return };
+    // Clients since 7.4 apply the metadata and rules that a registration has inherited.
+    let has_contract = fields.contains_key("metadata") || fields.contains_key("ruleSet");
+    let has_subject = fields.contains_key("subject");
+    fields.retain(|name, _| match name.as_str() {
+        "guid" | "deleted" => false,
+        "id" => has_subject,
+        _ => has_contract || !std::ptr::eq(endpoint, &REGISTER),
+    });
 }
 
 impl Caller {

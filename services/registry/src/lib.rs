@@ -13,6 +13,7 @@
 //! ```
 
 pub mod api;
+mod audit;
 mod cache;
 mod codec;
 mod error;
@@ -28,6 +29,7 @@ mod subject;
 mod validation;
 mod worker;
 
+pub use audit::Audit;
 pub use codec::Registered;
 pub use error::RegistryError;
 pub use ottla_schema::{
@@ -35,4 +37,5 @@ pub use ottla_schema::{
 };
 pub use registry::{Registry, SubjectVersion};
 pub use rights::{Operation, Rights};
+pub use state::Skipped;
 pub use validation::Checker;

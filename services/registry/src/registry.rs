@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_client::Client;
-use ottla_schema::{Definition, Framed, JsonStyle, Schema, SchemaId};
+use ottla_schema::{Definition, Framed, JsonStyle, Origin, Schema, SchemaId};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -115,6 +115,15 @@ impl Registry {
         }
     }
 
+    /// Checks the right that a call needs whatever its body is.
+    #[doc(hidden)]
+    pub async fn authorize(&self, call: &Call) -> Result<()> {
+        match self.store() {
+            Some(store) => store.authorize(call, self.rights.as_deref()).await,
+            None => Ok(()),
+        }
+    }
+
     /// Makes any call of the REST API.
     #[doc(hidden)]
     pub async fn call(&self, call: Call) -> Result<Value> {
@@ -147,7 +156,16 @@ impl Registry {
         if let Some(schema) = cache.read().get(&id) {
             return Ok(Arc::clone(schema));
         }
-        let schema = Arc::new(self.parse(self.get(call).await?).await?);
+        let mut schema = self.parse(self.get(call.clone()).await?).await?;
+        if schema.has_ambiguous_indexes() {
+            // Only the descriptor tells how the registry counts nested messages.
+            match self.get(call.with("format", "serialized")).await {
+                Ok(descriptor) => schema = self.parse(descriptor).await?,
+                Err(error) if error.is_retriable() && error.status() != 501 => return Err(error),
+                Err(_unsupported) => {}
+            }
+        }
+        let schema = Arc::new(schema);
         Ok(Arc::clone(cache.write().entry(id).or_insert(schema)))
     }
 
@@ -158,7 +176,7 @@ impl Registry {
                 api::VERSION.of(&it.subject).with("version", it.version).with("deleted", true);
             imports.add(it, &self.get(call).await?)?;
         }
-        Schema::parse(definition, &imports.found).map_err(invalid_schema)
+        Schema::parse_as(definition, &imports.found, Origin::Stored).map_err(invalid_schema)
     }
 
     /// Returns a version of a subject, or with `None` the latest.

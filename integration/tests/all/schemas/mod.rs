@@ -5,6 +5,7 @@ mod cluster;
 mod commands;
 mod engine;
 mod migration;
+mod responses;
 mod round_trip;
 mod takeover;
 mod verdicts;

@@ -30,6 +30,9 @@ pub enum Need {
     Cluster(Operation),
     /// This operation on the subject's topic.
     Subject(Operation),
+    /// The same; for a version that exists, also on the topic of a subject that references it.
+    /// Serializers look up or register each file that their schema imports.
+    Referrer(Operation),
     /// Read on the topic of a subject that has the schema or references it.
     Schema,
     /// None: the response has only what the caller may see.
@@ -48,7 +51,7 @@ pub(crate) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// Fails if the caller lacks a right that does not depend on the state.
+    /// Fails if the caller lacks a right that does not depend on the body.
     pub(super) fn new(
         state: &'a State,
         Arguments { parameters, body }: &'a Arguments,
@@ -58,8 +61,13 @@ impl<'a> Context<'a> {
         let subject = parameters.get("subject").filter(|_| !matches!(need, Need::Cluster(_)));
         let subject = subject.map_or("", |it| subject::canonical(it));
         let context = Self { state, subject, body, records: Vec::new(), parameters, rights };
-        if let Need::Cluster(operation) | Need::Subject(operation) = need {
-            context.require(operation, subject)?;
+        match need {
+            Need::Referrer(operation)
+                if state.versions(subject).any(|it| context.may_use(operation, it)) => {}
+            Need::Cluster(operation) | Need::Subject(operation) | Need::Referrer(operation) => {
+                context.require(operation, subject)?;
+            }
+            Need::Schema | Need::Filter => {}
         }
         Ok(context)
     }
@@ -90,11 +98,11 @@ impl<'a> Context<'a> {
         fail(FORBIDDEN, format!("this needs the right {operation:?} on {resource}"))
     }
 
-    /// Whether the caller may read this version, or one that cannot be parsed without it.
-    fn may_read(&self, version: &'a Version) -> bool {
+    /// Whether the caller has the right on this version, or on one that references it.
+    pub(super) fn may_use(&self, operation: Operation, version: &'a Version) -> bool {
         let (mut pending, mut seen) = (vec![version], BTreeSet::new());
         while let Some(next) = pending.pop() {
-            if self.may(Operation::Read, &next.subject) {
+            if self.may(operation, &next.subject) {
                 return true;
             }
             pending.extend(
@@ -110,7 +118,7 @@ impl<'a> Context<'a> {
         subject: &str,
         found: Result<&'a Version>,
     ) -> Result<&'a Version> {
-        if !found.as_ref().is_ok_and(|it| self.may_read(it)) {
+        if !found.as_ref().is_ok_and(|it| self.may_use(Operation::Read, it)) {
             self.require(Operation::Read, subject)?;
         }
         found
@@ -121,8 +129,15 @@ impl<'a> Context<'a> {
         let text = self.parameter("id").or(self.parameter("guid")).unwrap_or_default();
         let guid = || Uuid::parse_str(text).ok().map(|it| SchemaId::Guid(it.into_bytes()));
         let id = text.parse().ok().map(SchemaId::Id).or_else(guid);
-        let found =
-            id.and_then(|id| self.state.with_id(self.subject, id).find(|it| self.may_read(it)));
+        let found = id.and_then(|id| {
+            // As in Confluent's registry, a subject without a context is sought in each of them.
+            let name = self.subject;
+            let in_subject = self.state.in_any_context(id).take_while(|_| !name.is_empty());
+            let in_subject = in_subject.filter(|it| subject::split(&it.subject).1 == name);
+            let closest = in_subject.min_by_key(|it| it.subject != name);
+            let mut all = closest.into_iter().chain(self.state.with_id(name, id));
+            all.find(|it| self.may_use(Operation::Read, it))
+        });
         let hint = self.rights.map_or("", |_| ", or you may not read it");
         found.ok_or_else(|| error(NO_SCHEMA, format!("schema {text} does not exist{hint}")))
     }

@@ -66,6 +66,7 @@ fn finish(cx: &mut Context<'_>, doomed: &[&Version]) -> Result<()> {
     if is_permanent {
         let context = subject::split(cx.subject).0;
         cx.records.push(Record::max_id(context, state.highest_id(context)));
+        cx.records.extend(doomed.iter().map(|it| state.erasure_mark(it)));
         cx.records.extend(doomed.iter().flat_map(|it| state.tombstones(it.key())));
     }
     if !state.versions(cx.subject).any(|it| remains(&it)) {

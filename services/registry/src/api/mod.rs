@@ -96,9 +96,9 @@ endpoints! {
         |it| text(reads::version(it)), "Returns only the text of a version";
     REFERENCED_BY: GET "/subjects/{subject}/versions/{version}/referencedby", Query,
         Subject(Describe), reads::referenced_by, "Lists the ids of the schemas that use a version";
-    LOOKUP: POST "/subjects/{subject}", Check, Subject(Read), register::lookup,
+    LOOKUP: POST "/subjects/{subject}", Check, Referrer(Read), register::lookup,
         "Finds the version that has a schema";
-    REGISTER: POST "/subjects/{subject}/versions", Change, Subject(Write), register::register,
+    REGISTER: POST "/subjects/{subject}/versions", Change, Referrer(Write), register::register,
         "Registers a schema";
     DELETE_SUBJECT: DELETE "/subjects/{subject}", Change, Subject(Delete), deletes::subject,
         "Deletes a subject";
@@ -177,12 +177,17 @@ impl Call {
         self
     }
 
-    /// Checks the right that the endpoint needs whatever the body and the state are.
-    ///
-    /// # Errors
-    /// The caller lacks it.
-    pub fn authorize(&self, rights: Option<&dyn Rights>) -> Result<()> {
-        self.context(&State::default(), rights).map(drop)
+    /// Whether a serializer needs this call to go on with a schema that is registered already.
+    pub(crate) fn is_for_serializers(&self) -> bool {
+        [&LOOKUP, &REGISTER, &VERSION].into_iter().any(|it| std::ptr::eq(it, self.endpoint))
+    }
+
+    /// Whether only the state can tell if the caller has the right.
+    pub(crate) fn needs_referrer(&self, rights: Option<&dyn Rights>) -> bool {
+        let Need::Referrer(operation) = self.endpoint.need else { return false };
+        let empty = State::default();
+        let context = Context::new(&empty, &self.arguments, Need::Filter, rights);
+        context.is_ok_and(|it| !it.may(operation, it.subject))
     }
 
     pub(crate) fn context<'a>(

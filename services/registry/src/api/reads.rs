@@ -50,7 +50,8 @@ pub(super) fn by_id(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 fn uses_of_id<'a>(cx: &Context<'a>) -> Result<impl Iterator<Item = &'a Version>> {
-    let all = cx.state.with_id(cx.subject, cx.by_id()?.id.into());
+    let found = cx.by_id()?;
+    let all = cx.state.with_id(&found.subject, found.id.into());
     Ok(all.filter(|it| is_listed(cx, it, Operation::Describe)))
 }
 

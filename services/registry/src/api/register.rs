@@ -1,18 +1,21 @@
 //! The endpoints that take a schema: look it up, test it, register it.
 
-use ottla_schema::{Definition, Schema};
+use std::collections::BTreeSet;
+
+use ottla_schema::{Definition, Format, Origin, Schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::context::Context;
-use super::settings::{LEVEL, MODE, require_writable};
+use super::settings::{LEVEL, MODE, VALIDATE, require_writable, validates_new_schemas};
 use crate::error::{
     ID_DIFFERS, INCOMPATIBLE, INVALID_SUBJECT, INVALID_VERSION, NO_SCHEMA, NOT_PERMITTED, Result,
     TOO_LARGE, error, fail, invalid_schema,
 };
 use crate::imports::MAX_IMPORTS;
 use crate::state::{CONTRACT, Version};
-use crate::subject;
+use crate::{Operation, subject};
 
 /// The limit for a schema's text, and for all else that is stored with it.
 const MAX_SCHEMA_BYTES: usize = 1 << 20;
@@ -37,26 +40,60 @@ fn given(cx: &Context<'_>) -> Result<Version> {
     }
     let contract = CONTRACT.iter().filter(|it| cx.body[it].is_object());
     let contract = contract.map(|it| ((*it).to_owned(), cx.body[it].clone())).collect();
-    Ok(Version::new(cx.subject, definition, contract))
+    let given = Version::new(cx.subject, definition, contract);
+    Ok(normalized(cx, &given).unwrap_or(given))
 }
 
-/// Whether `known` is what the caller means. A caller need not repeat metadata and rules.
-fn is_meant(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
+/// With `normalize`, Java's serializer sends the entry types of maps but does not count them. It
+/// ignores the subject's setting, and serializers that send a descriptor always count them.
+fn normalized(cx: &Context<'_>, given: &Version) -> Option<Version> {
+    let has_entry_types =
+        given.definition.format == Format::Protobuf && given.definition.text.contains("map_entry");
+    if !has_entry_types || !cx.flag("normalize") {
+        return None;
+    }
+    let mut definition = given.definition.clone();
+    definition.text = cx.state.parsed(given).ok()?.normalized_text()?;
+    Some(Version::new(cx.subject, definition, given.rest.clone()))
+}
+
+/// A caller need not repeat metadata and rules.
+fn fits_contract(given: &Version, known: &Version) -> bool {
     given.rest.iter().all(|(name, it)| known.rest.get(name) == Some(it))
-        && cx.state.is_same(given, known)
+}
+
+/// Whether `known` is what the caller means.
+fn is_meant(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
+    fits_contract(given, known) && cx.state.is_same(given, known)
 }
 
 /// The newest of `versions` that the caller means. Another registry may have given several ids to
-/// spellings of one schema, so the same spelling goes first.
+/// spellings of one schema, so the same spelling goes first, and then the same references.
 fn find<'a>(cx: &Context<'_>, given: &Version, versions: &[&'a Version]) -> Option<&'a Version> {
     let exact = versions.iter().filter(|it| it.definition == given.definition);
-    versions.iter().chain(exact).copied().rfind(|it| is_meant(cx, given, it))
+    let count = given.definition.references.len();
+    let alike = versions.iter().filter(|it| it.definition.references.len() == count);
+    versions.iter().chain(alike).chain(exact).copied().rfind(|it| is_meant(cx, given, it))
 }
 
 pub(super) fn lookup(cx: &mut Context<'_>) -> Result<Value> {
-    let versions = cx.versions(cx.flag("deleted"))?;
-    let missing = || error(NO_SCHEMA, format!("{} has no version with this schema", cx.subject));
-    cx.show(find(cx, &given(cx)?, &versions).ok_or_else(missing)?)
+    let mut versions = cx.versions(cx.flag("deleted"))?;
+    let given = given(cx)?;
+    versions.retain(|it| cx.may_use(Operation::Read, it) && fits_contract(&given, it));
+    let substitute = || versions.iter().copied().rfind(|it| cx.state.can_stand_for(&given, it));
+    if let Some(found) = find(cx, &given, &versions).or_else(substitute) {
+        return cx.show(found);
+    }
+    cx.require(Operation::Read, cx.subject)?;
+    let mut text = format!("{} has no version with this schema", cx.subject);
+    if let Some(close) = versions.iter().rfind(|it| cx.state.equivalent(&given, it).is_some()) {
+        text += &format!(
+            ": version {} gives its nested messages other indexes. Let this serializer register \
+             its schema once, or declare nested messages before map fields",
+            close.version
+        );
+    }
+    fail(NO_SCHEMA, text)
 }
 
 pub(super) fn test(cx: &mut Context<'_>) -> Result<Value> {
@@ -68,7 +105,10 @@ pub(super) fn test(cx: &mut Context<'_>) -> Result<Value> {
     }
     let messages = match find(cx, &given, &versions) {
         Some(_) => Vec::new(),
-        None => problems(cx, &schema, &versions)?,
+        None => {
+            check_validity(cx, &given, &schema)?;
+            problems(cx, &schema, &versions)
+        }
     };
     Ok(match cx.flag("verbose") {
         true => json!({"is_compatible": messages.is_empty(), "messages": messages}),
@@ -76,10 +116,31 @@ pub(super) fn test(cx: &mut Context<'_>) -> Result<Value> {
     })
 }
 
+/// Refuses a violation of the specification, unless it comes from the subject's latest version or
+/// from a reference: renaming a type would break its readers.
+fn check_validity(cx: &Context<'_>, given: &Version, schema: &Schema) -> Result<()> {
+    let mut violations = BTreeSet::from_iter(schema.violations());
+    if violations.is_empty() || !validates_new_schemas(cx) {
+        return Ok(());
+    }
+    let referenced = given.definition.references.iter().filter_map(|it| {
+        cx.state.version(&subject::relative_to(cx.subject, &it.subject), it.version)
+    });
+    let sources = referenced.chain(cx.state.versions(cx.subject).rfind(|it| !it.deleted));
+    for inherited in sources.flat_map(|it| cx.state.parsed(it)).flat_map(|it| it.violations()) {
+        violations.remove(&inherited);
+    }
+    match violations.first() {
+        Some(first) => Err(invalid_schema(format!(
+            "{first}; to accept it, set {VALIDATE} to false in /config"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Why the subject's level does not let `new` follow `versions`: the problems with the newest
 /// version that has any.
-fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Result<Vec<String>> {
-    new.check_defaults().map_err(invalid_schema)?;
+fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Vec<String> {
     let level = LEVEL.effective(cx);
     let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { (level != "NONE").into() };
     for version in versions.iter().rev().take(count) {
@@ -99,13 +160,13 @@ fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Result<Vec
         }
         if !found.is_empty() {
             found.dedup();
-            return Ok(found
+            return found
                 .iter()
                 .map(|it| format!("against version {}, {it}", version.version))
-                .collect());
+                .collect();
         }
     }
-    Ok(Vec::new())
+    Vec::new()
 }
 
 /// The id or the version that the body asks for. Clients send 0 or -1 for none.
@@ -119,9 +180,11 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
     let live = cx.versions(false).unwrap_or_default();
     let mut fitting = live.clone();
     fitting.retain(|it| id.unwrap_or(it.id) == it.id && number.unwrap_or(it.version) == it.version);
+    fitting.retain(|it| cx.may_use(Operation::Write, it));
     if let Some(known) = find(cx, &given, &fitting) {
         return cx.show(known);
     }
+    cx.require(Operation::Write, cx.subject)?;
     subject::check(cx.subject)?;
     subject::topic_of(cx.subject).ok_or_else(|| error(INVALID_SUBJECT, "the subject is empty"))?;
     require_writable(cx)?;
@@ -150,12 +213,14 @@ fn successor(last: i32, what: &str) -> Result<i32> {
 fn reuse(cx: &Context<'_>, known: &Version) -> Version {
     let mut new = Version::new(cx.subject, known.definition.clone(), known.rest.clone());
     new.id = known.id;
+    new.origin = known.origin;
     new
 }
 
 fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Version> {
     let schema = cx.state.parsed(given)?;
-    let problems = problems(cx, &schema, live)?;
+    check_validity(cx, given, &schema)?;
+    let problems = problems(cx, &schema, live);
     if !problems.is_empty() {
         let (subject, level, all) = (cx.subject, LEVEL.effective(cx), problems.join("; "));
         return fail(
@@ -171,30 +236,45 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
         return Err(invalid_schema("the descriptor has no equivalent text: send the .proto file"));
     }
     let context = subject::split(cx.subject).0;
-    match cx
-        .state
-        .within(context)
-        .find(|it| cx.state.is_same(&new, it) && it.contract() == new.rest)
-    {
+    let count = new.definition.references.len();
+    let known = cx.state.within(context).find(|it| {
+        it.definition.references.len() == count
+            && cx.state.is_same(&new, it)
+            && it.contract() == new.rest
+    });
+    match known {
         Some(known) => new = reuse(cx, known),
         None => new.id = successor(cx.state.highest_id(context), "id")?,
     }
     Ok(new)
 }
 
-/// An import keeps its text, and so its GUID, and is not checked for compatibility.
+/// An import keeps its text and its GUID, and need be neither valid nor compatible.
 fn imported(cx: &Context<'_>, mut given: Version, id: i32, number: Option<i32>) -> Result<Version> {
-    cx.state.parsed(&given)?;
+    given.origin = Origin::Stored;
     if let Some(it) =
         number.and_then(|it| cx.state.version(cx.subject, it)).filter(|it| it.id != id)
     {
         let text = format!("version {} of {} already has the id {}", it.version, it.subject, it.id);
         return fail(ID_DIFFERS, text);
     }
-    given.id = id;
     match cx.state.with_id(cx.subject, id.into()).next() {
-        None => Ok(given),
-        Some(known) if is_meant(cx, &given, known) => Ok(reuse(cx, known)),
-        Some(_) => fail(NOT_PERMITTED, format!("the id {id} belongs to another schema")),
+        Some(known) if is_meant(cx, &given, known) => return Ok(reuse(cx, known)),
+        Some(_) => return fail(NOT_PERMITTED, format!("the id {id} belongs to another schema")),
+        None => {}
     }
+    if let Some(guid) = cx.body["guid"].as_str() {
+        Uuid::parse_str(guid).map_err(|error| invalid_schema(format!("guid: {error}")))?;
+        given.rest.insert("guid".to_owned(), guid.into());
+        given = given.with_guid();
+        if cx.state.in_any_context(given.guid()).any(|it| !cx.state.is_same(&given, it)) {
+            return fail(NOT_PERMITTED, format!("the GUID {guid} belongs to another schema"));
+        }
+    }
+    given.id = id;
+    if !cx.flag("force") && cx.state.redefines_erased_id(&given) {
+        let cure = "if no record and no client has it any more, add force=true";
+        return fail(NOT_PERMITTED, format!("the id {id} belonged to another schema: {cure}"));
+    }
+    Ok(given)
 }

@@ -7,6 +7,7 @@ use crate::error::{
     INVALID_LEVEL, INVALID_MODE, NO_LEVEL, NO_MODE, NO_SUBJECT, NOT_PERMITTED, Result, error, fail,
 };
 use crate::record::{KeyType, Record, key};
+use crate::state::Fields;
 use crate::{Operation, subject};
 
 pub(super) struct Setting {
@@ -47,6 +48,8 @@ pub(super) const MODE: Setting = Setting {
 
 /// A read-only mode that no narrower setting lifts.
 const OVERRIDE: &str = "READONLY_OVERRIDE";
+
+pub(super) const VALIDATE: &str = "validateNewSchemas";
 
 /// Confluent's settings that would have no effect here.
 pub(crate) const UNSUPPORTED: [&str; 6] = [
@@ -90,17 +93,12 @@ impl Setting {
         })
     }
 
-    /// Stores the value and `normalize`, where given, and keeps all other stored fields.
-    fn set(
-        &self,
-        cx: &mut Context<'_>,
-        value: Option<&str>,
-        normalize: Option<bool>,
-    ) -> Result<()> {
+    /// Stores the value and the flags, where given, and keeps all other stored fields.
+    fn set(&self, cx: &mut Context<'_>, value: Option<&str>, flags: Fields) -> Result<()> {
         subject::check(cx.subject)?;
         let mut fields = cx.state.setting(self.kind, cx.subject).cloned().unwrap_or_default();
         fields.extend(value.map(|it| (self.field.to_owned(), it.into())));
-        fields.extend(normalize.map(|it| ("normalize".to_owned(), it.into())));
+        fields.extend(flags);
         cx.records.push(Record::new(key(self.kind, cx.subject, None), &fields.into()));
         Ok(())
     }
@@ -115,6 +113,12 @@ impl Setting {
         self.unset(cx);
         self.get(cx).map_err(|unset| error(NO_SUBJECT, unset))
     }
+}
+
+pub(super) fn validates_new_schemas(cx: &Context<'_>) -> bool {
+    let mut scopes = [cx.subject, subject::split(cx.subject).0, ""].into_iter();
+    scopes.find_map(|it| cx.state.setting(KeyType::Config, it)?.get(VALIDATE)?.as_bool())
+        != Some(false)
 }
 
 pub(super) fn require_writable(cx: &Context<'_>) -> Result<()> {
@@ -133,14 +137,13 @@ pub(super) fn set_level(cx: &mut Context<'_>) -> Result<Value> {
     if let Some(name) = UNSUPPORTED.iter().find(|it| !cx.body[it].is_null() && cx.body[it] != "") {
         return fail(NOT_PERMITTED, format!("{name} is not supported"));
     }
-    let (level, normalize) = (&cx.body["compatibility"], cx.body["normalize"].as_bool());
-    let level =
-        (!level.is_null() || normalize.is_none()).then(|| LEVEL.parse(level)).transpose()?;
-    LEVEL.set(cx, level, normalize)?;
-    let mut response = json!({"compatibility": level.unwrap_or(LEVEL.effective(cx))});
-    if let Some(normalize) = normalize {
-        response["normalize"] = normalize.into();
-    }
+    let flags = ["normalize", VALIDATE].into_iter().filter(|name| cx.body[name].is_boolean());
+    let flags: Fields = flags.map(|name| (name.to_owned(), cx.body[name].clone())).collect();
+    let level = &cx.body["compatibility"];
+    let level = (!level.is_null() || flags.is_empty()).then(|| LEVEL.parse(level)).transpose()?;
+    LEVEL.set(cx, level, flags.clone())?;
+    let mut response = Value::Object(flags);
+    response["compatibility"] = level.unwrap_or(LEVEL.effective(cx)).into();
     Ok(response)
 }
 
@@ -171,7 +174,7 @@ pub(super) fn set_mode(cx: &mut Context<'_>) -> Result<Value> {
             cx.records.push(Record::max_id(context, id));
         }
     }
-    MODE.set(cx, Some(mode), None)?;
+    MODE.set(cx, Some(mode), Fields::new())?;
     Ok(json!({"mode": mode}))
 }
 

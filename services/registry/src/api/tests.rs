@@ -1,6 +1,9 @@
 //! Tests of the endpoints on a log in memory. After each call, a compacted copy of the log must
 //! give the same state.
 
+mod ids;
+mod java;
+
 use ottla_metadata::acl::Resource;
 
 use super::*;
@@ -49,6 +52,12 @@ impl Log {
     fn register(&mut self, subject: &str, body: Value) -> Value {
         let response = self.call(REGISTER.of(subject).body(body));
         response.get("id").unwrap_or(&response).clone()
+    }
+
+    /// Appends the first version of a subject, as another writer of the topic would.
+    fn store(&mut self, subject: &str, value: Value) {
+        let key = crate::record::key(crate::record::KeyType::Schema, subject, Some(1));
+        self.append(Record::new(key, &value));
     }
 
     fn erase(&mut self, subject: &str) -> Value {
@@ -222,4 +231,14 @@ fn without_the_right_every_endpoint_answers_as_an_empty_registry_does() {
     assert_eq!(code(&log, SET_MODE.of("own-key").body(json!({"mode": "IMPORT"}))), Some(40301));
     log.register("own-key", user_of("secret-value"));
     assert_eq!(code(&log, VERSION.of("secret-value").with("version", 1)), None);
+    log.register(
+        "secret-value",
+        avro(json!(["null", {"type": "enum", "name": "Unit", "symbols": ["KM"]}])),
+    );
+    let unreferenced = log.call(VERSION.of("secret-value").with("version", 2));
+    for endpoint in [&LOOKUP, &REGISTER] {
+        let with = |body: Value| code(&log, endpoint.of("secret-value").body(body));
+        assert_eq!(with(unit()), None);
+        assert_eq!([with(unreferenced.clone()), with(avro("int"))], [Some(40301); 2]);
+    }
 }

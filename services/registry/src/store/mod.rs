@@ -7,7 +7,7 @@ mod writer;
 
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -27,6 +27,8 @@ use crate::worker::{Main, Worker};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a serializer waits for the topic once that has failed to respond.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many calls with a body may wait for the registry's thread.
 const MAX_QUEUED: usize = 1024;
 /// How many of those parse and compare at once.
@@ -41,6 +43,8 @@ pub(crate) struct Store {
     rounds: AtomicU64,
     /// The number and the result of the last round that has ended.
     last_round: Mutex<(u64, Result<()>)>,
+    /// Whether that round has failed.
+    is_offline: AtomicBool,
 }
 
 #[derive(Default)]
@@ -61,7 +65,15 @@ impl Store {
         });
         let (queue, last_round) = (Arc::new(Semaphore::new(MAX_QUEUED)), Mutex::new((0, Ok(()))));
         let turns = Arc::new(Semaphore::new(MAX_DECIDING));
-        Self { worker, shared, queue, turns, rounds: AtomicU64::new(0), last_round }
+        Self {
+            worker,
+            shared,
+            queue,
+            turns,
+            rounds: AtomicU64::new(0),
+            last_round,
+            is_offline: AtomicBool::new(false),
+        }
     }
 
     /// The state, which may lag.
@@ -82,6 +94,7 @@ impl Store {
                     .await
             };
             *last = (round, self.worker.run(job).await);
+            self.is_offline.store(last.1.is_err(), Ordering::Relaxed);
         }
         last.1.clone()
     }
@@ -96,15 +109,42 @@ impl Store {
         read(&self.state())
     }
 
+    /// Like [`sync`](Self::sync), for a caller that can do with an old state.
+    async fn try_sync(&self) -> Result<()> {
+        if !self.is_offline.load(Ordering::Relaxed) {
+            return self.sync().await;
+        }
+        let shared = Arc::clone(&self.shared);
+        let job = move |client| async move {
+            shared
+                .within(OUTAGE_TIMEOUT, async { Ok(shared.replica.catch_up(&client).await?) })
+                .await
+        };
+        self.worker.run(job).await.inspect(|()| self.is_offline.store(false, Ordering::Relaxed))
+    }
+
+    pub(crate) async fn authorize(&self, call: &Call, rights: Option<&dyn Rights>) -> Result<()> {
+        let synced = if call.needs_referrer(rights) { self.try_sync().await } else { Ok(()) };
+        call.context(&self.state(), rights).map(drop).or_else(|denial| synced.and(Err(denial)))
+    }
+
     pub(crate) async fn call(&self, call: Call, rights: Option<Arc<dyn Rights>>) -> Result<Value> {
         let kind = call.endpoint.kind;
-        // A caller without the right does not get to wait, or to start the thread.
-        call.authorize(rights.as_deref())?;
-        let decide = move |state: &State| call.decide(state, rights.as_deref());
+        self.authorize(&call, rights.as_deref()).await?;
+        let outage = match kind {
+            Kind::Fixed => None,
+            _ if call.is_for_serializers() => self.try_sync().await.err(),
+            _ => self.sync().await.map(|()| None)?,
+        };
+        // During an outage, the old state can confirm what it has, but not what it lacks.
+        let decide = move |state: &State| match (call.decide(state, rights.as_deref()), &outage) {
+            (Ok((response, records)), _) if records.is_empty() => Ok((response, records)),
+            (_, Some(outage)) => Err(outage.clone()),
+            (result, None) => result,
+        };
         if kind == Kind::Fixed {
             return Ok(self.find(decide).await?.0);
         }
-        self.sync().await?;
         if kind == Kind::Query {
             return Ok(decide(&self.state())?.0);
         }
@@ -147,7 +187,7 @@ impl Shared {
     async fn run(self: Arc<Self>, client: Client, stop: StopSignal, takes_over: bool) {
         let protect = async {
             loop {
-                self.replica.loaded.notified().await;
+                self.replica.needs_protection.notified().await;
                 if takes_over
                     && let Err(error) = self.within(WRITE_TIMEOUT, self.protect(&client)).await
                 {
@@ -162,10 +202,8 @@ impl Shared {
     }
 
     async fn protect(&self, client: &Client) -> Result<()> {
-        topic::stop_retention(client).await?;
-        self.writer
-            .change(client, &self.replica, |state| ready(Ok(((), state.missing_marks()))))
-            .await
+        topic::protect(client).await?;
+        self.writer.change(client, &self.replica, |state| ready(Ok(((), state.repairs())))).await
     }
 
     async fn within<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {

@@ -25,8 +25,8 @@ pub(super) struct Replica {
     pub(super) state: RwLock<Arc<State>>,
     /// Signals each change of the state's position, and holds the reader's last error.
     pub(super) progress: watch::Sender<Option<Error>>,
-    /// Signals the end of each load.
-    pub(super) loaded: Notify,
+    /// Signals the end of each load, and each record that is skipped after it.
+    pub(super) needs_protection: Notify,
     /// Tells the reader to look at the topic now.
     wake: Notify,
 }
@@ -104,11 +104,13 @@ impl Replica {
             }
             let mut current = self.state.write();
             let state = loading.as_mut().unwrap_or_else(|| Arc::make_mut(&mut *current));
-            records.iter().for_each(|record| apply(state, record));
+            let skipped = records.iter().filter(|record| !apply(state, record)).count();
             state.position = reader.position(&topic::partition()).map(|offset| offset.0);
             if let Some(loaded) = loading.take_if(|it| it.position >= Some(end)) {
                 *current = Arc::new(loaded);
-                self.loaded.notify_one();
+                self.needs_protection.notify_one();
+            } else if skipped > 0 && loading.is_none() {
+                self.needs_protection.notify_one();
             }
             drop(current);
             self.progress.send_replace(None);
@@ -116,9 +118,12 @@ impl Replica {
     }
 }
 
-fn apply(state: &mut State, record: &ConsumerRecord) {
+/// Returns whether the record counts.
+fn apply(state: &mut State, record: &ConsumerRecord) -> bool {
     let [key, value] = [&record.key, &record.value].map(|it| it.as_deref().unwrap_or_default());
     if let Err(reason) = state.apply(record.offset.0, key, value) {
         tracing::warn!(offset = record.offset.0, reason, "skipping a record of {}", topic::NAME);
+        return false;
     }
+    true
 }

@@ -2,13 +2,15 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
-use ottla_client::admin::{ConfigChange, NewTopic, OffsetSpec, ResourceKind};
+use ottla_client::admin::{ConfigChange, ConfigSource, NewTopic, OffsetSpec, ResourceKind};
 use ottla_client::{Client, ClientError, Error, Route, TopicPartition};
 use uuid::Uuid;
 
 pub(super) const NAME: &str = "_schemas";
 pub(super) const MAX_BATCH_BYTES: usize = 8 << 20;
+const MIN_ISR: &str = "min.insync.replicas";
 const POLICY: &str = "cleanup.policy";
 
 pub(super) fn partition() -> TopicPartition {
@@ -17,6 +19,10 @@ pub(super) fn partition() -> TopicPartition {
 
 /// The topic's id; `None` if it does not exist.
 pub(super) async fn id(client: &Client) -> Result<Option<Uuid>, Error> {
+    Ok(describe(client).await?.map(|topic| topic.topic_id))
+}
+
+async fn describe(client: &Client) -> Result<Option<MetadataResponseTopic>, Error> {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(NAME.into())));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
@@ -32,7 +38,7 @@ pub(super) async fn id(client: &Client) -> Result<Option<Uuid>, Error> {
         (None, count @ 2..) => Err(Error::Config(format!(
             "{NAME} has {count} partitions, so its records have no order: recreate it with one"
         ))),
-        (None, _) => Ok(Some(topic.topic_id)),
+        (None, _) => Ok(Some(topic.clone())),
     }
 }
 
@@ -55,7 +61,7 @@ pub(super) async fn create(client: &Client) -> Result<(), Error> {
     new.replication_factor = 3;
     loop {
         let majority = new.replication_factor / 2 + 1;
-        new.configs.insert("min.insync.replicas".to_owned(), majority.to_string());
+        new.configs.insert(MIN_ISR.to_owned(), majority.to_string());
         match client.ensure_topic(new.clone()).await {
             Err(Error::Topic { cause, .. })
                 if cause.error == ResponseError::InvalidReplicationFactor
@@ -68,20 +74,34 @@ pub(super) async fn create(client: &Client) -> Result<(), Error> {
     }
 }
 
-/// Turns off retention, which a topic has if a producer created it.
-pub(super) async fn stop_retention(client: &Client) -> Result<(), Error> {
+/// Turns off retention, and makes a topic that others have created as durable as one of our own,
+/// except where it has a setting already.
+pub(super) async fn protect(client: &Client) -> Result<(), Error> {
     let admin = client.admin().await?;
     let described = admin.describe_configs(ResourceKind::Topic, &[NAME.to_owned()], false).await?;
-    let mut entries = described.iter().flatten().flatten();
-    if entries
-        .any(|it| it.name == POLICY && it.value.as_ref().is_some_and(|it| it.contains("delete")))
-    {
-        tracing::warn!(
-            "setting {POLICY}=compact on {NAME}, because retention would delete schemas"
-        );
-        let change = [ConfigChange::Set(POLICY.to_owned(), "compact".to_owned())];
-        let result = admin.alter_configs(ResourceKind::Topic, NAME, &change).await?;
-        result.map_err(|refusal| ClientError::Refused(refusal.error))?;
+    let entry = |name: &str| described.iter().flatten().flatten().find(|it| it.name == name);
+    let value = |name: &str| entry(name).and_then(|it| it.value.as_deref()).unwrap_or_default();
+    let mut wanted = vec![("flush.messages", "1"), ("unclean.leader.election.enable", "false")];
+    wanted.extend((value(MIN_ISR) == "1").then_some((MIN_ISR, "2")));
+    wanted.push((POLICY, "compact"));
+    let has_retention = value(POLICY).contains("delete");
+    wanted.retain(|(name, _)| {
+        *name == POLICY && has_retention
+            || entry(name).is_some_and(|it| it.source != ConfigSource::TOPIC)
+    });
+    if wanted.contains(&(MIN_ISR, "2")) {
+        let partitions = describe(client).await?.map(|it| it.partitions).unwrap_or_default();
+        let has_spare_replica = partitions.iter().any(|it| it.replica_nodes.len() >= 3);
+        wanted.retain(|(name, _)| *name != MIN_ISR || has_spare_replica);
     }
-    Ok(())
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    tracing::warn!(settings = ?wanted, "changing {NAME}, so that it loses no schema");
+    let changes = wanted.into_iter().map(|(name, it)| ConfigChange::Set(name.into(), it.into()));
+    match admin.alter_configs(ResourceKind::Topic, NAME, &Vec::from_iter(changes)).await? {
+        Err(refusal) if has_retention => Err(ClientError::Refused(refusal.error).into()),
+        // A command may lack the right to change settings. `doctor` reports what is missing.
+        _ => Ok(()),
+    }
 }

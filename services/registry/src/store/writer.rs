@@ -37,7 +37,7 @@ impl Writer {
                 topic::create(client).await?;
                 continue;
             };
-            topic::stop_retention(client).await?;
+            topic::protect(client).await?;
             // After a failure or a timeout the slot stays empty, so the next change starts afresh.
             let producer = slot.take().map_or_else(|| start_producer(client), Ok)?;
             let count = records.len() as i64;

@@ -1,0 +1,86 @@
+//! The requests of Java's serializers.
+
+use ottla_schema::Framed;
+
+use super::*;
+
+const MAP: &str = "map<string, string> tags = 1;";
+const SPELLED_MAP: &str = "repeated .Event.TagsEntry tags = 1;
+    message TagsEntry { option map_entry = true; string key = 1; string value = 2; }";
+
+fn event(map: &str) -> Value {
+    let text =
+        format!("syntax = 'proto3'; message Event {{ {map} message A {{}} message B {{}} }}");
+    json!({"schemaType": "PROTOBUF", "schema": text})
+}
+
+/// The message that has the indexes [0, 1] in the first version of a subject.
+fn second_nested(log: &Log, subject: &str) -> String {
+    let schema = log.state.parsed(log.state.version(subject, 1).unwrap()).unwrap();
+    schema.record_name(&Framed::parse(&[0, 0, 0, 0, 1, 4, 0, 2], None).unwrap()).unwrap()
+}
+
+#[test]
+fn spellings_share_an_id_only_if_their_message_indexes_agree() {
+    let mut log = Log::default();
+    let normalizing = REGISTER.of("normal").with("normalize", true).body(event(SPELLED_MAP));
+    assert_eq!(log.call(normalizing)["id"], 1);
+    assert_eq!(log.register("file", event(MAP)), 1);
+    assert_eq!(log.call(LOOKUP.of("file").body(event(SPELLED_MAP))), 40403);
+    assert_eq!(log.register("plain", event(SPELLED_MAP)), 2);
+    assert_eq!(
+        [second_nested(&log, "normal"), second_nested(&log, "plain")],
+        ["Event.B", "Event.A"]
+    );
+
+    let mut descriptor = log.call(BY_ID.call().with("id", 2).with("format", "serialized"));
+    descriptor["id"].take();
+    let mut other = Log::default();
+    other.call(REGISTER.of("python").with("normalize", true).body(descriptor));
+    assert_eq!(second_nested(&other, "python"), "Event.A");
+    assert_eq!(other.register("python", event(SPELLED_MAP)), 1);
+}
+
+#[test]
+fn stored_ids_keep_the_message_indexes_of_the_registry_that_gave_them() {
+    let mut log = Log::default();
+    let mut value = event(MAP);
+    value["id"] = 1.into();
+    log.store("foreign", value.clone());
+    value["id"] = 2.into();
+    value["deleted"] = false.into();
+    log.store("legacy", value);
+    for (subject, expected) in [("foreign", "Event.B"), ("legacy", "Event.A")] {
+        assert_eq!(second_nested(&log, subject), expected);
+        log.call(DELETE_VERSION.of(subject).with("version", 1));
+        assert_eq!(second_nested(&log, subject), expected);
+    }
+}
+
+#[test]
+fn a_schema_is_found_with_its_references_inlined() {
+    let mut log = Log::default();
+    log.register("unit", unit());
+    log.register("user", user_of("unit"));
+    let inlined = avro(json!([{"type": "enum", "name": "Unit", "symbols": ["KM"]}]));
+    assert_eq!(log.call(LOOKUP.of("user").body(inlined.clone()))["id"], 2);
+    assert_eq!([log.register("user", inlined.clone()), log.register("other", inlined)], [2, 3]);
+}
+
+#[test]
+fn a_new_version_may_keep_a_violation_but_not_add_one() {
+    let row = |default: Value| {
+        let fields = json!([
+            {"name": "a", "type": "int", "default": "none"},
+            {"name": "b", "type": "int", "default": default},
+        ]);
+        avro(json!({"type": "record", "name": "shop-db.Row", "fields": fields}))
+    };
+    let mut log = Log::default();
+    assert_eq!(log.register("a", row(json!(1))), 42201);
+    log.call(SET_GLOBAL_LEVEL.call().body(json!({"validateNewSchemas": false})));
+    assert_eq!(log.register("a", row(json!(1))), 1);
+    log.call(RESET_GLOBAL_LEVEL.call());
+    assert_eq!(log.register("a", row(json!(2))), 2);
+    assert_eq!(log.register("a", row(json!("none"))), 42201);
+}

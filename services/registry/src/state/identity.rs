@@ -1,0 +1,65 @@
+//! Whether two versions have the same schema, however it is spelled.
+
+use std::collections::BTreeSet;
+
+use ottla_schema::{Fingerprint, Format, Origin, budget, fingerprint};
+
+use super::{State, Version};
+
+impl State {
+    /// `None` if the schema cannot be parsed.
+    pub(crate) fn fingerprint<'a>(&self, it: &'a Version) -> Option<&'a Fingerprint> {
+        // `get_or_init` would hold a lock while the parser waits for memory.
+        if it.fingerprint.get().is_none() {
+            let imports = match it.definition.format {
+                Format::Json => Vec::new(),
+                _ => self.imports(&it.subject, &it.definition).ok()?,
+            };
+            let found = fingerprint(&it.definition, &imports, it.origin).ok();
+            if !budget::is_overloaded() {
+                _ = it.fingerprint.set(found);
+            }
+        }
+        it.fingerprint.get()?.as_ref()
+    }
+
+    /// The fingerprints of both, if they differ at most in their message indexes. `given` may have
+    /// the references of `known` inlined, as Java's Avro serializer sends them.
+    pub(crate) fn equivalent<'a>(
+        &self,
+        given: &'a Version,
+        known: &'a Version,
+    ) -> Option<[&'a Fingerprint; 2]> {
+        let format = given.definition.format;
+        let references = |it: &'a Version| BTreeSet::from_iter(&it.definition.references);
+        let is_inlined = given.definition.references.is_empty() && format != Format::Json;
+        if format != known.definition.format
+            || !is_inlined && references(given) != references(known)
+        {
+            return None;
+        }
+        let both = [self.fingerprint(given)?, self.fingerprint(known)?];
+        (both[0].digest == both[1].digest).then_some(both)
+    }
+
+    /// Whether every record that is written with `given` may carry the id of `known`.
+    pub(crate) fn is_same(&self, given: &Version, known: &Version) -> bool {
+        given.definition == known.definition
+            || self.equivalent(given, known).is_some_and(|[one, other]| one == other)
+                // A text with entry types comes from Java, whose readers count differently.
+                && !(given.definition.text.contains("map_entry") && self.has_two_readings(known))
+    }
+
+    /// Whether no reader of `known` takes a record of `given` for another message. It may still
+    /// fail to find a nested message, but few records are one.
+    pub(crate) fn can_stand_for(&self, given: &Version, known: &Version) -> bool {
+        self.equivalent(given, known).is_some_and(|[writer, reader]| {
+            !reader.indexes.misreads(&writer.indexes) || self.has_two_readings(known)
+        })
+    }
+
+    /// Whether clients have been using an id with both ways of counting nested messages.
+    fn has_two_readings(&self, it: &Version) -> bool {
+        it.origin == Origin::Legacy && self.parsed(it).is_ok_and(|it| it.has_ambiguous_indexes())
+    }
+}

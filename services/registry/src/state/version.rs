@@ -1,0 +1,115 @@
+//! One version of a subject, and its record.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ottla_schema::{Definition, Fingerprint, Origin, Schema, SchemaId};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::{CONTRACT, Fields, Place};
+use crate::record::{self, KeyType, Record};
+
+/// One version of a subject.
+#[derive(Clone, Deserialize)]
+pub(crate) struct Version {
+    #[serde(default)]
+    pub(crate) subject: String,
+    #[serde(default)]
+    pub(crate) version: i32,
+    pub(crate) id: i32,
+    #[serde(default)]
+    pub(crate) deleted: bool,
+    #[serde(flatten)]
+    pub(crate) definition: Definition,
+    /// All other fields of the record.
+    #[serde(flatten)]
+    pub(crate) rest: Fields,
+    #[serde(skip)]
+    guid: [u8; 16],
+    #[serde(skip)]
+    pub(crate) origin: Origin,
+    #[serde(skip)]
+    pub(super) parsed: Arc<Mutex<Weak<Schema>>>,
+    #[serde(skip)]
+    pub(super) fingerprint: OnceLock<Option<Fingerprint>>,
+}
+
+impl Version {
+    /// A version that has no number and no id yet.
+    pub(crate) fn new(subject: &str, definition: Definition, rest: Fields) -> Self {
+        let new = Self {
+            subject: subject.to_owned(),
+            version: 0,
+            id: 0,
+            deleted: false,
+            definition,
+            rest,
+            guid: [0; 16],
+            origin: Origin::New,
+            parsed: Arc::default(),
+            fingerprint: OnceLock::new(),
+        };
+        new.with_guid()
+    }
+
+    /// Completes a version that was deserialized from `raw`.
+    pub(super) fn stored(self, subject: &str, version: i32, raw: &[u8]) -> Self {
+        // Other registries start a record with the subject, and this one now writes the GUID.
+        let is_legacy = raw.starts_with(br#"{"deleted":"#) && !self.rest.contains_key("guid");
+        let origin = if is_legacy { Origin::Legacy } else { Origin::Stored };
+        Self { subject: subject.to_owned(), version, origin, ..self }.with_guid()
+    }
+
+    pub(crate) fn with_guid(mut self) -> Self {
+        let text = |name| self.rest.get(name)?.as_str();
+        let stored = text("guid").and_then(|it| Uuid::parse_str(it).ok()).map(Uuid::into_bytes);
+        let stored = stored.or_else(|| BASE64_STANDARD.decode(text("md5")?).ok()?.try_into().ok());
+        let contract: String = self.contract().values().map(Value::to_string).collect();
+        self.guid = stored.unwrap_or_else(|| self.definition.guid(&contract));
+        self
+    }
+
+    pub(crate) fn guid(&self) -> SchemaId {
+        SchemaId::Guid(self.guid)
+    }
+
+    pub(crate) fn contract(&self) -> Fields {
+        let set = self
+            .rest
+            .iter()
+            .filter(|(name, it)| CONTRACT.contains(&name.as_str()) && !it.is_null());
+        set.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// The subject, number, id and definition, together with `fields`.
+    pub(crate) fn to_json(&self, fields: Fields) -> Value {
+        let mut json = json!(self.definition);
+        json["subject"] = self.subject.as_str().into();
+        json["version"] = self.version.into();
+        json["id"] = self.id.into();
+        fields.into_iter().for_each(|(name, value)| json[name] = value);
+        json
+    }
+
+    pub(crate) fn key(&self) -> Vec<u8> {
+        record::key(KeyType::Schema, &self.subject, Some(self.version))
+    }
+
+    pub(crate) fn to_record(&self, deleted: bool) -> Record {
+        let mut value = self.to_json(self.rest.clone());
+        value["deleted"] = deleted.into();
+        if self.origin != Origin::Legacy {
+            value["guid"] = self.guid().to_string().into();
+        }
+        value.sort_all_objects();
+        Record::new(self.key(), &value)
+    }
+
+    pub(super) fn place(&self) -> Place {
+        (self.subject.clone(), self.version)
+    }
+}
