@@ -47,3 +47,19 @@ fn karapaces_topic_keeps_its_answers_and_ids_with_either_tombstone() {
         cli(at, "topics --delete --topic _schemas", "").unwrap();
     }
 }
+
+#[test]
+fn a_copy_with_shifted_offsets_keeps_its_ids_and_doctor_reports_it() {
+    let broker = OttlaOptions::default().with_http().start();
+    let at = &broker.bootstrap();
+    let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1,"seq":5}"#;
+    let value = r#"{"id":1,"schema":"\"int\""}"#;
+    cli(at, "produce _schemas --key-separator |", &format!("{key}|{value}\n")).unwrap();
+    let report = cli(at, "doctor", "").unwrap_err();
+    assert!(
+        report.contains("meant for offset 5") && report.contains("flush.messages=1"),
+        "{report}"
+    );
+    assert_eq!(broker.http().post("/subjects/b/versions", &fixed(1)).ok()["id"], 2);
+    assert!(!cli(at, "doctor", "").unwrap_err().contains("flush.messages=1"));
+}

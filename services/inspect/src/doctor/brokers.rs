@@ -148,6 +148,7 @@ pub async fn check_cluster(
     if has_quorum {
         sections.extend(super::transactions::check(admin).await);
         sections.push(super::groups::check(admin, transport).await?);
+        sections.extend(super::schemas::check(admin).await);
         sections.extend(super::connectors::check(admin).await);
     }
     Ok(())

@@ -9,7 +9,9 @@ mod min_isr;
 mod offline;
 mod overridden;
 mod queues;
+mod replay;
 mod report;
+mod schemas;
 mod topics;
 mod transactions;
 

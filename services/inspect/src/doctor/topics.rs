@@ -194,7 +194,7 @@ fn internal_topic(
     }
 }
 
-fn value_of<'a>(settings: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+pub(super) fn value_of<'a>(settings: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
     settings.iter().find(|it| it.name == name)?.value.as_deref()
 }
 
