@@ -155,6 +155,15 @@ impl Task {
         self.producer_config().and(self.consumer_config()).and(self.stages()).map(drop)
     }
 
+    /// Logs a warning and shows it in the status, or removes it.
+    pub(crate) fn warn(&self, warning: Option<&str>) {
+        let warning = warning.map(|text| self.config.scrub(&text));
+        let old = self.monitor.update(|it| std::mem::replace(&mut it.warning, warning.clone()));
+        if let Some(warning) = warning.filter(|new| Some(new) != old.as_ref()) {
+            tracing::warn!("{warning}");
+        }
+    }
+
     pub(crate) fn check_topic(&self, topic: &str) -> Result<(), String> {
         if self.storage.has(topic) {
             return Err(format!("topic {topic} belongs to the workers: use another"));

@@ -8,6 +8,7 @@
 
 mod calendar;
 mod connection;
+mod cutoff;
 mod endpoint;
 mod error;
 mod placeholder;

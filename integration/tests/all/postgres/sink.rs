@@ -105,6 +105,27 @@ fn keys_and_nulls_mean_what_they_mean_to_the_database() {
     rig.db.wait_for("SELECT id, note IS NULL FROM t", "A|t");
 }
 
+#[test]
+fn a_partial_upsert_through_a_pooler_leaves_other_columns_and_sessions_alone() {
+    let Some(rig) = Rig::start() else { return };
+    let Some(pooler) = rig.db.pooler() else { return };
+    rig.db.sql(
+        "CREATE SCHEMA own; CREATE TABLE own.t (id int PRIMARY KEY, name text NOT NULL, n int);
+         INSERT INTO own.t VALUES (1, 'kept')",
+    );
+    let session = "SELECT string_agg(name || setting, ' ') FROM pg_settings";
+    let before = pooler.sql(&rig.db, session);
+    rig.produce("t", "1|{\"n\":7}\n");
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres?currentSchema=own", pooler.port);
+    let config = json!({
+        "connection.url": url, "topics": "t", "insert.mode": "upsert", "pk.mode": "record_key",
+        "pk.fields": "id",
+    });
+    rig.rest.create("sink", &sink(&rig.db, &config));
+    rig.db.wait_for("TABLE own.t", "1|kept|7");
+    assert_eq!(pooler.sql(&rig.db, session), before);
+}
+
 fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
     let Some(rig) = Rig::start() else { return };
     create_types(&rig);

@@ -87,6 +87,7 @@ impl<'a> Delivery<'a> {
                 Ok(()) => {
                     self.task.monitor.update(|it| it.records += part.len() as u64);
                     offsets.keys().for_each(|(topic, _)| self.task.monitor.uses(topic));
+                    self.task.warn(self.sink.status_warning());
                     done.extend(offsets);
                     (start, covered) = (end, origins[end]);
                     ends.pop();
@@ -168,7 +169,7 @@ impl<'a> Delivery<'a> {
     }
 }
 
-fn header(header: &Header) -> (Text, Data) {
+pub(crate) fn header(header: &Header) -> (Text, Data) {
     let value =
         header.value.clone().map(|it| Text::from_utf8(it.clone()).map_or(it.into(), Value::String));
     (Text::lossy(header.key.clone()), Value::from(value).into())

@@ -7,6 +7,7 @@ mod topic_ids;
 
 use std::collections::BTreeMap;
 
+pub(crate) use delivery::header;
 use futures_util::future::LocalBoxFuture;
 pub(crate) use session::Session;
 pub(crate) use topic_ids::TopicIds;
@@ -77,6 +78,12 @@ pub trait Sink: Sized + 'static {
     /// halves of the batch until it has found the record.
     async fn put(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()>;
 
+    /// What needs attention although the task continues.
+    #[doc(hidden)]
+    fn status_warning(&self) -> Option<&str> {
+        None
+    }
+
     /// The most records for one [`Self::put`].
     fn max_batch(&self) -> usize {
         10_000
@@ -101,6 +108,7 @@ pub(crate) type Start = fn(&Config) -> Call<'_, Box<dyn AnySink>>;
 pub(crate) trait AnySink {
     fn open<'a>(&'a mut self, partitions: &'a [(String, i32)]) -> Call<'a, Offsets>;
     fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()>;
+    fn status_warning(&self) -> Option<&str>;
     fn max_batch(&self) -> usize;
     fn batch_len(&self, records: &[SinkRecord]) -> usize;
 }
@@ -112,6 +120,10 @@ impl<S: Sink> AnySink for S {
 
     fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()> {
         Box::pin(Sink::put(self, records, offsets))
+    }
+
+    fn status_warning(&self) -> Option<&str> {
+        Sink::status_warning(self)
     }
 
     fn max_batch(&self) -> usize {

@@ -144,6 +144,7 @@ async fn open(task: &Task, consumer: &Consumer, delivery: &mut Delivery<'_>) -> 
     delivery.ids = TopicIds::look_up(&task.client, topics).await?;
     let keys = Vec::from_iter(owned.iter().map(|it| delivery.ids.key(&it.topic, it.partition)));
     let stored = delivery.sink.open(&keys).await?;
+    task.warn(delivery.sink.status_warning());
     consumer.seek_to_committed().map_err(Error::retriable)?;
     for (partition, key) in owned.iter().zip(&keys) {
         if let Some(offset) = stored.get(key) {

@@ -33,7 +33,7 @@ impl TopicIds {
         Ok(Self(names))
     }
 
-    pub(super) fn key(&self, topic: &str, partition: i32) -> (String, i32) {
+    pub(crate) fn key(&self, topic: &str, partition: i32) -> (String, i32) {
         (self.0.get(topic).map_or(topic, String::as_str).to_owned(), partition)
     }
 

@@ -198,12 +198,7 @@ impl SourceContext {
 
     /// Logs a warning and shows it in the status, or removes it.
     pub fn warn(&self, warning: Option<&str>) {
-        let warning = warning.map(|text| self.task.config.scrub(&text));
-        let old =
-            self.task.monitor.update(|it| std::mem::replace(&mut it.warning, warning.clone()));
-        if let Some(warning) = warning.filter(|new| Some(new) != old.as_ref()) {
-            tracing::warn!("{warning}");
-        }
+        self.task.warn(warning);
     }
 
     async fn encode_deferred(&mut self) -> Result<()> {

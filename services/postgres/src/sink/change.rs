@@ -70,7 +70,8 @@ impl<'a> Change<'a> {
         change.action = match op {
             "c" | "r" | "u" if change.after.is_some() => Action::Write,
             "d" if settings.deletes => Action::Delete,
-            "t" if settings.truncates => Action::Truncate,
+            // Without `truncate.enabled`, it can still start a repeated snapshot.
+            "t" if settings.truncates || settings.deletes => Action::Truncate,
             "d" | "t" | "m" => return Ok(None),
             _ => return Err(Error::bad_record("the change event lacks `after` or a known `op`")),
         };
@@ -131,8 +132,11 @@ impl<'a> Change<'a> {
         let keys = cells.len();
         for (name, view) in row.fields() {
             match cells.iter_mut().take(keys).find(|key| key.name == name) {
-                // A key without a schema gets its type from the value.
-                Some(key) if key.view.schema.is_none() && key.view.value == view.value => {
+                // The key may have no schema, and only the value's names the captured type.
+                Some(key)
+                    if (key.view.schema.is_none() || settings.mirrors)
+                        && key.view.value == view.value =>
+                {
                     key.view = view
                 }
                 None if settings.writes(&self.record.record.topic, name) => {

@@ -9,6 +9,8 @@
 
 mod batch;
 mod change;
+mod evolve;
+mod feed;
 mod offsets;
 mod render;
 mod settings;
@@ -21,12 +23,15 @@ use ottla_connect::{
 };
 
 use self::change::Change;
+use self::feed::Feed;
 use self::offsets::OffsetStore;
 use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
 use self::table::{Table, blame};
 use self::writer::{Writer, finish_part};
 use crate::connection::Connection;
+use crate::cutoff::header;
 use crate::error::{DbResult, LOGIN_FAILURE};
+use crate::placeholder::GENERATION;
 
 /// The most tables whose writers are kept between batches.
 const MAX_TABLES: usize = 2000;
@@ -44,12 +49,13 @@ pub struct PostgresSink {
     db: Connection,
     offsets: OffsetStore,
     writers: Vec<Writer>,
+    warning: Option<String>,
 }
 
 async fn connect(settings: &Settings) -> DbResult<Connection> {
     let mut db = Connection::open(&settings.endpoint, &[]).await?;
     if let Some(schema) = settings.endpoint.0.get("currentschema") {
-        db.query("SELECT set_config('search_path', $1, false)", &[schema]).await?;
+        db.configure(&[("search_path", schema.as_str())]).await?;
     }
     Ok(db)
 }
@@ -72,6 +78,8 @@ async fn check(config: &Config) -> Result<(), Problem> {
             checked.map_err(|error| Problem::new("table.name.format", error))?;
         }
     }
+    // A pooler would discard a session that is left in a transaction.
+    _ = db.run("ROLLBACK").await;
     db.close().await;
     Ok(())
 }
@@ -107,6 +115,7 @@ impl PostgresSink {
         self.offsets.store(&mut self.db, offsets).await?;
         let uses_origin = self.settings.table_format.contains("${source.");
         let (mut route, mut index) = (None, 0);
+        let mut feeds = Vec::new();
         for record in records {
             let Some(change) = Change::of(record, &self.settings)? else { continue };
             let topic = &*record.record.topic;
@@ -114,12 +123,46 @@ impl PostgresSink {
             if route.replace((topic, origin)) != Some((topic, origin)) {
                 index = self.writer(Table::of(&self.settings, topic, origin)?).await?;
             }
-            self.writers[index].add(&mut self.db, &self.settings, &change).await?;
+            if self.admit(&mut feeds, index, &change).await? {
+                self.writers[index].add(&mut self.db, &self.settings, &change).await?;
+            }
         }
         for writer in &mut self.writers {
             writer.flush(&mut self.db).await?;
         }
+        for feed in &mut feeds {
+            feed.save_lsns(&mut self.db, &self.offsets).await?;
+        }
+        if self.warning.is_some() || feeds.iter().any(|it| it.has_changed) {
+            self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
+        }
         self.db.run("COMMIT").await.map(drop).map_err(|error| blame("at the commit", error))
+    }
+
+    /// Says whether the writer at `index` should get `change`. A sink that removes no rows has
+    /// no use for snapshots' boundaries.
+    async fn admit(
+        &mut self,
+        feeds: &mut Vec<Feed>,
+        index: usize,
+        change: &Change<'_>,
+    ) -> Result<bool> {
+        let Self { settings, db, offsets, writers, .. } = self;
+        let record = change.record;
+        let is_row = change.source.is_none() && change.after.is_some();
+        if !(settings.deletes || settings.truncates)
+            || (is_row && header(&record.record, GENERATION).is_none())
+        {
+            return Ok(true);
+        }
+        let mut context =
+            feed::Context { db, store: offsets, settings, writer: &mut writers[index] };
+        let known = feeds.iter().rposition(|it| it.writer == index && it.topic == record.topic);
+        let position = known.unwrap_or(feeds.len());
+        if known.is_none() {
+            feeds.push(Box::pin(Feed::open(&mut context, index, change)).await?);
+        }
+        feeds[position].admit(&mut context, change).await
     }
 
     /// The index of the writer of `table`.
@@ -157,10 +200,11 @@ impl Sink for PostgresSink {
         let settings = Settings::new(config).map_err(crate::error::invalid)?;
         let mut db = connect(&settings).await?;
         let offsets = OffsetStore::open(&mut db, config).await?;
-        Ok(Self { settings, db, offsets, writers: Vec::new() })
+        Ok(Self { settings, db, offsets, writers: Vec::new(), warning: None })
     }
 
     async fn open(&mut self, partitions: &[(String, i32)]) -> Result<Offsets> {
+        self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
         self.offsets.claim(&mut self.db, partitions).await
     }
 
@@ -184,6 +228,10 @@ impl Sink for PostgresSink {
             )));
         }
         result
+    }
+
+    fn status_warning(&self) -> Option<&str> {
+        self.warning.as_deref()
     }
 
     fn max_batch(&self) -> usize {

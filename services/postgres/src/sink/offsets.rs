@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::settings::OFFSETS_TABLE;
 use super::table::Table;
-use crate::connection::Connection;
+use crate::connection::{Connection, Row};
 
 pub(super) struct OffsetStore {
     pub(super) table: Table,
@@ -26,11 +26,18 @@ fn given(offsets: &Offsets) -> String {
 }
 
 impl OffsetStore {
-    /// Creates the table if it is missing.
-    pub(super) async fn open(db: &mut Connection, config: &Config) -> Result<Self> {
+    pub(super) fn new(config: &Config) -> Result<Self> {
         let parts: Vec<_> =
             config.string(OFFSETS_TABLE).splitn(2, '.').map(str::to_owned).collect();
-        let mut table = Table::named(&parts, "", true).map_err(Error::fatal)?;
+        let table = Table::named(&parts, "", true).map_err(Error::fatal)?;
+        let owner = ottla_runtime::new_id().to_string();
+        Ok(Self { table, connector: config.name().to_owned(), owner })
+    }
+
+    /// Creates the table if it is missing.
+    pub(super) async fn open(db: &mut Connection, config: &Config) -> Result<Self> {
+        let mut store = Self::new(config)?;
+        let table = &mut store.table;
         table.load(db).await?;
         if table.oid == 0 {
             let sql = format!(
@@ -44,8 +51,23 @@ impl OffsetStore {
             })?;
             table.load(db).await?;
         }
-        let owner = ottla_runtime::new_id().to_string();
-        Ok(Self { table, connector: config.name().to_owned(), owner })
+        Ok(store)
+    }
+
+    /// Puts the table's name in place of `{offsets}`.
+    pub(super) fn sql(&self, template: &str) -> String {
+        template.replace("{offsets}", &self.table.quoted)
+    }
+
+    /// Runs a template for [`Self::sql`] with the connector's name before the `parameters`.
+    pub(super) async fn query(
+        &self,
+        db: &mut Connection,
+        template: &str,
+        parameters: &[&str],
+    ) -> Result<Vec<Row>> {
+        let parameters = [&[self.connector.as_str()][..], parameters].concat();
+        Ok(db.query(&self.sql(template), &parameters).await?)
     }
 
     /// Takes over partitions, and returns the offsets that are stored for them.

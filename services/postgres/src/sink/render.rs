@@ -1,11 +1,11 @@
 //! Connect's values as PostgreSQL's text, and the column types that hold them.
 //!
 //! A schema's logical type says what a number or a byte string means. Without a schema, the
-//! column's type does.
+//! column's type and the settings do, and a value with two plausible meanings is rejected.
 
 use std::fmt::Write;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use ottla_connect::{Error, Result, Schema, Type, Value, View};
 
 use crate::calendar::{push_date, push_time, push_timestamp};
@@ -14,8 +14,45 @@ use crate::calendar::{push_date, push_time, push_timestamp};
 const MAX_DIGITS: i64 = 16_383;
 /// As milliseconds this is the year 5138; as microseconds, 1973.
 const MAX_PLAUSIBLE_MILLIS: u64 = 100_000_000_000_000;
+const MILLIS_PER_DAY: u64 = 86_400_000;
+/// As microseconds this is the year 10000; as nanoseconds, 1978.
+const MAX_PLAUSIBLE_MICROS: u64 = 253_402_300_800_000_000;
 /// Debezium writes infinite timestamps as numbers beyond this.
 const INFINITE: u64 = 9_223_372_036_800_000_000;
+
+/// The unit of times and timestamps that are numbers.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum TimeMode {
+    /// Milliseconds for a column with up to three digits after the point, else microseconds.
+    Adaptive,
+    /// The same for timestamps, and microseconds for times.
+    AdaptiveTimestamps,
+    Millis,
+    Micros,
+    Nanos,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Binary {
+    Base64,
+    UrlSafe,
+    Hex,
+}
+
+/// What is known about a record's values besides their schemas.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Encoding {
+    /// Whether a change event holds them.
+    pub(super) is_event: bool,
+    pub(super) time: Option<TimeMode>,
+    pub(super) binary: Option<Binary>,
+    /// Whether a decimal's text is known not to be base64.
+    pub(super) has_plain_decimals: bool,
+}
+
+fn ambiguous(subject: &str, setting: &str) -> Error {
+    Error::bad_record(format!("{subject}: give the sink the source's {setting}"))
+}
 
 /// The column types that need more than a value's own text.
 #[derive(Clone, Copy, PartialEq)]
@@ -25,6 +62,7 @@ pub(super) enum Family {
     Timestamp,
     Interval,
     Integer,
+    Real,
     Numeric,
     Bytes,
     Bits,
@@ -43,6 +81,7 @@ impl Family {
             "timestamp" | "timestamptz" => Self::Timestamp,
             "interval" => Self::Interval,
             "int2" | "int4" | "int8" => Self::Integer,
+            "float4" => Self::Real,
             "numeric" => Self::Numeric,
             "bytea" => Self::Bytes,
             "bit" | "varbit" => Self::Bits,
@@ -111,24 +150,26 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Appends the text of a value that is not null. `is_event` says that a change event holds it.
-    pub(super) fn render(self, view: View<'_>, is_event: bool, out: &mut String) -> Result<()> {
+    /// Appends the text of a value that is not null.
+    pub(super) fn render(self, view: View<'_>, encoding: Encoding, out: &mut String) -> Result<()> {
         let start = out.len();
         match (view.value, self.family) {
             (Value::Array(items), _) if self.is_array => {
-                self.array(view.schema, items, is_event, out)?
+                self.array(view.schema, items, encoding, out)?
             }
             (Value::String(text), _) if self.is_array => out.push_str(text),
             (Value::String(text), Family::Json)
-                if is_json(text, is_event || view.schema.is_some()) =>
+                if is_json(text, encoding.is_event || view.schema.is_some()) =>
             {
                 out.push_str(text);
             }
             (_, Family::Json) => out.push_str(&json(view)),
             (Value::String(text), Family::Hstore) => hstore(text, out),
             (_, Family::Hstore) => hstore(&json(view), out),
-            (Value::String(text), _) => self.string(text, view.schema, is_event, out)?,
-            (Value::Int(number), _) => self.integer(*number, logical(view.schema), is_event, out),
+            (Value::String(text), _) => self.string(text, view.schema, encoding, out)?,
+            (Value::Int(number), _) => {
+                self.integer(*number, logical(view.schema), encoding, out)?
+            }
             (Value::Bool(flag), Family::Bits | Family::Integer) => {
                 out.push(if *flag { '1' } else { '0' })
             }
@@ -145,17 +186,58 @@ impl Target {
             },
             _ => self.structure(view, out)?,
         }
+        if encoding.is_event && !self.is_array && self.rounds(&out[start..]) {
+            return Err(Error::bad_record(
+                "the column would round the captured value: widen its type",
+            ));
+        }
         if matches!(self.family, Family::Date | Family::Timestamp) {
             rewrite_year(out, start);
         }
         Ok(())
     }
 
+    /// Whether PostgreSQL would accept `text` but store less.
+    fn rounds(self, text: &str) -> bool {
+        let exceeds = |digits: i32| {
+            let fraction = text.split_once('.').map_or("", |it| it.1);
+            fraction
+                .bytes()
+                .take_while(u8::is_ascii_digit)
+                .skip(digits as usize)
+                .any(|it| it != b'0')
+        };
+        match self.family {
+            Family::Date => {
+                text.split_once('T').is_some_and(|it| it.1.contains(|c| matches!(c, '1'..='9')))
+            }
+            Family::Time | Family::Timestamp => {
+                (0..6).contains(&self.modifier) && exceeds(self.modifier)
+            }
+            Family::Numeric if self.modifier >= 4 && !text.contains(['e', 'E']) => {
+                exceeds((self.modifier - 4) & 0x7ff)
+            }
+            Family::Real => text.parse::<f64>().is_ok_and(|number| {
+                let stored = number as f32;
+                number.is_finite()
+                    && f64::from(stored) != number
+                    && stored.to_string().parse() != Ok(number)
+            }),
+            _ => false,
+        }
+    }
+
+    /// Whether a change event without a schema may mean `text` as a decimal's bytes. Debezium
+    /// writes those as a string only for a column with a scale.
+    fn may_be_base64(self, text: &str) -> bool {
+        self.modifier >= 4 && BASE64_STANDARD.decode(text).is_ok()
+    }
+
     fn array(
         self,
         schema: Option<&Schema>,
         items: &[Value],
-        is_event: bool,
+        encoding: Encoding,
         out: &mut String,
     ) -> Result<()> {
         let schema = schema.and_then(|it| match it.kind() {
@@ -169,13 +251,13 @@ impl Target {
             match item {
                 Value::Null => out.push_str("NULL"),
                 Value::Array(inner) if self.family != Family::Json => {
-                    self.array(schema, inner, is_event, out)?
+                    self.array(schema, inner, encoding, out)?
                 }
                 _ => {
                     text.clear();
                     Self { is_array: false, ..self }.render(
                         View::new(schema, item),
-                        is_event,
+                        encoding,
                         &mut text,
                     )?;
                     push_quoted(out, &text);
@@ -190,14 +272,37 @@ impl Target {
         self,
         text: &str,
         schema: Option<&Schema>,
-        is_event: bool,
+        encoding: Encoding,
         out: &mut String,
     ) -> Result<()> {
         match (self.family, text) {
-            (Family::Bytes, _) if !text.starts_with("\\x") => {
-                self.bytes(&base64(text)?, schema, out)
+            (Family::Bytes, _) if !text.starts_with("\\x") => match encoding.binary {
+                Some(Binary::Hex) => out.extend(["\\x", text]),
+                Some(Binary::UrlSafe) => self.bytes(
+                    &BASE64_URL_SAFE.decode(text).map_err(Error::bad_record)?,
+                    schema,
+                    out,
+                ),
+                None if encoding.is_event && is_hex(text) => {
+                    return Err(ambiguous(
+                        "the bytes may be hex or base64",
+                        "binary.handling.mode",
+                    ));
+                }
+                _ => self.bytes(&base64(text)?, schema, out),
+            },
+            (Family::Numeric, _)
+                if encoding.is_event
+                    && schema.is_none()
+                    && !encoding.has_plain_decimals
+                    && self.may_be_base64(text) =>
+            {
+                return Err(Error::bad_record(
+                    "the decimal may be in base64: capture with schemas, or give both connectors \
+                     decimal.handling.mode=string",
+                ));
             }
-            (Family::Bits, _) if is_event => self.bytes(&base64(text)?, schema, out),
+            (Family::Bits, _) if encoding.is_event => self.bytes(&base64(text)?, schema, out),
             (Family::Numeric, "POSITIVE_INFINITY") => out.push_str("Infinity"),
             (Family::Numeric, "NEGATIVE_INFINITY") => out.push_str("-Infinity"),
             _ => out.push_str(text),
@@ -205,7 +310,34 @@ impl Target {
         Ok(())
     }
 
-    fn integer(self, number: i64, logical: &str, is_event: bool, out: &mut String) {
+    /// The unit of a time or timestamp without a logical type.
+    fn unit(self, number: i64, encoding: Encoding) -> Result<TimeMode> {
+        let is_time = self.family == Family::Time;
+        let by_column =
+            if (0..=3).contains(&self.modifier) { TimeMode::Millis } else { TimeMode::Micros };
+        let by_size = match number.unsigned_abs() {
+            MAX_PLAUSIBLE_MICROS.. => TimeMode::Nanos,
+            MAX_PLAUSIBLE_MILLIS.. => TimeMode::Micros,
+            size if is_time && encoding.is_event && size > MILLIS_PER_DAY => TimeMode::Micros,
+            _ => TimeMode::Millis,
+        };
+        match encoding.time {
+            Some(TimeMode::AdaptiveTimestamps) if is_time => Ok(TimeMode::Micros),
+            Some(TimeMode::Adaptive | TimeMode::AdaptiveTimestamps) => Ok(by_column),
+            Some(unit) => Ok(unit),
+            None if number == 0 || by_size == by_column => Ok(by_size),
+            None if !encoding.is_event && by_size != TimeMode::Nanos => Ok(by_size),
+            None => Err(ambiguous("the time's unit is unknown", "time.precision.mode")),
+        }
+    }
+
+    fn integer(
+        self,
+        number: i64,
+        logical: &str,
+        encoding: Encoding,
+        out: &mut String,
+    ) -> Result<()> {
         let family = match logical {
             _ if matches!(self.family, Family::Integer | Family::Numeric) => self.family,
             "Date" => Family::Date,
@@ -213,12 +345,18 @@ impl Target {
             _ if logical.ends_with("Time") => Family::Time,
             _ => self.family,
         };
-        let micros = || match logical {
-            _ if logical.starts_with("Nano") => number.div_euclid(1000),
-            _ if logical.starts_with("Micro") => number,
-            "" if is_event && !(0..=3).contains(&self.modifier) => number,
-            "" if number.unsigned_abs() >= MAX_PLAUSIBLE_MILLIS => number,
-            _ => number.saturating_mul(1000),
+        let micros = || {
+            let unit = match logical {
+                "" => self.unit(number, encoding),
+                _ if logical.starts_with("Nano") => Ok(TimeMode::Nanos),
+                _ if logical.starts_with("Micro") => Ok(TimeMode::Micros),
+                _ => Ok(TimeMode::Millis),
+            };
+            unit.map(|unit| match unit {
+                TimeMode::Nanos => number.div_euclid(1000),
+                TimeMode::Micros => number,
+                _ => number.saturating_mul(1000),
+            })
         };
         let infinity = if number < 0 { "-infinity" } else { "infinity" };
         match family {
@@ -227,13 +365,14 @@ impl Target {
             }
             Family::Date => push_date(out, number),
             Family::Timestamp if number.unsigned_abs() >= INFINITE => out.push_str(infinity),
-            Family::Timestamp => push_timestamp(out, micros(), 0),
-            Family::Time if number >= 0 => push_time(out, micros(), 0),
+            Family::Timestamp => push_timestamp(out, micros()?, 0),
+            Family::Time if number >= 0 => push_time(out, micros()?, 0),
             Family::Interval => {
                 _ = write!(out, "{} seconds {} us", number / 1_000_000, number % 1_000_000)
             }
             _ => out.push_str(itoa::Buffer::new().format(number)),
         }
+        Ok(())
     }
 
     fn bytes(self, bytes: &[u8], schema: Option<&Schema>, out: &mut String) {
@@ -279,6 +418,10 @@ impl Target {
         }
         Ok(())
     }
+}
+
+fn is_hex(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn base64(text: &str) -> Result<Vec<u8>> {
@@ -345,6 +488,36 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_captured_value_is_neither_guessed_nor_rounded() {
+        let unknown = Encoding { is_event: true, ..Encoding::default() };
+        let known = Encoding {
+            time: Some(TimeMode::Millis),
+            binary: Some(Binary::Hex),
+            has_plain_decimals: true,
+            ..unknown
+        };
+        let whole_numbers = (9 << 16) + 4;
+        for (column, modifier, value, text) in [
+            ("timestamp", -1, Value::Int(1_709_212_455_123), Some("2024-02-29T13:14:15.123Z")),
+            ("time", -1, Value::Int(47_655_123), Some("13:14:15.123Z")),
+            ("bytea", -1, "00ff".into(), Some("\\x00ff")),
+            ("numeric", whole_numbers, "1234".into(), Some("1234")),
+            ("numeric", whole_numbers, "1.5".into(), None),
+            ("date", -1, "2024-05-05T13:14:15Z".into(), None),
+            ("timestamp", 0, "2024-05-05T13:14:15.5Z".into(), None),
+            ("float4", -1, Value::Float(1_234_567.891), None),
+        ] {
+            let target = Target { family: Family::of(column), is_array: false, modifier };
+            let render = |encoding| {
+                let mut out = String::new();
+                target.render(View::new(None, &value), encoding, &mut out).ok().map(|()| out)
+            };
+            assert_eq!(render(unknown), None, "{column}");
+            assert_eq!(render(known).as_deref(), text);
+        }
+    }
+
+    #[test]
     fn without_a_schema_the_column_says_what_a_value_means() {
         for (column, value, text) in [
             ("timestamptz", Value::Int(1_709_212_455_123), "2024-02-29T13:14:15.123Z"),
@@ -362,7 +535,7 @@ mod tests {
                 modifier: -1,
             };
             let mut out = String::new();
-            target.render(View::new(None, &value), false, &mut out).unwrap();
+            target.render(View::new(None, &value), Encoding::default(), &mut out).unwrap();
             assert_eq!(out, text);
         }
     }

@@ -2,6 +2,7 @@
 
 use ottla_connect::{Config, Problem, Setting};
 
+use super::render::{Binary, Encoding, TimeMode};
 use crate::endpoint::Endpoint;
 use crate::error::{Unsupported, refuse};
 use crate::placeholder::{self, Placeholder};
@@ -25,8 +26,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::boolean("truncate.enabled", "Applies truncate events").default("false"),
     Setting::boolean("auto.create", "Creates missing tables").default("false"),
     Setting::boolean("auto.evolve", "Adds missing columns").default("false"),
-    Setting::string("schema.evolution", "basic means auto.create and auto.evolve")
-        .one_of(&["none", "basic"])
+    Setting::string("schema.evolution", "basic creates and extends tables; full mirrors them")
+        .one_of(&["none", "basic", "full"])
         .default("none"),
     Setting::string("table.name.format", "The table's name, with placeholders")
         .default("${topic}")
@@ -45,6 +46,19 @@ pub(super) const SETTINGS: &[Setting] = &[
         .range(1, 1_000_000)
         .default("10000"),
     Setting::string(OFFSETS_TABLE, "The table for consumed offsets").default("ottla_sink_offsets"),
+    Setting::string("time.precision.mode", "The source's setting, for records without schemas")
+        .one_of(&[
+            "adaptive",
+            "adaptive_time_microseconds",
+            "connect",
+            "isostring",
+            "microseconds",
+            "nanoseconds",
+        ]),
+    Setting::string("binary.handling.mode", "The source's setting, for bytes that come as text")
+        .one_of(&["bytes", "base64", "base64-url-safe", "hex"]),
+    Setting::string("decimal.handling.mode", "The source's setting, for records without schemas")
+        .one_of(&["precise", "string", "double"]),
     placeholder::SETTING,
 ];
 
@@ -80,6 +94,9 @@ pub(super) struct Settings {
     pub(super) truncates: bool,
     pub(super) creates: bool,
     pub(super) evolves: bool,
+    /// Whether tables get exactly the captured tables' columns, types and keys.
+    pub(super) mirrors: bool,
+    pub(super) encoding: Encoding,
     pub(super) table_format: String,
     /// Debezium's sink turns a topic's dots into underscores; in Confluent's they qualify the name.
     pub(super) replaces_dots: bool,
@@ -94,7 +111,7 @@ impl Settings {
     pub(super) fn new(config: &Config) -> Result<Self, Problem> {
         let list = |key| config.list(key).into_iter().map(str::to_owned).collect();
         let is_debezium = config.string("connector.class").starts_with("io.debezium");
-        let is_basic = config.string("schema.evolution") == "basic";
+        let evolution = config.string("schema.evolution");
         let quotes = config.get("quote.sql.identifiers");
         let mut settings = Self {
             endpoint: endpoint(config)?,
@@ -112,8 +129,10 @@ impl Settings {
             key_fields: list("pk.fields"),
             deletes: config.boolean("delete.enabled"),
             truncates: config.boolean("truncate.enabled"),
-            creates: is_basic || config.boolean("auto.create"),
-            evolves: is_basic || config.boolean("auto.evolve"),
+            creates: evolution != "none" || config.boolean("auto.create"),
+            evolves: evolution != "none" || config.boolean("auto.evolve"),
+            mirrors: evolution == "full",
+            encoding: encoding(config),
             table_format: config.string("table.name.format").to_owned(),
             replaces_dots: is_debezium,
             keeps_case: quotes.map_or(!is_debezium, |it| it == "always" || it == "true"),
@@ -143,6 +162,8 @@ impl Settings {
             Problem::new("pk.mode", "delete.enabled needs a key: use record_key")
         } else if self.key_mode == KeyMode::Kafka && self.key_fields.len() != 3 {
             Problem::new("pk.fields", "name three columns: for the topic, partition and offset")
+        } else if self.mirrors && !self.truncates {
+            Problem::new("truncate.enabled", "schema.evolution=full empties tables: set it to true")
         } else if rest.contains("${") {
             Problem::new("table.name.format", format!("use only {}", known.join(", ")))
         } else if let Some((key, _)) = config.iter().find(is_class) {
@@ -167,6 +188,26 @@ impl Settings {
             let name = entry.strip_prefix(topic).and_then(|it| it.strip_prefix(':'));
             name.unwrap_or(entry).eq_ignore_ascii_case(field)
         })
+    }
+}
+
+fn encoding(config: &Config) -> Encoding {
+    Encoding {
+        is_event: false,
+        time: config.get("time.precision.mode").and_then(|mode| match mode {
+            "adaptive" => Some(TimeMode::Adaptive),
+            "adaptive_time_microseconds" => Some(TimeMode::AdaptiveTimestamps),
+            "connect" => Some(TimeMode::Millis),
+            "microseconds" => Some(TimeMode::Micros),
+            "nanoseconds" => Some(TimeMode::Nanos),
+            _ => None,
+        }),
+        binary: config.get("binary.handling.mode").map(|mode| match mode {
+            "hex" => Binary::Hex,
+            "base64-url-safe" => Binary::UrlSafe,
+            _ => Binary::Base64,
+        }),
+        has_plain_decimals: matches!(config.string("decimal.handling.mode"), "string" | "double"),
     }
 }
 

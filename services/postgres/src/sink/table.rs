@@ -1,10 +1,10 @@
-//! A target table: its columns from the catalog, and the DDL that creates and extends it.
+//! A target table: its name, and its columns from the catalog.
 
-use ottla_connect::{Error, Result, View};
-use postgres_protocol::escape::{escape_identifier, escape_literal};
+use ottla_connect::{Error, Result};
+use postgres_protocol::escape::escape_identifier;
 
 use super::change::Cell;
-use super::render::{Family, Target, column_type};
+use super::render::{Family, Target};
 use super::settings::Settings;
 use crate::connection::Connection;
 use crate::error::DbError;
@@ -12,7 +12,7 @@ use crate::error::DbError;
 /// PostgreSQL silently cuts longer names, which could merge two of them.
 const MAX_NAME_BYTES: usize = 63;
 /// DDL cannot follow rows with deferred constraints. Halving the batch separates them.
-const PENDING_TRIGGERS: &str = "55006";
+pub(super) const PENDING_TRIGGERS: &str = "55006";
 
 /// The catalogs have OIDs below 16384, and are never a target.
 const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AND NOT relhasrules \
@@ -23,17 +23,19 @@ const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AN
 const COLUMNS: &str = "
     WITH RECURSIVE a AS (
         SELECT attnum, attname, attgenerated, attidentity, attcollation,
-            atttypid AS id, atttypmod AS modifier
+            atttypid AS id, atttypmod AS modifier, format_type(atttypid, atttypmod) AS declared,
+            attnotnull AND NOT atthasdef AND attidentity = '' AS required
         FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
         UNION ALL
         SELECT attnum, attname, attgenerated, attidentity, attcollation,
-            typbasetype, greatest(modifier, typtypmod)
+            typbasetype, greatest(modifier, typtypmod), declared, required
         FROM a JOIN pg_type t ON t.oid = id AND typtype = 'd')
     SELECT attname, format_type(id, -1), coalesce(e.typname, t.typname), e.oid IS NOT NULL,
         modifier, attgenerated <> '', attidentity = 'a',
         t.typname IN ('int2', 'int4', 'int8', 'text', 'varchar', 'uuid', 'date', 'timestamp',
             'timestamptz') AND NOT EXISTS (
-            SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic)
+            SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
+        declared, required
     FROM a JOIN pg_type t ON t.oid = id AND t.typtype <> 'd'
     LEFT JOIN pg_type e ON e.typarray = t.oid ORDER BY attnum";
 
@@ -41,7 +43,10 @@ pub(super) struct Column {
     pub(super) name: String,
     pub(super) quoted: String,
     pub(super) cast: String,
+    pub(super) declared: String,
     pub(super) target: Target,
+    /// Whether an insert must give a value.
+    pub(super) is_required: bool,
     pub(super) is_generated: bool,
     /// `GENERATED ALWAYS AS IDENTITY`, which an insert can override but an update cannot.
     pub(super) is_identity: bool,
@@ -50,13 +55,13 @@ pub(super) struct Column {
 }
 
 #[derive(Default)]
-pub(super) struct Table {
-    pub(super) quoted: String,
+pub(crate) struct Table {
+    pub(crate) quoted: String,
     /// 0 while the table does not exist.
-    pub(super) oid: u32,
+    pub(crate) oid: u32,
     pub(super) accepts_copy: bool,
     pub(super) columns: Vec<Column>,
-    schema: Option<String>,
+    pub(super) schema: Option<String>,
     keeps_case: bool,
 }
 
@@ -77,7 +82,7 @@ pub(super) fn blame(table: &str, error: DbError) -> Error {
     } else if error.is(&["42P10"]) {
         Error::fatal(format!("an upsert into {table} needs a unique index on the key's columns"))
     } else {
-        error.into()
+        DbError::new(&error.code, format!("{table}: {}", error.message)).into()
     }
 }
 
@@ -134,6 +139,8 @@ impl Table {
             is_generated: row.flag(5),
             is_identity: row.flag(6),
             has_one_spelling: row.flag(7),
+            declared: row.text(8).to_owned(),
+            is_required: row.flag(9),
         });
         self.columns = columns.collect();
         Ok(())
@@ -154,56 +161,24 @@ impl Table {
             && self.position(cell.name, guess).is_none()
     }
 
-    fn column_name(&self, cell: &Cell<'_>) -> Result<String> {
+    pub(super) fn column_name(&self, cell: &Cell<'_>) -> Result<String> {
         if self.keeps_case { quote(cell.name) } else { quote(&cell.name.to_ascii_lowercase()) }
     }
 
-    /// Creates the table. The first `keys` cells become its primary key.
-    pub(super) async fn create(
-        &mut self,
-        db: &mut Connection,
-        cells: &[Cell<'_>],
-        keys: usize,
-    ) -> Result<()> {
-        let (mut parts, mut key) = (Vec::new(), Vec::new());
-        for (index, cell) in cells.iter().enumerate().filter(|(_, it)| self.lacks(it, 0)) {
-            let name = self.column_name(cell)?;
-            parts.push(format!("{name} {}", column_type(cell.view, index < keys)));
-            key.extend((index < keys).then_some(name));
-        }
-        parts.extend((keys > 0).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
-        if let Some(schema) = &self.schema
-            && db.query_row("SELECT to_regnamespace($1) IS NULL", &[schema]).await?.flag(0)
-        {
-            db.query(&format!("CREATE SCHEMA IF NOT EXISTS {schema}"), &[]).await?;
-        }
-        self.alter(db, format!("CREATE TABLE {} ({})", self.quoted, parts.join(", "))).await
+    /// Whether an insert needs a column besides those at `positions`.
+    pub(super) fn requires_more_than(&self, positions: &[usize]) -> bool {
+        positions.len() < self.columns.len()
+            && positions.iter().filter(|it| self.columns[**it].is_required).count()
+                < self.columns.iter().filter(|it| it.is_required).count()
     }
 
-    /// Adds a column. Existing rows get the field's default, as they did in a captured table.
-    pub(super) async fn add_column(&mut self, db: &mut Connection, cell: &Cell<'_>) -> Result<()> {
-        let (name, kind) = (self.column_name(cell)?, column_type(cell.view, false));
-        let mut sql = format!("ALTER TABLE {} ADD COLUMN IF NOT EXISTS {name} {kind}", self.quoted);
-        let default = cell.view.schema.and_then(|it| it.default_value());
-        if let Some(default) = default.filter(|it| !it.is_null()) {
-            let family = Family::of(kind.trim_end_matches("[]"));
-            let target = Target { family, is_array: kind.ends_with("[]"), modifier: -1 };
-            let mut text = String::new();
-            target.render(View::new(cell.view.schema, default), false, &mut text)?;
-            sql += &format!(" DEFAULT {}", escape_literal(&text.replace('\0', "")));
-        }
-        self.alter(db, sql).await
+    /// The quoted name of the column of a field.
+    pub(crate) fn column(&self, field: &str) -> Option<&str> {
+        self.position(field, 0).map(|it| &*self.columns[it].quoted)
     }
 
-    async fn alter(&mut self, db: &mut Connection, sql: String) -> Result<()> {
-        // A race with another task's DDL is no fault of the record.
-        db.query(&sql, &[]).await.map_err(|error| {
-            match error.is_transient() && !error.is(&[PENDING_TRIGGERS]) {
-                true => error.into(),
-                false => blame(&self.quoted, error),
-            }
-        })?;
-        tracing::info!(statement = ?sql, "changing a table to fit a record");
-        self.load(db).await
+    pub(super) async fn is_empty(&self, db: &mut Connection) -> Result<bool> {
+        Ok(self.oid == 0
+            || db.run(&format!("SELECT FROM {} LIMIT 1", self.quoted)).await?.is_empty())
     }
 }

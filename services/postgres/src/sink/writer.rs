@@ -3,14 +3,16 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use ottla_connect::{Data, Error, Result, Value};
+use ottla_connect::{Data, Error, Result, Schema, Value};
 
 use super::batch::{Batch, Group, Shape, Verb, escape};
 use super::change::{Action, Cell, Change};
+use super::render::Encoding;
 use super::settings::{InsertMode, KeyMode, Settings};
 use super::statement::Statement;
 use super::table::{Table, blame};
 use crate::connection::{Connection, Row};
+use crate::cutoff::header;
 use crate::error::{DbError, DbResult};
 use crate::placeholder::{NEW_KEY, OLD_KEY};
 
@@ -31,6 +33,8 @@ struct Moved {
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) table: Table,
+    /// The schema of the change events that the table was last adapted to.
+    followed: Option<Schema>,
     batch: Batch,
     shape: Shape,
     line: String,
@@ -50,10 +54,6 @@ fn key_json(data: &Data) -> serde_json::Value {
     serde_json::from_slice(&json).unwrap_or_default()
 }
 
-fn header<'a>(change: &Change<'a>, name: &str) -> Option<&'a Data> {
-    change.record.record.headers.iter().find(|it| &*it.0 == name).map(|it| &it.1)
-}
-
 impl Writer {
     pub(super) fn new(table: Table) -> Self {
         Self { table, ..Self::default() }
@@ -63,6 +63,14 @@ impl Writer {
     /// round or reject a good value.
     pub(super) fn reset(&mut self) {
         (self.batch, self.table.oid) = (Batch::default(), 0);
+        self.followed = None;
+    }
+
+    /// Writes the batch, and reads the table's definition again.
+    pub(super) async fn reload(&mut self, db: &mut Connection) -> Result<()> {
+        self.flush(db).await?;
+        self.followed = None;
+        self.table.load(db).await
     }
 
     pub(super) async fn add(
@@ -75,7 +83,7 @@ impl Writer {
             return Ok(());
         }
         if change.action == Action::Truncate {
-            self.fit(db, settings, &[], 0).await?;
+            self.fit(db, settings, change, &[], 0).await?;
             self.batch.push(&Shape { verb: Verb::Truncate, ..Shape::default() }, "", None);
             return Ok(());
         }
@@ -105,7 +113,7 @@ impl Writer {
                 )
             })?;
             change.add_fields(before, settings, &mut cells);
-            self.fit(db, settings, &cells, 0).await?;
+            self.fit(db, settings, change, &cells, 0).await?;
             self.push(settings, change, Verb::DeleteOne, &cells, 0)?;
             cells.clear();
         }
@@ -119,8 +127,8 @@ impl Writer {
         if let Some(after) = change.after {
             change.add_fields(after, settings, &mut cells);
         }
-        self.fit(db, settings, &cells, keys).await?;
-        let moves = verb == Verb::Delete && header(change, NEW_KEY).is_some();
+        self.fit(db, settings, change, &cells, keys).await?;
+        let moves = verb == Verb::Delete && header(&change.record.record, NEW_KEY).is_some();
         if moves {
             self.flush(db).await?;
         }
@@ -148,9 +156,17 @@ impl Writer {
         &mut self,
         db: &mut Connection,
         settings: &Settings,
+        change: &Change<'_>,
         cells: &[Cell<'_>],
         keys: usize,
     ) -> Result<()> {
+        let is_event = change.source.is_some();
+        let schema = change.after.and_then(|it| it.schema).filter(|_| is_event && settings.evolves);
+        if self.table.oid != 0 && schema.is_some() && schema != self.followed.as_ref() {
+            self.flush(db).await?;
+            Box::pin(self.table.follow(db, settings, cells, keys)).await?;
+            self.followed = schema.cloned();
+        }
         let guess = |index: usize| self.shape.columns.get(index).copied().unwrap_or(index);
         if self.table.oid != 0
             && !cells.iter().enumerate().any(|(at, it)| self.table.lacks(it, guess(at)))
@@ -161,7 +177,7 @@ impl Writer {
         self.table.load(db).await?;
         let name = self.table.quoted.clone();
         if self.table.oid == 0 && settings.creates {
-            self.table.create(db, cells, keys).await?;
+            self.table.create(db, settings, cells, keys).await?;
         }
         if self.table.oid == 0 {
             return Err(self.table.missing());
@@ -169,7 +185,7 @@ impl Writer {
         for cell in cells {
             match (self.table.lacks(cell, 0), settings.evolves) {
                 (false, _) => {}
-                (true, true) => self.table.add_column(db, cell).await?,
+                (true, true) => self.table.add_column(db, settings, cell, is_event).await?,
                 (true, false) => {
                     let cure = "add it, set auto.evolve=true, or list it in field.exclude.list";
                     return Err(Error::bad_record(format!(
@@ -194,6 +210,7 @@ impl Writer {
         (shape.verb, shape.keys) = (verb, keys);
         shape.columns.clear();
         line.clear();
+        let encoding = Encoding { is_event: change.source.is_some(), ..settings.encoding };
         for (index, cell) in cells.iter().enumerate() {
             let guess = shape.columns.last().map_or(0, |last| last + 1);
             let Some(position) = table.position(cell.name, guess) else { continue };
@@ -202,7 +219,7 @@ impl Writer {
             if index >= keys && column.is_generated {
                 continue;
             } else if index >= keys && settings.placeholder.matches(cell.view.value) {
-                let Some(old_key) = header(change, OLD_KEY) else {
+                let Some(old_key) = header(&change.record.record, OLD_KEY) else {
                     shape.verb = if verb == Verb::Upsert { Verb::Merge } else { verb };
                     continue;
                 };
@@ -210,7 +227,7 @@ impl Writer {
                 is_null = text.is_none();
                 line.extend(text);
             } else if !is_null {
-                let rendered = column.target.render(cell.view, change.source.is_some(), line);
+                let rendered = column.target.render(cell.view, encoding, line);
                 rendered.map_err(|it| {
                     Error::bad_record(format!("{}.{}: {it}", table.quoted, column.quoted))
                 })?;
@@ -221,6 +238,9 @@ impl Writer {
         }
         if line.pop().is_none() {
             return Err(Error::bad_record(format!("the record has no field for {}", table.quoted)));
+        }
+        if verb == Verb::Upsert && table.requires_more_than(&shape.columns) {
+            shape.verb = Verb::Merge;
         }
         let is_ordered = keys > 0 && (verb != Verb::Insert || settings.deletes);
         let mut key_columns = shape.columns.iter().take(keys);
