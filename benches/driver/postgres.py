@@ -72,7 +72,7 @@ class Rig:
 
     @contextmanager
     def worker(self, engine: str, name: str, config: object, schemas: bool) -> Iterator[int]:
-        """Runs one connector in a new worker, and yields its process id."""
+        """Runs a new worker, with a new connector if there is a config, and yields its process id."""
         text = f"""bootstrap.servers={self.cluster.address} group.id={name}
             listeners=http://127.0.0.1:{self.rest_port} plugin.discovery=service_load"""
         for part in ("key", "value"):
@@ -89,7 +89,8 @@ class Rig:
             command += ["org.apache.kafka.connect.cli.ConnectDistributed"]
         with process(*command, file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as child:
             put = partial(tools.request, self.rest_port, f"PUT /connectors/{name}/config", config)
-            tools.wait(f"the worker of {engine}", put)
+            health = partial(tools.request, self.rest_port, "GET /health")
+            tools.wait(f"the worker of {engine}", put if config else health)
             yield child.pid
 
     def insert(self, table: str, starts: range) -> None:
@@ -175,12 +176,43 @@ class Rig:
         require(rate, f"{mode}: rows are missing, or came in one commit")
         return {"rows_per_s": float(rate), **figures}
 
+    def verify(self, rows: int, against: str) -> Figures:
+        """Copies a table, plants one wrong row, and lets an otherwise idle worker find it."""
+        name = f"verify_{os.urandom(4).hex()}"
+        self.sql(f"CREATE TABLE {name} {COLUMNS}; INSERT INTO {name} {ROWS.format(1, rows)}")
+        self.sql(f"CREATE DATABASE {name}")
+        url = f"postgres://postgres@127.0.0.1:{self.port}"
+        connect = [str(self.run.ottla), "connect", f"--url=127.0.0.1:{self.rest_port}"]
+        with self.worker("ottla", name, None, True):
+            options = f"--name={name} --table={name} --copy-to={url}/{name}"
+            call(*connect, "postgres", f"{url}/postgres", *options.split(), "--no-wait")
+            count = f"\\c {name}\nSELECT count(*) FROM {name} WHERE id = {rows}"
+            wait("the copy", lambda: self.sql(count) == "1")
+            if against == "topic":
+                produce = ["-b", self.cluster.address, "-PZ", "-K|", "-t", f"{name}.public.{name}"]
+                call("kcat", *produce, feed='{"schema":null,"payload":{"id":7}}|\n')
+            else:
+                self.sql(f"\\c {name}\nUPDATE {name} SET amount = 0 WHERE id = 7")
+        with self.worker("ottla", name, None, True) as pid:
+            call(*connect, "wait", name)
+            names = [name] if against == "topic" else [name, f"{name}-copy"]
+            began = time.monotonic()
+            command = [*connect, "verify", "--output=json", *names]
+            output = subprocess.run(command, capture_output=True, check=False).stdout
+            figures = {"seconds": time.monotonic() - began, "peak_mb": usage.megabytes(pid)}
+        [report] = json.loads(output)["tables"]
+        keys = [it["key"] for it in report["differences"]]
+        require(keys == ["id=7"] and not report["problem"], f"verify reported {report}")
+        drop = f"SELECT 1, pg_drop_replication_slot('ottla_{name}')"
+        wait("the release of the slot", lambda: self.sql(drop))
+        return figures
+
 
 def postgres(run: Run, schemas: bool = False, scale: float = 1.0) -> None:
     """The connectors' workers, each its own process on one Ottla broker. Every row must arrive.
 
-    Rows: `source` (transactions of 100 inserts), `large` (one of 5 million) and `sink` (a million
-    rows). Needs PostgreSQL's server and kcat. --without-kafka leaves Debezium out.
+    Rows: `source` (transactions of 100 inserts), `large` (one of 5 million), `sink` and `verify` (a
+    million rows). Needs PostgreSQL's server and kcat. --without-kafka leaves Debezium out.
 
     --schemas  puts its schema into each change event of `source`
     --scale    multiplies all sizes
@@ -192,3 +224,4 @@ def postgres(run: Run, schemas: bool = False, scale: float = 1.0) -> None:
         run.turns("large", ["ottla"], partial(rig.source, 50 * batch, 50 * batch, False), rounds=1)
         modes = ["copy", "insert", "upsert-new", "upsert-existing"]
         run.turns("sink", modes, partial(rig.sink, 10 * batch), rounds=1)
+        run.turns("verify", ["table", "topic"], partial(rig.verify, 10 * batch), rounds=1)

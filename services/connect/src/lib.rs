@@ -22,6 +22,7 @@ mod source;
 mod status;
 mod task;
 mod transform;
+mod verify;
 mod worker;
 
 pub use config::{Config, Properties};
@@ -33,6 +34,7 @@ pub use setting::Setting;
 pub use sink::{Offsets, Sink, SinkRecord};
 pub use source::{Commits, Source, SourceContext};
 pub use status::{Progress, State, TaskStatus};
+pub use verify::{Pipeline, Verification};
 pub use worker::{
     ConnectorStatus, Creator, Host, OffsetEntry, Submission, Worker, WorkerBuilder, WorkerError,
     merge_json,

@@ -24,6 +24,7 @@ pub(crate) struct Plugin {
     pub(crate) settings: &'static [Setting],
     pub(crate) validate: fn(&Config) -> LocalBoxFuture<'_, Vec<Problem>>,
     pub(crate) code: Code,
+    pub(crate) verify: Option<fn(crate::Verification) -> Call<'static, Json>>,
 }
 
 impl Plugin {
@@ -62,6 +63,7 @@ impl Plugins {
             classes: S::CLASSES,
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
+            verify: Some(|request| Box::pin(S::verify_copy(request))),
             code: Code::Source(|config, context| Box::pin(S::run(config, context))),
         });
         self
@@ -73,6 +75,7 @@ impl Plugins {
             classes: S::CLASSES,
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
+            verify: None,
             code: Code::Sink {
                 start: |config| {
                     Box::pin(async { Ok(Box::new(S::start(config).await?) as Box<dyn AnySink>) })

@@ -68,6 +68,8 @@ pub fn routes() -> Vec<Route> {
         switch("/connectors/{name}/stop", "Stops a connector", State::Stopped),
         Route::post("/connectors/{name}/restart", ADMIN, "Restarts tasks", restart)
             .query::<Which>(),
+        Route::post("/connectors/{name}/verify", ADMIN, "Compares a source with a copy", verify)
+            .body::<Comparison>(),
         Route::get(offsets, READ, "Shows committed offsets", read_offsets),
         Route::patch(offsets, ADMIN, "Changes offsets while stopped", alter).body::<NewOffsets>(),
         Route::delete(offsets, ADMIN, "Deletes all offsets while stopped", reset_offsets),
@@ -106,6 +108,17 @@ struct NewOffsets {
     /// Each has a `partition` and an `offset`; a null offset is deleted.
     #[schema(value_type = Vec<Object>)]
     offsets: Vec<OffsetEntry>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ConnectorComparison)]
+struct Comparison {
+    /// The sink that has the copy; by default, the source's topics have it.
+    sink: Option<String>,
+    /// By default, all tables.
+    #[serde(default)]
+    tables: Vec<String>,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -287,6 +300,11 @@ async fn restart(caller: Caller, name: Name, which: Query<Which>) -> ApiResult<H
         true => HttpResponse::Accepted().json(status(&name, &connector)),
         false => HttpResponse::NoContent().finish(),
     })
+}
+
+async fn verify(caller: Caller, name: Name, Body(comparison): Body<Comparison>) -> Reply {
+    let Comparison { sink, tables } = comparison;
+    Ok(Json(worker(&caller)?.verify(&name, sink.as_deref(), tables, creator(&caller)?).await?))
 }
 
 async fn read_offsets(caller: Caller, name: Name) -> Reply {

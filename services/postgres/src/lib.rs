@@ -14,6 +14,7 @@ mod error;
 mod placeholder;
 mod sink;
 mod source;
+mod verify;
 
 pub use sink::PostgresSink;
 pub use source::{PostgresSource, source_config_from_url};

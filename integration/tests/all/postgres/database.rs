@@ -150,6 +150,14 @@ impl Database {
         wait_for("PostgreSQL", LIMIT, || server.output().contains("ready to accept").then_some(()));
     }
 
+    /// Takes or restores a disk snapshot of the directory `data`, and restarts the server.
+    pub(super) fn copy_directory(&mut self, from: &str, to: &str) {
+        self.kill();
+        _ = fs::remove_dir_all(self.dir().join(to));
+        assert!(self.as_owner("/bin/cp").args(["-a", from, to]).status().unwrap().success());
+        self.restart();
+    }
+
     pub(super) fn client(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
         command
@@ -161,7 +169,7 @@ impl Database {
         command
     }
 
-    fn try_sql(&self, sql: &str) -> Result<String, String> {
+    pub(super) fn try_sql(&self, sql: &str) -> Result<String, String> {
         let output = self.client("psql").args(["-XqAt", "-c", sql]).output().unwrap();
         let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }

@@ -1,6 +1,7 @@
 //! The PostgreSQL source and sink, against a real server. kcat and psql judge the results.
 
 mod bypass;
+mod copy;
 mod database;
 mod kills;
 mod rig;

@@ -46,6 +46,12 @@ pub trait Source: 'static {
     /// Sends records from the committed offsets on, and returns if no more will ever come. The
     /// future is dropped when the task stops or a write fails; a new call then takes over.
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()>;
+
+    /// Compares the source's data with a copy, for `ottla connect verify`.
+    #[doc(hidden)]
+    async fn verify_copy(_: crate::Verification) -> Result<serde_json::Value> {
+        Err(crate::Error::fatal("only a PostgreSQL source can be verified"))
+    }
 }
 
 pub(crate) type Run =

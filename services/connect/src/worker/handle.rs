@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_client::task::{self, StopSignal, TaskHandle};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
-use tokio::sync::{MutexGuard, Semaphore, oneshot};
+use tokio::sync::{MutexGuard, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::herder;
@@ -23,6 +23,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most calls that run connector code at once, each on a thread.
 const MAX_CALL_THREADS: usize = 8;
+const MAX_VERIFICATIONS: usize = 2;
 
 pub(super) type Reply<T> = Result<T, WorkerError>;
 
@@ -86,6 +87,7 @@ struct Own {
     herder: Mutex<Option<Arc<TaskHandle>>>,
     changes: tokio::sync::Mutex<()>,
     threads: Semaphore,
+    verifications: Semaphore,
 }
 
 impl fmt::Debug for Worker {
@@ -97,7 +99,12 @@ impl fmt::Debug for Worker {
 impl Worker {
     pub(super) fn new(shared: Shared) -> Self {
         let (herder, changes) = Default::default();
-        let own = Own { herder, changes, threads: Semaphore::new(MAX_CALL_THREADS) };
+        let own = Own {
+            herder,
+            changes,
+            threads: Semaphore::new(MAX_CALL_THREADS),
+            verifications: Semaphore::new(MAX_VERIFICATIONS),
+        };
         Self { shared: Arc::new(shared), own: Arc::new(own) }
     }
 
@@ -178,6 +185,20 @@ impl Worker {
         &self,
         work: impl AsyncFnOnce(Arc<Shared>, StopSignal) -> T + Send + 'static,
     ) -> Reply<T> {
+        self.on_thread_for(CALL_TIMEOUT, work).await
+    }
+
+    /// Comparisons take long, and must leave threads for other calls.
+    pub(super) fn verification_permit(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let busy = |_| Error::retriable(format!("{MAX_VERIFICATIONS} comparisons are running"));
+        self.own.verifications.try_acquire().map_err(busy)
+    }
+
+    pub(super) async fn on_thread_for<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        work: impl AsyncFnOnce(Arc<Shared>, StopSignal) -> T + Send + 'static,
+    ) -> Reply<T> {
         let _permit = self.own.threads.acquire().await;
         let (shared, (sender, result)) = (Arc::clone(&self.shared), oneshot::channel());
         let run = |stop: StopSignal| async move {
@@ -187,7 +208,7 @@ impl Worker {
             }
         };
         let _thread = task::spawn(&self.shared.client, "connect-call", run).map_err(Error::from)?;
-        let result = timeout(CALL_TIMEOUT, result).await;
+        let result = timeout(limit, result).await;
         let result = result.map_err(|_| Error::retriable("the connector does not respond"))?;
         Ok(result
             .map_err(|_| Error::retriable("the connector has panicked, or the worker stops"))?)

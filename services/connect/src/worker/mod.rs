@@ -12,7 +12,7 @@
 //! | `runner` | one attempt of a task: fencing, and the reaction to a failure |
 //! | `actor` | the actor of a task: its messages, and the order of its attempts |
 //! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
-//! | `handle`, `submit`, `offsets` | the calls of [`Worker`] |
+//! | `handle`, `submit`, `offsets`, `verify` | the calls of [`Worker`] |
 //! | `builder`, `submission` | the settings of the worker and of a connector |
 
 mod actor;
@@ -27,6 +27,7 @@ mod shared;
 mod submission;
 mod submit;
 mod tables;
+mod verify;
 
 pub use builder::WorkerBuilder;
 pub use handle::{ConnectorStatus, Worker, WorkerError};

@@ -13,6 +13,7 @@ mod evolve;
 mod feed;
 mod offsets;
 mod render;
+mod rows;
 mod settings;
 mod statement;
 mod table;
@@ -25,6 +26,7 @@ use ottla_connect::{
 use self::change::Change;
 use self::feed::Feed;
 use self::offsets::OffsetStore;
+pub(crate) use self::rows::SinkDatabase;
 use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
 use self::table::{Table, blame};
 use self::writer::{Writer, finish_part};

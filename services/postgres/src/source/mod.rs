@@ -23,6 +23,7 @@ mod mask;
 mod order;
 mod publication;
 mod route;
+mod rows;
 mod scan;
 mod schemas;
 mod settings;
@@ -38,6 +39,7 @@ use std::time::Duration;
 
 use ottla_connect::{Config, Error, Problem, Progress, Result, Setting, Source, SourceContext};
 
+pub(crate) use self::rows::{CapturedTable, SourceDatabase};
 use self::settings::Settings;
 use self::slot::{Replication, Slot};
 use self::snapshot::Snapshot;
@@ -67,6 +69,10 @@ pub fn source_config_from_url(url: &str) -> Result<BTreeMap<String, String>, Str
 impl Source for PostgresSource {
     const CLASSES: &'static [&'static str] = &[CLASS];
     const SETTINGS: &'static [Setting] = settings::SETTINGS;
+
+    async fn verify_copy(request: ottla_connect::Verification) -> Result<serde_json::Value> {
+        crate::verify::run(request).await
+    }
 
     async fn validate(config: &Config) -> Vec<Problem> {
         checks::validate(config).await

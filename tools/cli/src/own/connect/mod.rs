@@ -1,5 +1,6 @@
 //! `ottla connect`: manages connectors through Connect's REST API, in a broker or any worker.
 
+mod copy;
 mod rest;
 mod show;
 
@@ -42,6 +43,9 @@ enum Action {
         /// Only these tables, as TABLE or SCHEMA.TABLE
         #[arg(long, value_delimiter = ',')]
         table: Vec<String>,
+        /// Also keep a copy of the tables in this database, with the sink NAME-copy
+        #[arg(long, value_name = "URL")]
+        copy_to: Option<String>,
         #[command(flatten)]
         new: New,
     },
@@ -58,6 +62,8 @@ enum Action {
     },
     /// Wait until a connector runs and has finished its snapshot
     Wait(Named),
+    /// Compare a PostgreSQL source's tables with their topics, or with a sink's tables
+    Verify(copy::Verify),
     /// Pause a connector
     Pause(Named),
     /// Resume a paused or stopped connector
@@ -89,7 +95,7 @@ struct Named {
     name: String,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 struct New {
     /// The connector's name [default: that in the file, or the database's]
     #[arg(long)]
@@ -111,10 +117,19 @@ type Outcome = Result<(String, Value), String>;
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let action = arguments.action.as_ref().unwrap_or(&Action::List);
-    let outcome =
-        actix::System::new().block_on(async { act(&Rest::new(&arguments.server)?, action).await });
+    let outcome = actix::System::new().block_on(async {
+        let mut rest = Rest::new(&arguments.server)?;
+        if let Action::Verify(_) = action {
+            rest = rest.with_timeout(ottla_connect::Worker::VERIFY_TIMEOUT);
+        }
+        act(&rest, action).await
+    });
     let (text, json) = outcome.map_err(|reason| Failure::Connector(show::printable(&reason)))?;
-    arguments.output.print(&show::printable(&text), &json)
+    arguments.output.print(&show::printable(&text), &json)?;
+    if matches!(action, Action::Verify(_)) && json["equal"] != true {
+        return Err(Failure::Connector("the copy differs, or could not be compared".to_owned()));
+    }
+    Ok(())
 }
 
 async fn act(rest: &Rest, action: &Action) -> Outcome {
@@ -130,7 +145,11 @@ async fn act(rest: &Rest, action: &Action) -> Outcome {
             };
             create(rest, file.as_deref().map(read).transpose()?.unwrap_or_default(), new).await
         }
-        Action::Postgres { database, table, new } => {
+        Action::Postgres { database, table, copy_to: Some(url), new } => {
+            copy::create(rest, postgres(database, table, new.name.as_deref())?, url, new).await
+        }
+        Action::Verify(arguments) => copy::verify(rest, arguments).await,
+        Action::Postgres { database, table, new, .. } => {
             let properties = postgres(database, table, new.name.as_deref())?;
             create(rest, Submission { properties, ..Submission::default() }, new).await
         }

@@ -91,6 +91,10 @@ impl Rest {
         Ok(Self { url, endpoint: endpoint.with_timeout(TIMEOUT), authorization })
     }
 
+    pub(super) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { endpoint: self.endpoint.with_timeout(timeout), ..self }
+    }
+
     pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
         self.call("GET", path, None).await
     }

@@ -1,0 +1,44 @@
+//! Where a sink keeps the rows of a captured table, for `verify`.
+
+use ottla_connect::{Config, Error, Result};
+
+use super::offsets::OffsetStore;
+use super::settings::Settings;
+use super::table::Table;
+use crate::connection::Connection;
+
+pub(crate) struct SinkDatabase {
+    pub(crate) db: Connection,
+    settings: Settings,
+    offsets: OffsetStore,
+}
+
+impl SinkDatabase {
+    pub(crate) async fn open(config: &Config) -> Result<Self> {
+        let settings = Settings::new(config).map_err(|problem| {
+            Error::fatal(format!("{} is not a PostgreSQL sink: {problem}", config.name()))
+        })?;
+        let mut db = super::connect(&settings).await?;
+        db.configure(&[("statement_timeout", "0")]).await?;
+        Ok(Self { db, settings, offsets: OffsetStore::new(config)? })
+    }
+
+    /// The table for `topic`, which may not exist. `origin` is the table, schema and database.
+    pub(crate) async fn table(&mut self, topic: &str, origin: [&str; 3]) -> Result<Table> {
+        let mut table = Table::of(&self.settings, topic, origin)?;
+        table.load(&mut self.db).await?;
+        Ok(table)
+    }
+
+    pub(crate) fn writes(&self, topic: &str, field: &str) -> bool {
+        self.settings.writes(topic, field)
+    }
+
+    /// The next offset of each of `partitions` of the topic that is stored as `name`.
+    pub(crate) async fn offsets(&mut self, name: &str, partitions: usize) -> Result<Vec<i64>> {
+        let sql = "SELECT next_offset FROM generate_series(0, $3::int - 1) n LEFT JOIN {offsets} \
+                   ON (connector, topic, partition) = ($1, $2, n) ORDER BY n";
+        let rows = self.offsets.query(&mut self.db, sql, &[name, &partitions.to_string()]).await?;
+        Ok(rows.iter().map(|row| row.number(0)).collect())
+    }
+}

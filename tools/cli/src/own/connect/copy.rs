@@ -1,0 +1,119 @@
+//! A copy of a PostgreSQL database: the settings that keep it faithful, and `ottla connect verify`.
+
+use ottla_connect::{Properties, Submission};
+use serde_json::{Value, json};
+
+use super::rest::{Rest, path_of};
+use super::show::{items, table};
+use super::{New, Outcome};
+
+/// What a source needs so that its events describe their tables, and a gap is repaired.
+const SOURCE_SETTINGS: [(&str, &str); 7] = [
+    ("key.converter.schemas.enable", "true"),
+    ("value.converter.schemas.enable", "true"),
+    ("column.propagate.source.type", ".*"),
+    ("include.unknown.datatypes", "true"),
+    ("snapshot.mode", "when_needed"),
+    ("topic.creation.default.partitions", "1"),
+    ("producer.override.compression.type", "lz4"),
+];
+
+/// The settings of a sink that mirrors the tables of `source` in the database at `url`.
+fn sink_settings(source: &Properties, url: &str) -> Result<Properties, String> {
+    let target = ottla_postgres::source_config_from_url(url)?;
+    let place = ["database.hostname", "database.port", "database.dbname"];
+    if place.iter().all(|key| source.get(*key) == target.get(*key)) {
+        return Err("--copy-to must name another database".to_owned());
+    }
+    let of_source = |key: &str| source.get(key).map_or("", String::as_str);
+    let name = format!("{}-copy", of_source("name"));
+    let topics = format!("{}[.].+[.].+", regex_lite::escape(of_source("topic.prefix")));
+    let own = [
+        ("name", &*name),
+        ("connector.class", "io.confluent.connect.jdbc.JdbcSinkConnector"),
+        ("connection.url", url),
+        ("connection.user", &target["database.user"]),
+        ("topics.regex", &topics),
+        ("table.name.format", "${source.schema}.${source.table}"),
+        ("insert.mode", "upsert"),
+        ("pk.mode", "record_key"),
+        ("delete.enabled", "true"),
+        ("truncate.enabled", "true"),
+        ("schema.evolution", "full"),
+    ];
+    let mut settings = source.clone();
+    settings
+        .retain(|key, _| key.starts_with("key.converter") || key.starts_with("value.converter"));
+    settings.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    if let (None, Ok(password)) = (target.get("database.password"), std::env::var("PGPASSWORD")) {
+        settings.insert("connection.password".to_owned(), password);
+    }
+    Ok(settings)
+}
+
+/// Creates the source, and a sink that writes to `url`.
+pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: &New) -> Outcome {
+    source.extend(SOURCE_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    source.extend(new.set.iter().cloned());
+    let sink = sink_settings(&source, url)?;
+    // Neither connector is created unless both are valid.
+    let path = "/connector-plugins/JdbcSinkConnector/config/validate";
+    let report = rest.call("PUT", path, Some(json!(sink))).await?;
+    if let Some(errors) =
+        items(&report["configs"]).iter().find_map(|it| joined(&it["value"]["errors"]))
+    {
+        return Err(format!("--copy-to: {errors}"));
+    }
+    let name = source.get("name").cloned().unwrap_or_default();
+    let options = New { name: None, set: Vec::new(), no_wait: true, ..new.clone() };
+    let submission = |properties| Submission { properties, ..Submission::default() };
+    let (of_source, info) = super::create(rest, submission(source), &options).await?;
+    let text = of_source + &super::create(rest, submission(sink), &options).await?.0;
+    if new.no_wait {
+        return Ok((text, info));
+    }
+    eprintln!("{text}They continue if you press Ctrl-C.");
+    super::show::wait(rest, &name).await
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Verify {
+    /// The PostgreSQL source
+    source: String,
+    /// The PostgreSQL sink whose tables to compare with [default: the source's topics]
+    sink: Option<String>,
+    /// Only these tables, as TABLE or SCHEMA.TABLE
+    #[arg(long, value_delimiter = ',')]
+    table: Vec<String>,
+}
+
+fn joined(list: &Value) -> Option<String> {
+    let names = Vec::from_iter(items(list).iter().filter_map(Value::as_str));
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+pub(super) async fn verify(rest: &Rest, arguments: &Verify) -> Outcome {
+    let body = json!({"sink": arguments.sink, "tables": arguments.table});
+    let report = rest.call("POST", &path_of(&arguments.source, "/verify"), Some(body)).await?;
+    let tables = items(&report["tables"]);
+    let mut text = table(&["table", "copy", "rows", "different", "changing"], tables);
+    for table in tables {
+        let name = table["table"].as_str().unwrap_or_default();
+        for difference in items(&table["differences"]) {
+            let [key, kind] = ["key", "kind"].map(|it| difference[it].as_str().unwrap_or_default());
+            text += &match joined(&difference["columns"]) {
+                Some(columns) => format!("{name}: {key} differs in {columns}\n"),
+                None => format!("{name}: {key} is {kind} in the copy\n"),
+            };
+        }
+        text.extend(
+            joined(&table["ignored_columns"]).map(|it| format!("{name}: not compared: {it}\n")),
+        );
+        text.extend(table["problem"].as_str().map(|it| format!("{name}: {it}\n")));
+    }
+    text.extend(joined(&report["not_copied"]).map(|it| format!("Not copied: {it}\n")));
+    if report["equal"] == true {
+        text += "The copy is equal.\n";
+    }
+    Ok((text, report))
+}
