@@ -158,7 +158,8 @@ impl SharePartition {
         self.drop_deleted(self.purged..log_start.0);
         // Retention removes a delayed record although its group keeps up, so it gets a letter.
         for offsets in self.delayed.remove_before(log_start.0) {
-            match self.spans.iter().len() < MAX_SPANS / 2 {
+            let has_room = self.spans.iter().len() < MAX_SPANS / 2;
+            match has_room {
                 true => self.give_up(Span::new(offsets), Reason::Deleted),
                 false => self.exit(Span::new(offsets), Exit::Dropped(Reason::Deleted)),
             }
