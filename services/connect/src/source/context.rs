@@ -57,6 +57,7 @@ pub struct SourceContext {
     deferred: Vec<Record>,
     /// Chooses the partition of records without a key.
     turn: i32,
+    keeps_order: bool,
     buffers: [Vec<u8>; 2],
 }
 
@@ -80,6 +81,7 @@ impl SourceContext {
             dead_letters: dead_letters.map(|NewTopic { name, .. }| name.into()),
             deferred: Vec::new(),
             turn: 0,
+            keeps_order: false,
             buffers: Default::default(),
         })
     }
@@ -100,6 +102,11 @@ impl SourceContext {
         let mut output = self.outlet.output.borrow_mut();
         output.is_dirty = true;
         output.offsets.insert(partition.to_string(), offset);
+    }
+
+    /// Sends records without a key to their topic's first partition, so that they stay in order.
+    pub fn keep_order(&mut self) {
+        self.keeps_order = true;
     }
 
     /// Transforms, converts and buffers a record.
@@ -232,6 +239,7 @@ impl SourceContext {
             (Some(index), _) if (0..partitions).contains(&index) => index,
             (Some(index), _) => return Err(Error::bad_record(format!("no partition {index}"))),
             (None, Some(key)) if partitions > 1 => partition_for_key(key, partitions),
+            (None, _) if self.keeps_order => 0,
             (None, _) => self.turn.rem_euclid(partitions),
         };
         self.append(record, partition, key, value)?;

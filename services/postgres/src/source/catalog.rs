@@ -28,19 +28,22 @@ const COLUMNS: &str = "
         (SELECT json_agg(enumlabel ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid),
         (SELECT typname FROM pg_type WHERE oid = type_id), attnotnull OR required,
         (SELECT pg_get_expr(adbin, 0) FROM pg_attrdef
-         WHERE (adrelid, adnum, atttypid, attgenerated) = (attrelid, attnum, type_id, ''))
+         WHERE (adrelid, adnum, atttypid, attgenerated) = (attrelid, attnum, type_id, '')),
+        scale(0::money::numeric)
     FROM given JOIN chain USING (ordinality) LEFT JOIN pg_type t ON t.oid = id
     LEFT JOIN pg_attribute ON attrelid = $1 AND attname = given.name
     ORDER BY ordinality, depth DESC";
 
-/// A deferrable key is not unique between changes, and a generated one is not in them.
+/// A deferrable key is not unique between changes, and a generated one is not in them. Several
+/// rows may have a null.
 const UNIQUE_INDEXES: &str = "
     SELECT indisprimary, indisreplident, (
         SELECT json_agg(attname ORDER BY n) FROM unnest(indkey) WITH ORDINALITY AS k(number, n)
         JOIN pg_attribute ON (attrelid, attnum) = (indrelid, number) WHERE n <= indnkeyatts)
     FROM pg_index WHERE indrelid = $1 AND indisunique AND indisvalid AND indpred IS NULL
         AND indexprs IS NULL AND indimmediate AND NOT EXISTS (SELECT FROM pg_attribute
-            WHERE attrelid = indrelid AND attnum = ANY (indkey) AND attgenerated <> '')
+            WHERE attrelid = indrelid AND attnum = ANY (indkey[0:indnkeyatts - 1])
+                AND (attgenerated <> '' OR NOT attnotnull))
     ORDER BY indisprimary DESC, indisreplident DESC, indexrelid::regclass::text";
 
 /// A table as it was when its rows were logged or read.
@@ -74,6 +77,8 @@ pub(super) struct ColumnType {
     pub(super) is_required: bool,
     /// An SQL expression.
     pub(super) default: Option<String>,
+    /// The digits after the point that the server's `lc_monetary` gives to `money`.
+    pub(super) money_digits: i64,
 }
 
 impl ColumnType {
@@ -122,6 +127,7 @@ impl Relation {
             declared: row.text(4).to_owned(),
             is_required: row.flag(5),
             default: row.get(6).map(str::to_owned),
+            money_digits: row.number(7),
         };
         Ok(rows.iter().map(column).collect())
     }

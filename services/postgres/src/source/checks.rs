@@ -1,10 +1,12 @@
 //! What the source needs from the server, the role and the tables, each with its cure.
 
+use std::collections::BTreeMap;
+
 use ottla_connect::{Config, Problem};
 
 use super::publication::{Listed, Publication};
 use super::scan::{ATTRIBUTES, relation};
-use super::settings::Settings;
+use super::settings::{NAMING, Settings, UNICODE_NAMING};
 use super::slot::{Replication, Slot};
 use super::table::Table;
 use crate::connection::Connection;
@@ -68,9 +70,14 @@ async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Prob
         Err(error) if error.is(&["42501"]) => {
             report(USER, &format!("the role may not replicate: run ALTER ROLE {role} REPLICATION"));
         }
+        Err(error) if error.is(&["08P01"]) => {
+            report(HOST, &format!("{error}: give the address of the server, not that of a pooler"));
+        }
         Err(error) => report(HOST, &error.to_string()),
     }
-    match Slot::find(db, &settings.slot).await? {
+    let slot = Slot::find(db, &settings.slot).await?;
+    let is_new = slot.is_none();
+    match slot {
         Some(slot) if !slot.is_suitable => {
             report("slot.name", "this slot is for another database or plug-in: choose another name")
         }
@@ -98,16 +105,69 @@ async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Prob
         let cure = "set its publish_via_partition_root, or remove this";
         report(VIA_ROOT, &format!("the publication {} says otherwise: {cure}", publication.name));
     }
+    problems.extend(table_problems(db, settings, &publication, role, is_new).await?);
+    Ok(problems)
+}
+
+async fn table_problems(
+    db: &mut Connection,
+    settings: &Settings,
+    publication: &Publication,
+    role: &str,
+    is_new: bool,
+) -> DbResult<Vec<Problem>> {
     let tables = publication.tables(db, settings).await?;
-    let obstacles = tables.iter().filter_map(|table| obstacle(table, &publication, role));
-    problems.extend(obstacles.take(MAX_FINDINGS));
+    let obstacles = tables.iter().filter_map(|table| obstacle(table, publication, role));
+    let mut problems = Vec::from_iter(obstacles.take(MAX_FINDINGS));
     let is_read = |it: &&Listed| it.is_captured && (it.is_published || publication.adds_tables);
+    // A connector that has run must stay configurable, and its status has the same text.
+    if is_new {
+        let shared = shared_topics(tables.iter().filter(is_read), settings).into_iter();
+        problems.extend(shared.take(MAX_FINDINGS).map(|it| Problem::new(NAMING, it)));
+    }
     for table in tables.iter().filter(|_| settings.hides_columns()).filter(is_read) {
         let relation = relation(table, &db.query(ATTRIBUTES, &[&table.oid.to_string()]).await?);
         let conflict = Table::load(db, &relation, settings).await?.conflict;
         problems.extend(conflict.filter(|_| problems.len() < MAX_FINDINGS));
     }
     Ok(problems)
+}
+
+/// Names the tables whose rows would mix in one topic.
+pub(super) fn shared_topics<'a>(
+    tables: impl Iterator<Item = &'a Listed>,
+    settings: &Settings,
+) -> Vec<String> {
+    let mut owners = BTreeMap::new();
+    let shared = tables.filter_map(|table| {
+        let topic = settings.table_topic(&table.schema, &table.name);
+        let other = owners.insert(topic.clone(), &table.quoted)?;
+        Some(format!(
+            "{other} and {} share the topic {topic}: exclude one, or set {NAMING}={UNICODE_NAMING}",
+            table.quoted
+        ))
+    });
+    shared.collect()
+}
+
+/// Names the entries of the settings that match none of the `captured` tables.
+pub(super) fn idle_entries(captured: &[Listed], settings: &Settings) -> Vec<String> {
+    let paths = Vec::from_iter(captured.iter().map(Listed::path));
+    let schemas = Vec::from_iter(captured.iter().map(|it| it.schema.clone()));
+    let mut warnings = Vec::new();
+    for entry in settings.tables.include.unmatched(&paths) {
+        warnings.push(format!(
+            "{entry} in {TABLES} captures nothing: write SCHEMA.TABLE. A partitioned table has \
+             its own name with {VIA_ROOT}=true, and otherwise those of its partitions"
+        ));
+    }
+    for entry in settings.schemas.include.unmatched(&schemas) {
+        warnings.push(format!("{entry} in schema.include.list captures nothing"));
+    }
+    if captured.is_empty() && warnings.is_empty() {
+        warnings.push("no table is captured".to_owned());
+    }
+    warnings
 }
 
 fn identity_cure(table: &Listed) -> String {

@@ -57,7 +57,7 @@ pub(super) enum Codec {
     Decimal { scale: i64 },
     VariableDecimal,
     DecimalText,
-    Money { scale: usize, decimal: Box<Self> },
+    Money { digits: i64, scale: i64, decimal: Box<Self> },
     Days,
     IsoDate,
     Time(Unit),
@@ -144,7 +144,10 @@ impl Codec {
             "money" => {
                 let scale = config.int("money.fraction.digits");
                 let (decimal, schema) = Self::decimal(Some(scale), None, config);
-                (Self::Money { scale: scale as usize, decimal: Box::new(decimal) }, schema)
+                (
+                    Self::Money { digits: kind.money_digits, scale, decimal: Box::new(decimal) },
+                    schema,
+                )
             }
             "date" | "time" | "timestamp" => Self::temporal(kind, config),
             "timetz" => (Self::ZonedTime, text("time.ZonedTime")),
@@ -239,8 +242,8 @@ impl Codec {
                 "-Infinity" => "NEGATIVE_INFINITY".into(),
                 _ => text.clone().into(),
             },
-            Self::Money { scale, decimal } => {
-                decimal.decode(&literals::money(text, *scale).into())?
+            Self::Money { digits, scale, decimal } => {
+                decimal.decode(&literals::money(text, *digits, *scale)?.into())?
             }
             Self::IsoDate | Self::Timestamp(Unit::Iso(_)) | Self::IntervalText if is_infinite => {
                 text.clone().into()

@@ -1,7 +1,12 @@
 //! Debezium's lists of regular expressions: they match whole names and ignore case.
 
+use std::collections::BTreeSet;
+
 use ottla_connect::{Config, Problem};
 use regex::RegexSet;
+
+const START: &str = "(?is)^(?:";
+const END: &str = ")$";
 
 pub(super) struct Patterns(RegexSet);
 
@@ -15,7 +20,7 @@ impl Patterns {
             std::mem::replace(&mut previous, c) != '\\' && c == ',' && !in_braces
         });
         let parts = parts.map(str::trim).filter(|it| !it.is_empty());
-        let set = RegexSet::new(parts.map(|it| format!("(?is)^(?:{it})$")));
+        let set = RegexSet::new(parts.map(|it| format!("{START}{it}{END}")));
         set.map(Self).map_err(|error| Problem::new(key, error))
     }
 
@@ -27,6 +32,13 @@ impl Patterns {
         self.0.is_match(name)
     }
 
+    /// The expressions, as they were written, that match none of `names`.
+    pub(super) fn unmatched(&self, names: &[String]) -> Vec<&str> {
+        let matched = BTreeSet::from_iter(names.iter().flat_map(|it| self.0.matches(it)));
+        let rest = self.0.patterns().iter().enumerate().filter(|(at, _)| !matched.contains(at));
+        rest.filter_map(|(_, it)| it.strip_prefix(START)?.strip_suffix(END)).collect()
+    }
+
     /// Whether the list matches `name`, or is empty.
     pub(super) fn allows(&self, name: &str) -> bool {
         self.0.is_empty() || self.matches(name)
@@ -35,7 +47,7 @@ impl Patterns {
 
 /// The settings `SUBJECT.include.list` and `SUBJECT.exclude.list`.
 pub(super) struct Filter {
-    include: Patterns,
+    pub(super) include: Patterns,
     exclude: Patterns,
 }
 

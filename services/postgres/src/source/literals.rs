@@ -1,6 +1,7 @@
 //! Parsers for PostgreSQL's text of arrays, `hstore`, intervals, decimals and byte strings.
 
 use bigdecimal::num_bigint::BigInt;
+use bigdecimal::{BigDecimal, RoundingMode};
 use bytes::Bytes;
 
 use crate::calendar::{DAY, SECOND};
@@ -74,13 +75,11 @@ pub(super) fn unscaled(text: &str, scale: i64) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&number.to_be_bytes()[(sign_bits - 1) / 8..]))
 }
 
-/// An amount of money in any locale, as a decimal.
-pub(super) fn money(text: &str, scale: usize) -> String {
-    let digits: String = text.chars().filter(char::is_ascii_digit).collect();
-    let digits = format!("{digits:0>width$}", width = scale + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - scale);
-    let sign = if text.contains(['-', '(']) { "-" } else { "" };
-    format!("{sign}{whole}.{fraction}").trim_end_matches('.').to_owned()
+/// An amount of money in any locale, with `digits` after its point, as a decimal of `scale`.
+pub(super) fn money(text: &str, digits: i64, scale: i64) -> Option<String> {
+    let units: BigInt = text.replace(|c: char| !c.is_ascii_digit(), "").parse().ok()?;
+    let amount = BigDecimal::new(if text.contains(['-', '(']) { -units } else { units }, digits);
+    Some(amount.with_scale_round(scale, RoundingMode::HalfUp).to_plain_string())
 }
 
 /// The years, months, days, hours, minutes and seconds of an ISO 8601 interval.
@@ -122,7 +121,10 @@ mod tests {
     #[test]
     fn money_is_read_in_any_locale() {
         for text in ["-$1,234.50", "($1,234.50)", "-1.234,50 €"] {
-            assert_eq!(money(text, 2), "-1234.50");
+            assert_eq!(money(text, 2, 2).unwrap(), "-1234.50");
         }
+        assert_eq!(money("￥1,500", 0, 2).unwrap(), "1500.00");
+        assert_eq!(money("$12.34", 2, 4).unwrap(), "12.3400");
+        assert_eq!(money("$0.00", 2, 2).unwrap(), "0.00");
     }
 }

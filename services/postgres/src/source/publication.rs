@@ -116,6 +116,11 @@ pub(super) fn label(schema: &str, name: &str) -> u32 {
 }
 
 impl Listed {
+    /// `SCHEMA.TABLE`, as the settings match it.
+    pub(super) fn path(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
     pub(super) fn label(&self) -> u32 {
         label(&self.schema, &self.name)
     }

@@ -15,6 +15,8 @@ const fn choice(name: &'static str, doc: &'static str, values: &'static [&'stati
 }
 
 pub(super) const EVENT_TRIGGER: &str = "ottla.event.trigger";
+pub(super) const NAMING: &str = "topic.naming.strategy";
+pub(super) const UNICODE_NAMING: &str = "io.debezium.schema.SchemaUnicodeTopicNamingStrategy";
 
 const ADJUSTMENTS: &[&str] = &["none", "avro", "avro_unicode"];
 
@@ -33,6 +35,11 @@ pub(super) const SETTINGS: &[Setting] = &[
         .required()
         .aliases(&["database.server.name"]),
     Setting::string("topic.delimiter", "Separates the parts of a topic's name").default("."),
+    choice(
+        NAMING,
+        "Whether other characters become _ or _uXXXX",
+        &["io.debezium.schema.SchemaTopicNamingStrategy", UNICODE_NAMING],
+    ),
     choice("plugin.name", "The logical decoding plug-in", &["pgoutput"]),
     Setting::string("slot.name", "The connector's own replication slot").default("debezium"),
     Setting::boolean("slot.failover", "Lets standbys copy the slot").default("false"),
@@ -109,7 +116,6 @@ const UNSUPPORTED: &[Unsupported] = &[
     ("post.processors", "", NO_JAVA),
     ("sourceinfo.struct.maker", "", NO_JAVA),
     ("transaction.metadata.factory", "", NO_JAVA),
-    ("topic.naming.strategy", "io.debezium.schema.SchemaTopicNamingStrategy", "use RegexRouter"),
     ("signal.data.collection", "", NO_SIGNALS),
     ("signal.kafka.topic", "", NO_SIGNALS),
     ("notification.enabled.channels", "log", "the connector's status shows a snapshot's progress"),
@@ -141,8 +147,8 @@ pub(super) struct Settings {
     pub(super) keys: Vec<CustomKey>,
     pub(super) described_columns: Patterns,
     pub(super) described_types: Patterns,
-    schemas: Filter,
-    tables: Filter,
+    pub(super) schemas: Filter,
+    pub(super) tables: Filter,
     snapshots: Patterns,
 }
 
@@ -232,6 +238,18 @@ impl Settings {
 
     pub(super) fn topic(&self, parts: &[&str]) -> String {
         parts.join(self.config.string("topic.delimiter")).replace(|c| !fits_topic(c), "_")
+    }
+
+    pub(super) fn table_topic(&self, schema: &str, table: &str) -> String {
+        let parts = [self.prefix(), schema, table];
+        if self.config.string(NAMING) != UNICODE_NAMING {
+            return self.topic(&parts);
+        }
+        let escape = |unit: u16| match char::from_u32(unit.into()) {
+            Some(c) if fits_topic(c) && c != '_' => c.to_string(),
+            _ => format!("_u{unit:04x}"),
+        };
+        parts.join(self.config.string("topic.delimiter")).encode_utf16().map(escape).collect()
     }
 
     /// A name under `schema.name.adjustment.mode` or `field.name.adjustment.mode`.

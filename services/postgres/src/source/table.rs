@@ -118,7 +118,7 @@ impl Table {
             value.push(column);
         }
         key.sort_by_key(|column| positions.iter().position(|it| *it == column.position));
-        let topic = settings.topic(&[settings.prefix(), &relation.schema, &relation.name]);
+        let topic = settings.table_topic(&relation.schema, &relation.name);
         let namespace = settings.adjusted("schema", &topic);
         let schemas = build_schemas(&namespace, &key, &value);
         let (schema, name) = (relation.schema.as_str().into(), relation.name.as_str().into());

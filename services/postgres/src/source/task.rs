@@ -36,6 +36,7 @@ impl<'a> Task<'a> {
         settings: &'a Settings,
         context: &'a mut SourceContext,
     ) -> Result<Self> {
+        context.keep_order();
         let state = State::load(context, settings.prefix())?;
         let mut db = settings.connect(&[]).await?;
         let publication = Publication::find(&mut db, settings).await?;
@@ -124,10 +125,11 @@ impl<'a> Task<'a> {
         warnings.extend(
             tables.iter().filter_map(|it| checks::warning(it, &self.publication, self.settings)),
         );
-        if tables.is_empty() {
-            warnings
-                .push("no table is captured: table.include.list matches SCHEMA.TABLE".to_owned());
-        }
+        warnings.extend(checks::shared_topics(
+            tables.iter().filter(|it| it.is_published),
+            self.settings,
+        ));
+        warnings.extend(checks::idle_entries(&tables, self.settings));
         self.report(warnings);
         Ok(tables.iter().any(|table| self.needs_snapshot(table)))
     }
