@@ -2,6 +2,7 @@
 
 use std::mem::take;
 
+use bytes::Bytes;
 use ottla_client::admin::NewTopic;
 use ottla_client::machine::partition_for_key;
 use ottla_client::{AccumulatorConfig, Error as ClientError};
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::offsets::SourceOffsets;
+use super::signals::Signals;
 use super::topics::Rules;
 use super::writer::Outlet;
 use crate::task::{Stages, Task, ensure_topic};
@@ -58,6 +60,7 @@ pub struct SourceContext {
     /// Chooses the partition of records without a key.
     turn: i32,
     keeps_order: bool,
+    signals: Option<Signals>,
     buffers: [Vec<u8>; 2],
 }
 
@@ -82,6 +85,7 @@ impl SourceContext {
             deferred: Vec::new(),
             turn: 0,
             keeps_order: false,
+            signals: None,
             buffers: Default::default(),
         })
     }
@@ -185,6 +189,27 @@ impl SourceContext {
         }
         tokio::task::consume_budget().await;
         Ok(())
+    }
+
+    /// The values with `key` in the source's one signal topic, from the offset `next` on, which it
+    /// advances. Without an offset it starts at the end.
+    #[doc(hidden)]
+    pub async fn read_signals(
+        &mut self,
+        topic: &str,
+        key: &str,
+        next: &mut Option<i64>,
+    ) -> Result<Vec<Bytes>> {
+        let signals = match self.signals.take() {
+            Some(signals) => signals,
+            None => {
+                self.task.check_topic(topic).map_err(Error::fatal)?;
+                let new = NewTopic { partitions: 1, ..self.rules.topic(topic) };
+                ensure_topic(&self.task.client, new).await?;
+                Signals::open(&self.task.client, topic).await?
+            }
+        };
+        self.signals.insert(signals).read(key, next).await
     }
 
     /// Returns a handle that tells which checkpoints are committed.

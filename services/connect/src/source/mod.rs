@@ -7,6 +7,7 @@
 mod context;
 pub(crate) mod offsets;
 mod output;
+mod signals;
 mod topics;
 mod writer;
 

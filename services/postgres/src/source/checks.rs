@@ -6,8 +6,9 @@ use ottla_connect::{Config, Problem};
 
 use super::publication::{Listed, Publication};
 use super::scan::{ATTRIBUTES, relation};
-use super::settings::{NAMING, Settings, UNICODE_NAMING};
+use super::settings::{MIGRATIONS, NAMING, SIGNAL_TABLE, Settings, UNICODE_NAMING};
 use super::slot::{Replication, Slot};
+use super::state::State;
 use super::table::Table;
 use crate::connection::Connection;
 use crate::error::{DbError, DbResult, LOGIN_FAILURE, TLS_FAILURE};
@@ -164,6 +165,9 @@ pub(super) fn idle_entries(captured: &[Listed], settings: &Settings) -> Vec<Stri
     for entry in settings.schemas.include.unmatched(&schemas) {
         warnings.push(format!("{entry} in schema.include.list captures nothing"));
     }
+    if let Some(name) = settings.signal_table.as_ref().filter(|it| !paths.contains(it)) {
+        warnings.push(format!("the table {name} in {SIGNAL_TABLE} does not exist"));
+    }
     if captured.is_empty() && warnings.is_empty() {
         warnings.push("no table is captured".to_owned());
     }
@@ -223,5 +227,41 @@ pub(super) fn warning(
         table
             .identity_lacks_key
             .then(|| format!("the identity of {name} lacks the primary key, so {cure}"))
+    }
+}
+
+/// Why the topic of a published table differs from it, if no snapshot is about to end that.
+pub(super) fn difference(table: &Listed, state: &State, settings: &Settings) -> Option<String> {
+    let name = &table.quoted;
+    if !state.due(table).is_empty() {
+        return match (table.is_readable, table.is_locked) {
+            (false, _) => Some(format!("{name} needs a snapshot, but the role may not read it")),
+            (_, true) => Some(format!("the snapshot of {name} waits for a lock")),
+            _ => None,
+        };
+    }
+    let topic = state.topics.get(table.label())?;
+    let is_strict = settings.config.string(MIGRATIONS) != "ignore";
+    let cure = || {
+        let command = format!("ottla connect snapshot {} {}", settings.config.name(), table.path());
+        format!("run `{command}`, or set {MIGRATIONS}=ignore")
+    };
+    if state.migration(table.oid, &table.definition).is_some() {
+        Some(format!("a migration has changed the rows of {name} without events: {}", cure()))
+    } else if topic.has_gap && is_strict {
+        Some(format!(
+            "{name} has lost a partition or was unpublished for a time, so its topic may lack \
+             deletes: {}",
+            cure()
+        ))
+    } else if topic.is_empty && is_strict {
+        Some(format!("{name} is empty, which its topic does not say: truncates are skipped"))
+    } else {
+        let is_wanted = |it: &&String| settings.columns.allows(&format!("{}.{it}", table.path()));
+        let column = table.definition.unsent.iter().find(is_wanted)?;
+        Some(format!(
+            "PostgreSQL sends no changes of the generated column {column} of {name}: name it in \
+             column.exclude.list"
+        ))
     }
 }

@@ -11,6 +11,8 @@ use super::column::Cell;
 use super::events::Events;
 use super::order::Order;
 use super::publication::label;
+use super::shape::{self, Migration, Shape};
+use super::signal;
 use super::slot::EPOCH_MICROS;
 use super::state::{Coverage, Partial};
 use super::table::Table;
@@ -24,6 +26,9 @@ struct Known {
     labels: BTreeSet<String>,
     /// Whether its names have been compared with those of the hidden columns.
     is_reviewed: bool,
+    /// Whether it has been compared with what its topic holds.
+    is_compared: bool,
+    label: u32,
 }
 
 struct Change {
@@ -32,12 +37,10 @@ struct Change {
     new: Option<Vec<Cell>>,
 }
 
-pub(super) struct Decoder<'a> {
+pub(super) struct Decoder {
     pub(super) events: Events,
     /// The open transaction, and how many of its changes have arrived.
     pub(super) transaction: Option<Partial>,
-    /// The order of the cursor's table.
-    order: Option<&'a Order>,
     relations: BTreeMap<u32, Known>,
     /// The last relation that was described since the previous change.
     described: Option<u32>,
@@ -54,14 +57,11 @@ fn cells(tuple: &TupleData) -> Vec<Cell> {
     tuple.columns.iter().map(cell).collect()
 }
 
-impl<'a> Decoder<'a> {
-    pub(super) fn new(task: &Task<'_>, order: Option<&'a Order>) -> Self {
-        let mut events = Events::new(task.settings);
-        events.moment.previous_commit = Some(task.state.position.lsn);
+impl Decoder {
+    pub(super) fn new(task: &Task<'_>) -> Self {
         Self {
-            events,
+            events: Events::new(task.settings),
             transaction: None,
-            order,
             relations: BTreeMap::new(),
             described: None,
             is_replay: false,
@@ -82,6 +82,8 @@ impl<'a> Decoder<'a> {
                 moment.micros = timestamp.saturating_add(EPOCH_MICROS);
                 (moment.xid, moment.commit_lsn) = (Some((*xid).into()), *final_lsn);
                 self.transaction = Some(Partial { commit_lsn: *final_lsn, changes: 0 });
+                position.history.commit_lsn = *final_lsn;
+                position.history.commit_time = Some(*timestamp);
             }
             Message::Origin { origin_lsn, origin_name } => {
                 moment.origin = Some(origin_name.as_str().into());
@@ -167,8 +169,17 @@ impl<'a> Decoder<'a> {
             Some(Coverage::Complete(_)) => Coverage::Stale,
         };
         task.state.cover(oid, coverage);
-        self.relations
-            .insert(oid, Known { relation, table, labels: BTreeSet::new(), is_reviewed: false });
+        self.relations.insert(
+            oid,
+            Known {
+                relation,
+                table,
+                labels: BTreeSet::new(),
+                is_reviewed: false,
+                is_compared: false,
+                label,
+            },
+        );
         self.described = Some(oid);
         Ok(())
     }
@@ -240,27 +251,97 @@ impl<'a> Decoder<'a> {
 
     async fn change(&mut self, task: &mut Task<'_>, oid: u32, mut change: Change) -> Result<()> {
         let undescribed = || Error::retriable("pgoutput sent a change of an unknown table");
-        let Known { relation, table, labels, .. } =
-            self.relations.get_mut(&oid).ok_or_else(undescribed)?;
-        let Some(table) = table else { return Ok(()) };
-        change.complete(relation);
-        if task.state.coverage(oid) == Some(Coverage::Missing) {
-            let Some(order) = self.order.filter(|_| !self.is_replay) else { return Ok(()) };
-            if !Box::pin(change.restrict(task, relation, order)).await? {
-                return Ok(());
-            }
+        let known = self.relations.get_mut(&oid).ok_or_else(undescribed)?;
+        if known.table.is_none() {
+            return Ok(());
         }
+        let relation = &known.relation;
+        change.complete(relation);
+        if task.settings.is_signal_table(&relation.schema, &relation.name)
+            && let ("c", Some(row), false) = (change.op, &change.new, self.is_replay)
+        {
+            Box::pin(signal::read_row(task, relation, row)).await?;
+        }
+        if change.op == "t" && !self.is_replay {
+            task.state.restart_shape(oid, Shape::logged(relation));
+        }
+        if !std::mem::replace(&mut known.is_compared, true) {
+            Box::pin(known.compare(task, &mut self.events)).await?;
+        }
+        let Known { relation, table: Some(table), labels, label, .. } = known else {
+            return Ok(());
+        };
         if let Some(label) = change.new.as_ref().and_then(|row| table.unlisted_label(row))
             && table.conflict.is_none()
             && labels.insert(label.to_owned())
         {
             *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;
         }
-        match self.events.change(table, change.op, change.old.as_deref(), change.new.as_deref()) {
-            Err(error) if !self.is_replay => task.context.reject(error),
-            _ => Ok(()),
+        let coverage = task.state.coverage(oid);
+        let Split { covered, mut uncovered } = match coverage {
+            None | Some(Coverage::Complete(_)) => Split { covered: Some(change), uncovered: None },
+            _ => match task.order.clone().filter(|_| !self.is_replay) {
+                Some(order) => Box::pin(change.split(task, relation, &order)).await?,
+                None => Split { covered: None, uncovered: Some(change) },
+            },
+        };
+        uncovered.take_if(|_| task.state.coverage(oid) == Some(Coverage::Missing));
+        let mut halves = [(&covered, false), (&uncovered, true)];
+        if uncovered.as_ref().is_some_and(|it| it.op == "d") {
+            halves.reverse();
         }
+        for (half, is_stale) in halves {
+            let Some(Change { op, old, new }) = half else { continue };
+            if self.events.skips(op) {
+                continue;
+            }
+            table.generation = task.state.topics.note_record(*label, oid);
+            table.is_stale = is_stale;
+            match self.events.change(table, op, old.as_deref(), new.as_deref()) {
+                Err(error) if !self.is_replay => task.context.reject(error)?,
+                _ => {}
+            }
+        }
+        Ok(())
     }
+}
+
+impl Known {
+    /// Before the first change with this description, notices a new table or a migration.
+    async fn compare(&mut self, task: &mut Task<'_>, events: &mut Events) -> Result<()> {
+        let Relation { oid, schema, name, .. } = &self.relation;
+        let Some(table) = &mut self.table else { return Ok(()) };
+        let follows_migrations = task.settings.follows_migrations(schema, name);
+        let state = &mut task.state;
+        if state.topics.get(self.label).is_some_and(|it| it.table == *oid) {
+            if !follows_migrations {
+                return Ok(());
+            }
+            let found = shape::definitions(&mut task.db, &task.publication, [*oid].into_iter());
+            match found.await?.get(oid).and_then(|it| state.migration(*oid, it)) {
+                // A copy can apply such changes by their key until the next review.
+                Some(Migration::Extended) if table.has_key() => {}
+                Some(_) => state.invalidate(*oid),
+                None => {}
+            }
+        } else if matches!(state.coverage(*oid), Some(Coverage::Complete(_))) {
+            state.restart_shape(*oid, Shape::logged(&self.relation));
+            // Any records of the topic are those of an earlier table of this name.
+            if !follows_migrations {
+                state.topics.note_gap(self.label);
+            } else if state.topics.start_generation(self.label, *oid, events.now_ms) {
+                table.generation = state.topics.note_record(self.label, *oid);
+                events.change(table, "t", None, None)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The parts of a change that concern rows up to a snapshot's cursor, and rows after it.
+struct Split {
+    covered: Option<Change>,
+    uncovered: Option<Change>,
 }
 
 impl Change {
@@ -279,15 +360,12 @@ impl Change {
         }
     }
 
-    /// Keeps the part of the change that concerns rows up to the cursor, and says if there is one.
-    async fn restrict(
-        &mut self,
-        task: &mut Task<'_>,
-        relation: &Relation,
-        order: &Order,
-    ) -> Result<bool> {
+    async fn split(self, task: &mut Task<'_>, relation: &Relation, order: &Order) -> Result<Split> {
+        let uncovered = |change: Self| Split { covered: None, uncovered: Some(change) };
         let cursor = task.state.position.cursor.as_mut();
-        let Some(cursor) = cursor.filter(|it| it.table == relation.oid) else { return Ok(false) };
+        let Some(cursor) = cursor.filter(|it| it.table == relation.oid) else {
+            return Ok(uncovered(self));
+        };
         let mut covered = [None; 2];
         for (index, row) in [&self.old, &self.new].into_iter().enumerate() {
             let Some(row) = row else { continue };
@@ -302,23 +380,32 @@ impl Change {
                     Some(place) => place.is_le(),
                     None => {
                         task.state.abandon_cursor();
-                        return Ok(true);
+                        return Ok(uncovered(self));
                     }
                 });
         }
-        match covered {
-            [None, None] => cursor.copies = 0,
-            [Some(true), Some(false)] => (self.op, self.new) = ("d", None),
+        let delete = |old| Some(Self { op: "d", old, new: None });
+        let create = |new| Some(Self { op: "c", old: None, new });
+        Ok(match covered {
+            [None, None] => {
+                cursor.copies = 0;
+                Split { covered: Some(self), uncovered: None }
+            }
+            [Some(true), Some(false)] => {
+                Split { covered: delete(self.old), uncovered: create(self.new) }
+            }
             // The row moves behind the cursor, and neither the topic nor the log has all of it.
             [Some(false), Some(true)]
                 if self.new.iter().flatten().any(|it| *it == Cell::Unchanged) =>
             {
                 task.state.abandon_cursor();
-                return Ok(false);
+                uncovered(self)
             }
-            [Some(false), Some(true)] => (self.op, self.old) = ("c", None),
-            _ => return Ok(covered.contains(&Some(true))),
-        }
-        Ok(true)
+            [Some(false), Some(true)] => {
+                Split { covered: create(self.new), uncovered: delete(self.old) }
+            }
+            _ if covered.contains(&Some(true)) => Split { covered: Some(self), uncovered: None },
+            _ => uncovered(self),
+        })
     }
 }

@@ -10,7 +10,7 @@ use super::column::Cell;
 use super::schemas::{self, Schemas};
 use super::settings::Settings;
 use super::table::Table;
-use crate::placeholder::{NEW_KEY, OLD_KEY};
+use crate::placeholder::{GENERATION, NEW_KEY, OLD_KEY, STALE};
 
 /// Where and when the current change happened: the variable part of an event's `source`.
 #[derive(Default)]
@@ -94,6 +94,10 @@ impl Events {
         }
     }
 
+    pub(super) fn skips(&self, op: &str) -> bool {
+        self.skipped.iter().any(|it| it == op)
+    }
+
     /// Adds the events for one operation: `r`, `c`, `u`, `d` or `t`.
     pub(super) fn change(
         &mut self,
@@ -102,7 +106,7 @@ impl Events {
         old: Option<&[Cell]>,
         new: Option<&[Cell]>,
     ) -> Result<()> {
-        if self.skipped.iter().any(|it| it == op) {
+        if self.skips(op) {
             return Ok(());
         }
         let before = old.map_or(Ok(Value::Null), |row| table.value(row))?;
@@ -142,10 +146,16 @@ impl Events {
         let transaction = self.count(|| format!("{}.{}", table.schema, table.name));
         let [ms, us, ns] = [1, 1000, 1_000_000].map(|it| Value::Int(self.now_ms * it));
         let fields = vec![before, after, source, transaction, constant(op), ms, us, ns];
-        Record::new(
-            table.topic.clone(),
-            Data::new(table.schemas.value.clone(), Value::Struct(fields)),
-        )
+        let value = Data::new(table.schemas.value.clone(), Value::Struct(fields));
+        let mut record = Record::new(table.topic.clone(), value);
+        if table.generation != 0 {
+            record =
+                record.with_header(Text::from_static(GENERATION), Value::Int(table.generation));
+        }
+        if table.is_stale {
+            record = record.with_header(Text::from_static(STALE), constant("true"));
+        }
+        record
     }
 
     fn source(&self, schema: Text, table: Text) -> Value {

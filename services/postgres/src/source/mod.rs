@@ -7,7 +7,8 @@
 //! ```
 //!
 //! `state` has the invariant behind exactly-once delivery, `snapshot` says how it is kept, and
-//! `route` finds the rows that have bypassed the stream.
+//! `route` finds the rows that have bypassed the stream. `shape` does that for migrations, and
+//! `history` for restores and failovers.
 
 mod catalog;
 mod checks;
@@ -18,6 +19,7 @@ mod events;
 mod filter;
 mod geometry;
 mod hidden;
+mod history;
 mod literals;
 mod mask;
 mod order;
@@ -27,12 +29,15 @@ mod rows;
 mod scan;
 mod schemas;
 mod settings;
+mod shape;
+mod signal;
 mod slot;
 mod snapshot;
 mod state;
 mod stream;
 mod table;
 mod task;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,14 +47,13 @@ use ottla_connect::{Config, Error, Problem, Progress, Result, Setting, Source, S
 pub(crate) use self::rows::{CapturedTable, SourceDatabase};
 use self::settings::Settings;
 use self::slot::{Replication, Slot};
-use self::snapshot::Snapshot;
+use self::snapshot::{Snapshot, Turns, WAITING};
 use self::state::{Coverage, Position};
 use self::task::Task;
 use crate::endpoint::Endpoint;
 
 const CLASS: &str = "io.debezium.connector.postgresql.PostgresConnector";
 const READER_GRACE_SECONDS: u32 = 5;
-const WAITING: &str = "waiting for the database's open transactions";
 
 /// Captures every change of PostgreSQL's tables, in Debezium's format.
 pub struct PostgresSource;
@@ -95,18 +99,22 @@ impl Source for PostgresSource {
 
 /// Alternates between snapshots and the stream. Returns only if `is_once`.
 async fn capture(task: &mut Task<'_>, is_once: bool) -> Result<()> {
+    signal::read_setting(task).await?;
+    let mut turns = Turns::default();
     loop {
         if task.review().await? {
-            let mut replication = Replication::open(task.settings).await?;
-            task.context.progress(Some(Progress::new(WAITING, 0, 0)));
-            let exported = replication.export().await?;
-            Snapshot::import(task, replication, &exported).await?.run(task).await?;
+            Snapshot::take(task).await?.run(task, &mut turns).await?;
+            if task.state.position.has_streamed {
+                continue;
+            }
+            task.state.abandon_cursor();
         }
+        turns = Turns::default();
         task.context.progress(None);
-        task.state.abandon_cursor();
         if is_once {
             return Ok(());
         }
+        task.state.position.has_streamed = true;
         stream::run(task, None).await?;
     }
 }
@@ -134,7 +142,7 @@ async fn idle_slot(task: &mut Task<'_>) -> Result<Option<Slot>> {
 /// Makes sure that the slot continues where the offsets end, or starts from the beginning.
 async fn start(task: &mut Task<'_>) -> Result<()> {
     let (name, mode) = (&task.settings.slot, task.settings.snapshot_mode());
-    let replication = Replication::open(task.settings).await?;
+    let mut replication = Replication::open(task.settings).await?;
     let slot = idle_slot(task).await?;
     task.publication.update_trigger(&mut task.db, task.settings).await?;
     let position = &mut task.state.position;
@@ -146,12 +154,23 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
     if is_adopted {
         position.system.clone_from(&replication.system);
     }
+    if let Some(slot) = slot.as_ref().filter(|it| replication.gap(Some(it), position).is_none()) {
+        if replication.is_standby && replication.flushed_lsn < position.lsn {
+            return Err(Error::retriable("this standby is behind the connector's offsets"));
+        }
+        if history::has_diverged(task, &mut replication, slot).await? {
+            task.state.position.history.has_diverged = true;
+            task.state.commit(task.context).await?;
+        }
+    }
+    let position = &task.state.position;
     if let Some(reason) = replication.gap(slot.as_ref(), position).filter(|_| mode == "when_needed")
     {
         tracing::warn!("the replication slot {name} {reason}: taking a new snapshot");
         return begin(task, replication, slot).await;
     }
     task.check_slot(&replication).await?;
+    history::adopt(task, &replication);
     replication.close().await;
     if !task.publication.exists {
         return Err(Error::fatal(format!(
@@ -161,7 +180,7 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
         )));
     }
     let tables = task.tables().await?;
-    task.follow_routes(&tables).await?;
+    task.follow_routes(tables.iter().filter(|it| !it.is_locked)).await?;
     let repeats = mode == "always" && !tables.iter().any(|it| task.needs_snapshot(it));
     for table in &tables {
         let is_read = table.is_captured && table.is_published;
@@ -169,7 +188,10 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
             task.state.cover(table.oid, Coverage::Stale);
         } else if is_adopted && task.state.coverage(table.oid).is_none() {
             match is_read {
-                true => task.state.complete(table),
+                true => {
+                    task.state.complete(table);
+                    task.state.topics.note_record(table.label(), table.oid);
+                }
                 false => task.state.cover(table.oid, Coverage::Missing),
             }
         }
@@ -207,9 +229,23 @@ async fn begin(
     let needs_backlog =
         task.publication.exists && tables.iter().any(|it| it.is_captured && !it.wants_snapshot);
     let lsn = slot.filter(|_| needs_backlog).map_or(exported.lsn, |it| it.confirmed_lsn);
-    task.state.reset(Position { lsn, system: replication.system.clone(), ..Position::default() });
+    // The offsets were deleted, and the topics still have the rows of the earlier run.
+    if task.state.position.lsn == 0 && task.publication.exists && task.publication.is_managed {
+        for table in tables.iter().filter(|it| it.is_captured && it.is_published) {
+            task.state.topics.note_record(table.label(), table.oid);
+        }
+    }
+    if task.state.position.lsn != 0 {
+        // The snapshot closes the gap for the tables that it reads.
+        tables.iter().for_each(|it| task.state.topics.note_gap(it.label()));
+    }
+    let mut signals = task.state.position.signals.clone();
+    signals.request = settings.config.get(settings::REQUEST).map(str::to_owned);
+    let system = replication.system.clone();
+    task.state.reset(Position { lsn, system, signals, ..Position::default() });
+    history::adopt(task, &replication);
     let snapshot = Snapshot::import(task, replication, &exported).await?;
     snapshot.tables.iter().for_each(|it| task.state.cover(it.oid, Coverage::Missing));
     task.state.checkpoint(task.context).await?;
-    snapshot.run(task).await
+    snapshot.run(task, &mut Turns::default()).await
 }

@@ -17,6 +17,7 @@ pub(super) struct SortColumn {
     pub(super) name: String,
     /// The SQL of its type and collation.
     pub(super) cast: String,
+    pub(super) type_id: u32,
     pub(super) is_built_in: bool,
 }
 
@@ -84,7 +85,9 @@ impl Order {
         cursor: &Cursor,
     ) -> DbResult<Option<Ordering>> {
         let value = |column: &SortColumn| {
-            let cell = row.get(relation.position(&column.name)?)?;
+            let position = relation.position(&column.name)?;
+            relation.attributes.get(position).filter(|it| it.type_id == column.type_id)?;
+            let cell = row.get(position)?;
             matches!(cell, Cell::Text(_) | Cell::Null).then(|| cell.text())
         };
         let Some(values) = self.columns.iter().map(value).collect::<Option<Vec<_>>>() else {

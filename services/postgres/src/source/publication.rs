@@ -10,6 +10,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::route::{self, Part, fingerprint};
 use super::settings::{EVENT_TRIGGER, Settings};
+use super::shape::{self, Definition};
 use crate::connection::{Connection, Row};
 use crate::error::DbResult;
 
@@ -108,6 +109,10 @@ pub(super) struct Listed {
     pub(super) wants_snapshot: bool,
     /// Empty unless the table is captured and published.
     pub(super) parts: Vec<Part>,
+    /// Empty like `parts`.
+    pub(super) definition: Definition,
+    /// Whether a migration of its rows leads to a snapshot.
+    pub(super) follows_migrations: bool,
 }
 
 /// The fingerprint of a table's name, which decides its topic.
@@ -311,11 +316,18 @@ impl Publication {
             has_entry: row.flag(13),
             is_locked: row.flag(14),
             parts: Vec::new(),
+            definition: Definition::default(),
+            follows_migrations: settings.follows_migrations(row.text(1), row.text(2)),
             is_captured: settings.captures(row.text(1), row.text(2)),
             wants_snapshot: settings.snapshots(row.text(1), row.text(2)),
         };
         let mut tables: Vec<_> = rows.iter().map(listed).collect();
         route::load(db, self, &mut tables).await?;
+        let read = tables.iter().filter(|it| !it.parts.is_empty()).map(|it| it.oid);
+        let mut definitions = shape::definitions(db, self, read).await?;
+        for table in &mut tables {
+            table.definition = definitions.remove(&table.oid).unwrap_or_default();
+        }
         Ok(tables)
     }
 

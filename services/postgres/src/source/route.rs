@@ -128,9 +128,13 @@ impl Route {
     /// Whether this is still the route `known`. A snapshot cannot help a table that has lost its
     /// entry, until it has another. `TRUNCATE`, `VACUUM FULL` and `CLUSTER` keep the TOAST table.
     pub(super) fn continues(self, known: Self) -> bool {
-        self.path == known.path
-            && (self.entry == known.entry || self.entry == 0)
+        self.has_links_of(known)
             && (self.file == known.file || (self.toast != 0 && self.toast == known.toast))
+    }
+
+    /// Whether the part has stayed in the publication since `known`.
+    pub(super) fn has_links_of(self, known: Self) -> bool {
+        self.path == known.path && (self.entry == known.entry || self.entry == 0)
     }
 }
 

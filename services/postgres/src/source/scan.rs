@@ -47,6 +47,7 @@ pub(super) struct Scan {
     pub(super) order: Order,
     /// Tells this scan from one that reads other rows, or in another order.
     pub(super) description: String,
+    bytes: u64,
     pub(super) is_large: bool,
     /// Whether the sort key would reveal a masked or excluded column.
     pub(super) is_secret: bool,
@@ -112,9 +113,6 @@ impl Scan {
         let key = indexes.rfind(|it| it.is_identity || it.is_primary).map(|it| it.columns);
         // Logged changes lack generated columns.
         let is_logged = |position: &usize| rows.get(*position).is_some_and(|row| row.flag(4));
-        if (0..rows.len()).any(|it| table.reads(it) && !is_logged(&it)) {
-            tracing::warn!("only the snapshot has the generated columns of {quoted}: exclude them");
-        }
         let is_hashed = key.is_none();
         let key = key.unwrap_or_else(|| (0..rows.len()).filter(|it| table.reads(*it)).collect());
         let is_secret = key.iter().any(|it| table.hidden.contains(it));
@@ -122,6 +120,7 @@ impl Scan {
         let sorted = sorted.map(|row| SortColumn {
             name: row.text(0).into(),
             cast: row.text(3).into(),
+            type_id: row.number(1),
             is_built_in: row.flag(5),
         });
         // The role may lack the right to read an excluded column.
@@ -133,12 +132,20 @@ impl Scan {
         Ok(Self {
             description: format!("{} {routes}", order.description()),
             order,
+            bytes: storage.number(1),
             is_large: storage.number::<u64>(1) >= RESUMABLE_BYTES,
             is_secret,
             columns: columns.collect(),
             from: format!("{from} WHERE ({filter}) AND ({condition})"),
             table,
         })
+    }
+
+    /// The rows of a chunk of about `wanted` rows; `None` if the scan cannot be interrupted.
+    pub(super) fn chunk(&self, wanted: u64) -> Option<u64> {
+        // Without an index each chunk reads the whole table, so there must be few.
+        let least = if self.order.is_hashed { self.bytes / 1000 } else { 1 };
+        (self.is_large && !self.is_secret).then_some(wanted.max(least))
     }
 
     /// The query. Its parameters are the cursor's key.

@@ -17,6 +17,11 @@ const fn choice(name: &'static str, doc: &'static str, values: &'static [&'stati
 pub(super) const EVENT_TRIGGER: &str = "ottla.event.trigger";
 pub(super) const NAMING: &str = "topic.naming.strategy";
 pub(super) const UNICODE_NAMING: &str = "io.debezium.schema.SchemaUnicodeTopicNamingStrategy";
+pub(super) const MIGRATIONS: &str = "ottla.migration.mode";
+pub(super) const CHUNK_SIZE: &str = "ottla.snapshot.chunk.size";
+pub(super) const REQUEST: &str = "ottla.snapshot.request";
+pub(super) const SIGNAL_TABLE: &str = "signal.data.collection";
+pub(super) const SIGNAL_CHANNELS: &str = "signal.enabled.channels";
 
 const ADJUSTMENTS: &[&str] = &["none", "avro", "avro_unicode"];
 
@@ -68,6 +73,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         &["initial", "no_data", "never", "initial_only", "always", "when_needed", "exported"],
     ),
     Setting::string("snapshot.include.collection.list", "Tables whose existing rows are read"),
+    choice(MIGRATIONS, "What follows DDL that changes rows", &["snapshot", "warn", "ignore"]),
+    Setting::int(CHUNK_SIZE, "The rows of a later snapshot between two turns of the stream")
+        .range(1, 1 << 40)
+        .default("100000"),
+    Setting::string(REQUEST, "ID:TABLES reads these tables again, once for each new value"),
+    Setting::list(SIGNAL_CHANNELS, "Where signals come from: source, kafka").default("source"),
+    Setting::string(SIGNAL_TABLE, "The SCHEMA.TABLE whose inserts are signals"),
+    Setting::string("signal.kafka.topic", "The topic of signals; PREFIX-signal if unset"),
     choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
     choice(
         "time.precision.mode",
@@ -107,7 +120,6 @@ pub(super) const SETTINGS: &[Setting] = &[
 ];
 
 const NO_JAVA: &str = "Ottla runs no Java classes";
-const NO_SIGNALS: &str = "an added table gets its snapshot without a signal";
 const CONFIRMS: &str = "the connector confirms what it has committed";
 
 /// Debezium's settings that would change the result. Those that only tune Debezium are ignored.
@@ -116,8 +128,6 @@ const UNSUPPORTED: &[Unsupported] = &[
     ("post.processors", "", NO_JAVA),
     ("sourceinfo.struct.maker", "", NO_JAVA),
     ("transaction.metadata.factory", "", NO_JAVA),
-    ("signal.data.collection", "", NO_SIGNALS),
-    ("signal.kafka.topic", "", NO_SIGNALS),
     ("notification.enabled.channels", "log", "the connector's status shows a snapshot's progress"),
     ("snapshot.select.statement.overrides", "", "give the publication a row filter"),
     ("snapshot.query.mode", "select_all", "give the publication a row filter"),
@@ -149,6 +159,10 @@ pub(super) struct Settings {
     pub(super) described_types: Patterns,
     pub(super) schemas: Filter,
     pub(super) tables: Filter,
+    /// The tables that `ottla.snapshot.request` names.
+    pub(super) requested: Patterns,
+    /// `SCHEMA.TABLE`, if signals come from a table.
+    pub(super) signal_table: Option<String>,
     snapshots: Patterns,
 }
 
@@ -166,7 +180,13 @@ impl Settings {
             (name, "initial_only") => format!("{name:.58}_once"),
             (name, _) => name.to_owned(),
         };
+        let request = config.get(REQUEST).unwrap_or(":").split_once(':');
+        let (_, requested) = request.ok_or_else(|| Problem::new(REQUEST, "expected ID:TABLES"))?;
+        let signal_table =
+            config.get(SIGNAL_TABLE).filter(|_| config.list(SIGNAL_CHANNELS).contains(&"source"));
         Ok(Self {
+            requested: Patterns::new(REQUEST, requested)?,
+            signal_table: signal_table.map(|it| it.replace('"', "")),
             config: config.clone(),
             endpoint: Endpoint::default().configure("", config, &["database.", "driver."])?,
             slot,
@@ -223,7 +243,18 @@ impl Settings {
         self.config.string("snapshot.mode")
     }
 
+    pub(super) fn is_signal_table(&self, schema: &str, table: &str) -> bool {
+        self.signal_table.as_ref().is_some_and(|it| it.split_once('.') == Some((schema, table)))
+    }
+
+    pub(super) fn follows_migrations(&self, schema: &str, table: &str) -> bool {
+        self.config.string(MIGRATIONS) == "snapshot" && self.snapshots(schema, table)
+    }
+
     pub(super) fn captures(&self, schema: &str, table: &str) -> bool {
+        if self.is_signal_table(schema, table) {
+            return true;
+        }
         // Capturing a sink's offsets could feed that sink for ever. The other table is PostGIS's.
         !["ottla_sink_offsets", "spatial_ref_sys"].contains(&table)
             && self.schemas.allows(schema)
@@ -233,6 +264,7 @@ impl Settings {
     /// Whether the existing rows of a captured table are wanted.
     pub(super) fn snapshots(&self, schema: &str, table: &str) -> bool {
         !["no_data", "never"].contains(&self.snapshot_mode())
+            && !self.is_signal_table(schema, table)
             && self.snapshots.allows(&format!("{schema}.{table}"))
     }
 

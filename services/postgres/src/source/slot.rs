@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use postgres_protocol::escape::escape_identifier;
 
+use super::history::DIVERGED;
 use super::publication::Publication;
 use super::settings::Settings;
 use super::state::Position;
@@ -44,6 +45,13 @@ impl Slot {
         }))
     }
 
+    /// Moves an idle slot forward to `lsn`.
+    pub(super) async fn advance(db: &mut Connection, name: &str, lsn: u64) -> DbResult<()> {
+        let sql = "SELECT pg_replication_slot_advance(slot_name, $2) FROM pg_replication_slots \
+                   WHERE slot_name = $1 AND confirmed_flush_lsn < $2";
+        db.query(sql, &[name, &pg_walstream::format_lsn(lsn)]).await.map(drop)
+    }
+
     pub(super) async fn remove(db: &mut Connection, name: &str) -> DbResult<()> {
         let sql = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
                    WHERE slot_name = $1 AND database = current_database()";
@@ -68,8 +76,12 @@ pub(super) enum Frame {
 pub(super) struct Replication {
     connection: Connection,
     pub(super) system: String,
-    flushed_lsn: u64,
-    version: u32,
+    pub(super) timeline: u32,
+    pub(super) flushed_lsn: u64,
+    pub(super) is_standby: bool,
+    pub(super) pid: u32,
+    /// A frame that the reader has handed back.
+    pub(super) unread: Option<Frame>,
     lingers: bool,
 }
 
@@ -80,10 +92,31 @@ async fn command(connection: &mut Connection, text: &str) -> DbResult<Row> {
 impl Replication {
     pub(super) async fn open(settings: &Settings) -> DbResult<Self> {
         let mut connection = settings.connect(&[("replication", "database")]).await?;
-        let version = command(&mut connection, "SHOW server_version_num").await?.number(0);
+        let server =
+            command(&mut connection, "SELECT pg_is_in_recovery(), pg_backend_pid()").await?;
         let row = command(&mut connection, "IDENTIFY_SYSTEM").await?;
-        let (system, flushed_lsn) = (row.text(0).to_owned(), parse_lsn(row.text(2))?);
-        Ok(Self { connection, system, flushed_lsn, version, lingers: false })
+        Ok(Self {
+            connection,
+            system: row.text(0).to_owned(),
+            timeline: row.number(1),
+            flushed_lsn: parse_lsn(row.text(2))?,
+            is_standby: server.flag(0),
+            pid: server.number(1),
+            unread: None,
+            lingers: false,
+        })
+    }
+
+    /// Where the server's history has left `timeline`, if it was ever on that.
+    pub(super) async fn end_of_timeline(&mut self, timeline: u32) -> DbResult<Option<u64>> {
+        if timeline >= self.timeline {
+            return Ok(None);
+        }
+        let file =
+            command(&mut self.connection, &format!("TIMELINE_HISTORY {}", self.timeline)).await?;
+        let start = format!("{timeline}\t");
+        let end = file.text(1).lines().find_map(|it| it.strip_prefix(&start)?.split('\t').next());
+        end.map(parse_lsn).transpose()
     }
 
     /// Why `slot` cannot supply every change after `position`, if it cannot.
@@ -93,8 +126,8 @@ impl Replication {
             Some("has lost its WAL (see max_slot_wal_keep_size)")
         } else if position.system != self.system {
             Some("is on another database cluster than before")
-        } else if position.lsn > self.flushed_lsn {
-            Some("is on a database that has lost transactions, as after a restore")
+        } else if position.history.has_diverged {
+            Some(DIVERGED)
         } else if slot.confirmed_lsn > position.lsn {
             Some("was created again, or another client has read it")
         } else {
@@ -111,7 +144,7 @@ impl Replication {
 
     /// Exports a snapshot through a slot that ends with this connection.
     pub(super) async fn export(&mut self) -> DbResult<Exported> {
-        let pid: u32 = command(&mut self.connection, "SELECT pg_backend_pid()").await?.number(0);
+        let pid = self.pid;
         self.create(&format!("ottla_snapshot_{pid} TEMPORARY LOGICAL pgoutput")).await
     }
 
@@ -134,13 +167,16 @@ impl Replication {
              (proto_version '1', publication_names '{}'{})",
             pg_walstream::format_lsn(lsn),
             names.join(",").replace('\'', "''"),
-            if self.version >= 140_000 { ", messages 'true'" } else { "" },
+            if self.connection.version >= 140_000 { ", messages 'true'" } else { "" },
         );
         self.connection.start_copy(&command, tag::COPY_BOTH).await
     }
 
     /// The next frame that has already been read.
     pub(super) fn buffered(&mut self) -> DbResult<Option<Frame>> {
+        if self.unread.is_some() {
+            return Ok(self.unread.take());
+        }
         while let Some(message) = self.connection.buffered()? {
             match message.tag {
                 tag::COPY_DATA => {
@@ -173,11 +209,18 @@ impl Replication {
         Ok(())
     }
 
-    /// Lets the server discard the log before `lsn`, and asks for a keepalive if `wants_reply`.
-    pub(super) async fn confirm(&mut self, lsn: u64, wants_reply: bool) -> DbResult<()> {
+    /// Lets the server discard the log before `flushed`, and asks for a keepalive if `wants_reply`.
+    pub(super) async fn confirm(
+        &mut self,
+        written: u64,
+        flushed: u64,
+        wants_reply: bool,
+    ) -> DbResult<()> {
         let mut status = vec![b'r'];
-        // The positions written, flushed and applied.
-        (0..3).for_each(|_| status.put_u64(lsn));
+        // The third position is the applied one.
+        for lsn in [written, flushed, flushed] {
+            status.put_u64(lsn);
+        }
         status.put_i64(ottla_runtime::now().wall_ms * 1000 - EPOCH_MICROS);
         status.put_u8(wants_reply.into());
         self.connection.send_copy_data(&status).await

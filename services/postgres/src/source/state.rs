@@ -8,8 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::hidden::Hidden;
+use super::history::History;
 use super::publication::Listed;
 use super::route::{Part, Route};
+use super::shape::{Definition, Migration, Shape};
+use super::signal::Handled;
+use super::topics::Topics;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -18,6 +22,12 @@ pub(super) struct Position {
     pub(super) lsn: u64,
     /// The system identifier of the database cluster. Debezium's offsets have none.
     pub(super) system: String,
+    #[serde(flatten)]
+    pub(super) history: History,
+    #[serde(flatten)]
+    pub(super) signals: Handled,
+    /// Whether the first snapshot is over. Later ones take turns with the stream.
+    pub(super) has_streamed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) partial: Option<Partial>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +74,8 @@ pub(super) enum Coverage {
 pub(super) struct State {
     pub(super) position: Position,
     pub(super) hidden: Hidden,
+    pub(super) topics: Topics,
+    shapes: BTreeMap<u32, Shape>,
     tables: BTreeMap<u32, Coverage>,
     routes: BTreeMap<u32, Route>,
     tables_changed: bool,
@@ -100,8 +112,21 @@ impl State {
         let list = |name| {
             context.offset(&list_key(prefix, name)).filter(|_| position.lsn != 0).unwrap_or(&none)
         };
+        let tables: BTreeMap<u32, Coverage> =
+            BTreeMap::deserialize(list("tables")).map_err(unreadable)?;
+        let mut topics = Topics::deserialize(list("topics")).map_err(unreadable)?;
+        // Earlier releases did not note which topics have records.
+        if context.offset(&list_key(prefix, "topics")).is_none() {
+            for (table, coverage) in &tables {
+                if let Coverage::Complete(label) = coverage {
+                    topics.note_record(*label, *table);
+                }
+            }
+        }
         Ok(Self {
-            tables: BTreeMap::deserialize(list("tables")).map_err(unreadable)?,
+            tables,
+            topics,
+            shapes: BTreeMap::deserialize(list("shapes")).map_err(unreadable)?,
             routes: BTreeMap::deserialize(list("routes")).map_err(unreadable)?,
             hidden: Hidden::deserialize(list("hidden")).map_err(unreadable)?,
             tables_changed: false,
@@ -117,6 +142,9 @@ impl State {
     pub(super) fn reset(&mut self, position: Position) {
         self.tables.clear();
         self.routes.clear();
+        self.shapes.clear();
+        self.checkpoints.clear();
+        self.topics.has_changed = true;
         (self.position, self.committed_lsn, self.tables_changed) = (position, 0, true);
     }
 
@@ -132,6 +160,45 @@ impl State {
     pub(super) fn complete(&mut self, table: &Listed) {
         self.cover(table.oid, Coverage::Complete(table.label()));
         table.parts.iter().for_each(|it| self.follow(it));
+        self.set_shape(table.oid, table.definition.shape());
+    }
+
+    /// Makes a snapshot of the whole table due, from its first row on.
+    pub(super) fn invalidate(&mut self, table: u32) {
+        self.position.cursor.take_if(|it| it.table == table);
+        self.cover(table, Coverage::Stale);
+    }
+
+    pub(super) fn set_shape(&mut self, table: u32, shape: Shape) {
+        self.tables_changed |= self.shapes.insert(table, shape) != Some(shape);
+    }
+
+    /// Notes that the table has no rows from before it had the columns of `logged`.
+    pub(super) fn restart_shape(&mut self, table: u32, logged: Shape) {
+        if !self.shapes.get(&table).is_some_and(|it| it.has_columns_of(logged)) {
+            self.set_shape(table, logged);
+        }
+    }
+
+    /// How the rows of the table differ from those in its topic.
+    pub(super) fn migration(&self, table: u32, definition: &Definition) -> Option<Migration> {
+        definition.migration_since(*self.shapes.get(&table)?)
+    }
+
+    /// Notes the deletes that the stream cannot have carried, and accepts a harmless new shape.
+    pub(super) fn compare(&mut self, table: &Listed, ignores_migrations: bool) {
+        let has_returned = |part: &Part| {
+            self.routes.get(&part.oid).is_some_and(|known| !part.route.has_links_of(*known))
+        };
+        let has_shrunk = |known: &Shape| table.definition.has_lost_partition_since(*known);
+        if table.parts.iter().any(has_returned)
+            || self.shapes.get(&table.oid).is_some_and(has_shrunk)
+        {
+            self.topics.note_gap(table.label());
+        }
+        if ignores_migrations || self.migration(table.oid, &table.definition).is_none() {
+            self.set_shape(table.oid, table.definition.shape());
+        }
     }
 
     /// Notes that no row of `part` has bypassed the stream since its last snapshot.
@@ -141,6 +208,14 @@ impl State {
 
     /// The parts of `table` that need a snapshot.
     pub(super) fn due<'a>(&self, table: &'a Listed) -> Vec<&'a Part> {
+        if table.follows_migrations && self.migration(table.oid, &table.definition).is_some() {
+            return table.parts.iter().collect();
+        }
+        self.uncovered(table)
+    }
+
+    /// The parts of `table` that may have rows which its topic lacks.
+    pub(super) fn uncovered<'a>(&self, table: &'a Listed) -> Vec<&'a Part> {
         let is_due = |part: &&Part| match self.coverage(table.oid) {
             Some(Coverage::Stale) => true,
             Some(Coverage::Missing) => table.wants_snapshot,
@@ -166,6 +241,7 @@ impl State {
 
     pub(super) fn forget(&mut self, table: u32) {
         self.tables_changed |= self.tables.remove(&table).is_some();
+        self.shapes.remove(&table);
     }
 
     /// Gives up resuming a table's snapshot. Its rows are all sent again.
@@ -181,6 +257,10 @@ impl State {
         if std::mem::take(&mut self.tables_changed) {
             context.set_offset(&list_key(&self.prefix, "tables"), json!(self.tables));
             context.set_offset(&list_key(&self.prefix, "routes"), json!(self.routes));
+            context.set_offset(&list_key(&self.prefix, "shapes"), json!(self.shapes));
+        }
+        if std::mem::take(&mut self.topics.has_changed) {
+            context.set_offset(&list_key(&self.prefix, "topics"), json!(self.topics));
         }
         if std::mem::take(&mut self.hidden.has_changed) {
             context.set_offset(&list_key(&self.prefix, "hidden"), json!(self.hidden));

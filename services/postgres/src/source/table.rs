@@ -18,6 +18,10 @@ pub(super) struct Table {
     pub(super) hidden: Vec<usize>,
     /// Set if the key needs a hidden column, or a new name exposes one. No record may be built.
     pub(super) conflict: Option<Problem>,
+    /// The generation of the next events; 0 for the first.
+    pub(super) generation: i64,
+    /// Whether a snapshot is going to bring the result of the next events.
+    pub(super) is_stale: bool,
     /// What the names of the schemas start with.
     namespace: String,
     key: Vec<Column>,
@@ -129,11 +133,17 @@ impl Table {
             schemas,
             hidden,
             conflict,
+            generation: 0,
+            is_stale: false,
             namespace,
             key,
             value,
             types,
         })
+    }
+
+    pub(super) fn has_key(&self) -> bool {
+        !self.key.is_empty()
     }
 
     /// Whether records need the column at `position`.

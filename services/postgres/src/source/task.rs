@@ -1,15 +1,19 @@
 //! What the snapshot and the stream share, and the periodic review of the database's tables.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use ottla_connect::{Error, Result, SourceContext};
 
 use super::checks::{self, MAX_FINDINGS};
+use super::order::Order;
 use super::publication::{Listed, Publication};
 use super::route;
-use super::settings::Settings;
+use super::settings::{MIGRATIONS, Settings};
+use super::signal;
 use super::slot::{Replication, Slot};
 use super::state::{Coverage, State};
+use super::stream::Session;
 use crate::connection::Connection;
 
 const END_OF_LOG: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
@@ -27,6 +31,11 @@ pub(super) struct Task<'a> {
     pub(super) db: Connection,
     pub(super) publication: Publication,
     pub(super) state: State,
+    /// The stream's connection between two of its turns.
+    pub(super) session: Option<Box<Session>>,
+    /// The order of the cursor's table, without which its changes cannot be streamed.
+    pub(super) order: Option<Rc<Order>>,
+    pub(super) signal_failure: Option<String>,
     dropped: Option<Dropped>,
     warnings: Vec<String>,
 }
@@ -40,7 +49,18 @@ impl<'a> Task<'a> {
         let state = State::load(context, settings.prefix())?;
         let mut db = settings.connect(&[]).await?;
         let publication = Publication::find(&mut db, settings).await?;
-        Ok(Self { settings, context, db, publication, state, dropped: None, warnings: Vec::new() })
+        Ok(Self {
+            settings,
+            context,
+            db,
+            publication,
+            state,
+            session: None,
+            order: None,
+            signal_failure: None,
+            dropped: None,
+            warnings: Vec::new(),
+        })
     }
 
     /// Fails unless the slot has every change after the position.
@@ -68,13 +88,24 @@ impl<'a> Task<'a> {
         table.is_readable && !self.state.due(table).is_empty()
     }
 
-    /// Records each route that needs no snapshot. The parts with other routes stay due.
-    pub(super) async fn follow_routes(&mut self, tables: &[Listed]) -> Result<()> {
-        for table in tables {
+    /// Whether the stream may run although a snapshot is due.
+    pub(super) fn can_stream(&self) -> bool {
+        let position = &self.state.position;
+        position.has_streamed && (position.cursor.is_none() || self.order.is_some())
+    }
+
+    /// Records each route and shape that needs no snapshot. The parts with others stay due.
+    pub(super) async fn follow_routes(
+        &mut self,
+        tables: impl Iterator<Item = &Listed>,
+    ) -> Result<()> {
+        let ignores_migrations = self.settings.config.string(MIGRATIONS) == "ignore";
+        for table in tables.filter(|it| !it.parts.is_empty()) {
             if !matches!(self.state.coverage(table.oid), Some(Coverage::Complete(_))) {
                 continue;
             }
-            let (new, mut due) = (self.state.due(table), Vec::new());
+            self.state.compare(table, ignores_migrations);
+            let (new, mut due) = (self.state.uncovered(table), Vec::new());
             if !new.is_empty() {
                 due = route::unproven(&mut self.db, &self.publication, table, &new).await?;
             }
@@ -84,8 +115,9 @@ impl<'a> Task<'a> {
         Ok(())
     }
 
-    /// Notes and publishes added tables, and says whether one needs a snapshot.
+    /// Notes and publishes added tables, and says whether a snapshot should start now.
     pub(super) async fn review(&mut self) -> Result<bool> {
+        signal::read_topic(self).await?;
         let mut tables = self.tables().await?;
         let Publication { adds_tables, has_new_tables, .. } = self.publication;
         for table in &tables {
@@ -106,7 +138,8 @@ impl<'a> Task<'a> {
             self.state.cover(table.oid, coverage);
         }
         self.forget_dropped(&tables).await?;
-        let mut warnings = Vec::new();
+        self.state.topics.prune(&tables);
+        let mut warnings = Vec::from_iter(self.signal_failure.clone());
         let corrections: Vec<_> =
             tables.iter().filter_map(|it| self.publication.correction(it)).collect();
         if !corrections.is_empty() {
@@ -121,7 +154,10 @@ impl<'a> Task<'a> {
         tables.retain(|it| it.is_captured);
         self.state.hidden.review(&mut self.db, self.settings, &tables).await?;
         self.state.retain_routes(&tables);
-        self.follow_routes(&tables).await?;
+        self.follow_routes(tables.iter().filter(|it| !it.is_locked)).await?;
+        let published = tables.iter().filter(|it| it.is_published);
+        warnings
+            .extend(published.filter_map(|it| checks::difference(it, &self.state, self.settings)));
         warnings.extend(
             tables.iter().filter_map(|it| checks::warning(it, &self.publication, self.settings)),
         );
@@ -131,7 +167,12 @@ impl<'a> Task<'a> {
         ));
         warnings.extend(checks::idle_entries(&tables, self.settings));
         self.report(warnings);
-        Ok(tables.iter().any(|table| self.needs_snapshot(table)))
+        tables.retain(|it| self.needs_snapshot(it));
+        if tables.is_empty() {
+            self.state.abandon_cursor();
+        }
+        let is_postponed = self.can_stream() && tables.iter().any(|it| it.is_locked);
+        Ok(!tables.is_empty() && !is_postponed)
     }
 
     fn report(&mut self, mut warnings: Vec<String>) {
