@@ -23,6 +23,8 @@ pub(crate) struct Plugin {
     classes: &'static [&'static str],
     pub(crate) settings: &'static [Setting],
     pub(crate) validate: fn(&Config) -> LocalBoxFuture<'_, Vec<Problem>>,
+    pub(crate) planned_resources: fn(&Config) -> Call<'_, Vec<String>>,
+    pub(crate) remove_resources: fn(&Config, bool) -> Call<'_, Vec<String>>,
     pub(crate) code: Code,
     pub(crate) verify: Option<fn(crate::Verification) -> Call<'static, Json>>,
 }
@@ -64,6 +66,10 @@ impl Plugins {
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
             verify: Some(|request| Box::pin(S::verify_copy(request))),
+            planned_resources: |config| Box::pin(S::planned_resources(config)),
+            remove_resources: |config, has_offsets| {
+                Box::pin(S::remove_resources(config, has_offsets))
+            },
             code: Code::Source(|config, context| Box::pin(S::run(config, context))),
         });
         self
@@ -76,6 +82,8 @@ impl Plugins {
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
             verify: None,
+            planned_resources: |_| Box::pin(async { Ok(Vec::new()) }),
+            remove_resources: |_, _| Box::pin(async { Ok(Vec::new()) }),
             code: Code::Sink {
                 start: |config| {
                     Box::pin(async { Ok(Box::new(S::start(config).await?) as Box<dyn AnySink>) })

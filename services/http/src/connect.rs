@@ -73,6 +73,7 @@ pub fn routes() -> Vec<Route> {
         Route::get(offsets, READ, "Shows committed offsets", read_offsets),
         Route::patch(offsets, ADMIN, "Changes offsets while stopped", alter).body::<NewOffsets>(),
         Route::delete(offsets, ADMIN, "Deletes all offsets while stopped", reset_offsets),
+        Route::delete("/connectors/{name}/resources", ADMIN, "Drops slots and the like", purge),
     ]
 }
 
@@ -317,6 +318,10 @@ async fn alter(caller: Caller, name: Name, Body(new): Body<NewOffsets>) -> Reply
     }
     worker(&caller)?.alter_offsets(&name, Some(new.offsets)).await?;
     Ok(Json(json!({"message": "The offsets were altered."})))
+}
+
+async fn purge(caller: Caller, name: Name) -> Reply {
+    Ok(Json(json!({"removed": worker(&caller)?.remove_resources(&name).await?})))
 }
 
 async fn reset_offsets(caller: Caller, name: Name) -> Reply {

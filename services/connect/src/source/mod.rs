@@ -44,6 +44,19 @@ pub trait Source: 'static {
         Vec::new()
     }
 
+    /// Describes what a connector with these valid settings will create in the other system.
+    async fn planned_resources(config: &Config) -> Result<Vec<String>> {
+        _ = config;
+        Ok(Vec::new())
+    }
+
+    /// Removes what the stopped connector has created in the other system, and describes it.
+    /// Without offsets, a resource of the configured name may be another connector's.
+    async fn remove_resources(config: &Config, has_offsets: bool) -> Result<Vec<String>> {
+        _ = (config, has_offsets);
+        Ok(Vec::new())
+    }
+
     /// Sends records from the committed offsets on, and returns if no more will ever come. The
     /// future is dropped when the task stops or a write fails; a new call then takes over.
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()>;

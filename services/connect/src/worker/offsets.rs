@@ -1,4 +1,4 @@
-//! Reads and changes the offsets of a connector (KIP-875).
+//! Reads and changes the offsets of a connector (KIP-875), and removes what they refer to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,18 +61,36 @@ impl Worker {
         Ok(self.on_thread(read).await??)
     }
 
-    /// Changes offsets of a stopped connector, or deletes all.
-    #[doc(hidden)]
-    pub async fn alter_offsets(&self, name: &str, changes: Option<Vec<OffsetEntry>>) -> Reply<()> {
-        let ((_guard, stored), started) = (self.change(name).await?, Instant::now());
+    async fn wait_until_stopped(&self, name: &str, action: &str) -> Reply<()> {
+        let started = Instant::now();
         if self.shared.tables.borrow().target(name) != State::Stopped {
-            return Err(
-                Error::fatal(format!("stop connector {name} before changing its offsets")).into()
-            );
+            return Err(Error::fatal(format!("stop connector {name} before {action}")).into());
         }
         while self.status(name).await?.state != State::Stopped && started.elapsed() < STOP_WAIT {
             sleep(Duration::from_millis(50)).await;
         }
+        Ok(())
+    }
+
+    /// Removes what a stopped source has created outside the cluster, and describes it.
+    #[doc(hidden)]
+    pub async fn remove_resources(&self, name: &str) -> Reply<Vec<String>> {
+        let (_guard, stored) = self.change(name).await?;
+        self.wait_until_stopped(name, "removing its resources").await?;
+        let remove = async move |shared: Arc<Shared>, stop| -> Result<_> {
+            let (plugin, task) = shared.task(&stored, Monitor::default(), stop)?;
+            let has_offsets = !plugin.is_sink() && !of_source(&shared, &task).await?.is_empty();
+            let removed = (plugin.remove_resources)(&task.config, has_offsets).await;
+            removed.map_err(|error| Error::fatal(task.config.scrub(&error)))
+        };
+        Ok(self.on_thread(remove).await??)
+    }
+
+    /// Changes offsets of a stopped connector, or deletes all.
+    #[doc(hidden)]
+    pub async fn alter_offsets(&self, name: &str, changes: Option<Vec<OffsetEntry>>) -> Reply<()> {
+        let (_guard, stored) = self.change(name).await?;
+        self.wait_until_stopped(name, "changing its offsets").await?;
         let alter = async move |shared: Arc<Shared>, stop| {
             let (plugin, task) = shared.task(&stored, Monitor::default(), stop)?;
             let Code::Sink { alter_offsets, .. } = plugin.code else {

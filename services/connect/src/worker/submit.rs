@@ -114,8 +114,13 @@ impl Worker {
         Ok(Stored { encrypted: Some(secret::encrypt(&key, &all)), ..stored })
     }
 
-    /// Replaces masks by the stored secrets, and checks the result.
-    async fn validate(&self, properties: &mut Properties, creator: Option<Creator>) -> Reply<()> {
+    /// Replaces masks by the stored secrets, and checks the result. Returns what the connector will
+    /// create outside the cluster.
+    async fn validate(
+        &self,
+        properties: &mut Properties,
+        creator: Option<Creator>,
+    ) -> Reply<Vec<String>> {
         if self.shared.host.is_in_use() {
             drop(self.begin_change().await?);
         }
@@ -132,7 +137,11 @@ impl Worker {
                 shared.prepare(&properties, creator.as_ref(), Monitor::default(), stop)?;
             let mut problems = (plugin.validate)(&task.config).await;
             problems.iter_mut().for_each(|it| it.message = task.config.scrub(&it.message));
-            if problems.is_empty() { Ok(()) } else { Err(problems) }
+            if !problems.is_empty() {
+                return Err(problems);
+            }
+            let planned = (plugin.planned_resources)(&task.config).await;
+            planned.map_err(|it| vec![Problem::new("connector.class", task.config.scrub(&it))])
         };
         self.on_thread(validate).await?.map_err(WorkerError::Invalid)
     }
@@ -142,9 +151,9 @@ impl Worker {
     pub async fn report_on(&self, mut properties: Properties, creator: Creator) -> Reply<Json> {
         let settings = self.shared.plugin(&properties)?.all_settings();
         let shown = self.shared.masked(&properties);
-        let problems = match self.validate(&mut properties, Some(creator)).await {
-            Err(WorkerError::Invalid(problems)) => problems,
-            other => other.map(|()| Vec::new())?,
+        let (problems, planned) = match self.validate(&mut properties, Some(creator)).await {
+            Err(WorkerError::Invalid(problems)) => (problems, Vec::new()),
+            other => (Vec::new(), other?),
         };
         let mut all = Vec::from_iter(settings.iter().map(|it| (it.name, *it)));
         for Problem { key, .. } in &problems {
@@ -164,6 +173,11 @@ impl Worker {
             json!({"definition": definition, "value": value})
         }));
         let class = shown.get("connector.class");
-        Ok(json!({"name": class, "error_count": problems.len(), "groups": [], "configs": configs}))
+        let mut report =
+            json!({"name": class, "error_count": problems.len(), "groups": [], "configs": configs});
+        if !planned.is_empty() {
+            report["creates"] = json!(planned);
+        }
+        Ok(report)
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Buf;
 use ottla_connect::Result;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::route::fingerprint;
 use super::slot::{Frame, Replication, Slot};
@@ -18,7 +18,6 @@ use super::task::Task;
 pub(super) const DIVERGED: &str =
     "is on a database that has lost transactions, as after a restore or a failover";
 const TICK: Duration = Duration::from_millis(200);
-const RELEASE_TICKS: u32 = 50;
 
 /// What identifies the history up to the position.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -126,12 +125,7 @@ impl Replay {
         };
         // Inside a large transaction, the server notices only a closed socket.
         _ = timeout(TICK, replication.close()).await;
-        for _ in 0..RELEASE_TICKS {
-            if !Slot::find(&mut task.db, name).await?.is_some_and(|it| it.is_active) {
-                break;
-            }
-            sleep(TICK).await;
-        }
+        Slot::find_idle(&mut task.db, name).await?;
         Ok(is_same)
     }
 }

@@ -24,6 +24,7 @@ mod literals;
 mod mask;
 mod order;
 mod publication;
+mod resources;
 mod route;
 mod rows;
 mod scan;
@@ -80,6 +81,14 @@ impl Source for PostgresSource {
 
     async fn validate(config: &Config) -> Vec<Problem> {
         checks::validate(config).await
+    }
+
+    async fn planned_resources(config: &Config) -> Result<Vec<String>> {
+        resources::planned(&Settings::new(config)?).await
+    }
+
+    async fn remove_resources(config: &Config, has_offsets: bool) -> Result<Vec<String>> {
+        resources::remove(&Settings::new(config)?, has_offsets).await
     }
 
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {

@@ -77,6 +77,9 @@ const TABLES: &str = "
             OR c.oid IN (TABLE published)) END
     ORDER BY nspname, relname";
 
+const TRIGGER_BODY: &str =
+    "SELECT prosrc FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid WHERE evtname = $1";
+
 /// Fills in the fragments of `sql`. `publication` is the SQL of the name of the one with updates.
 fn expand(sql: &str, publication: &str) -> String {
     sql.replace("{has_identity}", HAS_IDENTITY)
@@ -227,6 +230,26 @@ impl Publication {
         db.run(&sql).await.map(drop)
     }
 
+    /// Describes what `create` makes, or has made.
+    pub(super) async fn objects(
+        &self,
+        db: &mut Connection,
+        settings: &Settings,
+    ) -> DbResult<Vec<String>> {
+        let stem = &self.stem;
+        let mut objects = vec![format!("the publication {}", self.name)];
+        objects.extend(self.is_managed.then(|| format!("the publication {}", self.inserts())));
+        let has_trigger = match self.exists {
+            true => !db.query(TRIGGER_BODY, &[stem]).await?.is_empty(),
+            false => self.may_have_trigger(db).await? && settings.config.boolean(EVENT_TRIGGER),
+        };
+        if has_trigger {
+            objects.push(format!("the schema {stem}, with the function publish"));
+            objects.push(format!("the event trigger {stem}"));
+        }
+        Ok(objects)
+    }
+
     async fn may_have_trigger(&self, db: &mut Connection) -> DbResult<bool> {
         let sql = "SELECT current_setting('is_superuser')::bool AND NOT pg_is_in_recovery()";
         Ok(self.is_managed && db.query_row(sql, &[]).await?.flag(0))
@@ -259,9 +282,7 @@ impl Publication {
         if !self.may_have_trigger(db).await? {
             return Ok(());
         }
-        let sql = "SELECT prosrc FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid \
-                   WHERE evtname = $1";
-        let sql = match db.query_row(sql, &[&self.stem]).await?.get(0) {
+        let sql = match db.query_row(TRIGGER_BODY, &[&self.stem]).await?.get(0) {
             Some(_) if !settings.config.boolean(EVENT_TRIGGER) => self.drop_trigger(),
             Some(body) if body != self.function_body(settings) => self.define_function(settings),
             _ => return Ok(()),

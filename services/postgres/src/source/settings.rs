@@ -133,7 +133,7 @@ const UNSUPPORTED: &[Unsupported] = &[
     ("snapshot.query.mode", "select_all", "give the publication a row filter"),
     ("replica.identity.autoset.values", "", "run ALTER TABLE … REPLICA IDENTITY"),
     ("database.initial.statements", "", "run ALTER ROLE … SET"),
-    ("slot.drop.on.stop", "false", "call pg_drop_replication_slot after deleting the connector"),
+    ("slot.drop.on.stop", "false", "use `ottla connect delete --purge` in the end"),
     ("slot.stream.params", "", "the connector sets the options of pgoutput"),
     ("flush.lsn.source", "true", CONFIRMS),
     ("include.schema.comments", "false", "schemas carry no comments"),

@@ -18,6 +18,8 @@ pub(super) const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// It is a tenth of the default time between two commits.
 const LINGER: Duration = Duration::from_millis(10);
 const SHORT_READ_BYTES: usize = 48 << 10;
+const RELEASE_POLL: Duration = Duration::from_millis(100);
+const RELEASE_POLLS: u32 = 50;
 
 fn parse_lsn(text: &str) -> DbResult<u64> {
     pg_walstream::parse_lsn(text).map_err(|_| DbError::malformed())
@@ -43,6 +45,17 @@ impl Slot {
             is_invalid: row.flag(2),
             confirmed_lsn: row.number(3),
         }))
+    }
+
+    /// Like `find`, but gives a reader that has just left a few seconds to release the slot.
+    pub(super) async fn find_idle(db: &mut Connection, name: &str) -> DbResult<Option<Self>> {
+        for _ in 0..RELEASE_POLLS {
+            match Self::find(db, name).await? {
+                Some(slot) if slot.is_active => tokio::time::sleep(RELEASE_POLL).await,
+                slot => return Ok(slot),
+            }
+        }
+        Self::find(db, name).await
     }
 
     /// Moves an idle slot forward to `lsn`.

@@ -1,8 +1,10 @@
 //! `ottla connect`: manages connectors through Connect's REST API, in a broker or any worker.
 
 mod copy;
+mod resources;
 mod rest;
 mod show;
+mod snapshot;
 
 use std::path::{Path, PathBuf};
 
@@ -81,7 +83,21 @@ enum Action {
         reset: bool,
     },
     /// Delete a connector; its topics and offsets remain
-    Delete(Named),
+    Delete {
+        #[command(flatten)]
+        named: Named,
+        /// Also delete its offsets, and a source's slot, publications and trigger in PostgreSQL
+        #[arg(long)]
+        purge: bool,
+    },
+    /// Read tables of a PostgreSQL source again, while the changes keep flowing
+    Snapshot {
+        #[command(flatten)]
+        named: Named,
+        /// TABLE or SCHEMA.TABLE
+        #[arg(required = true, value_delimiter = ',')]
+        tables: Vec<String>,
+    },
     /// List the connector classes, or the settings of one
     Plugins {
         /// A class, such as FileStreamSource
@@ -106,6 +122,9 @@ struct New {
     /// Return before the connector runs
     #[arg(long)]
     no_wait: bool,
+    /// Only check the settings, and list what the connector would create in a database
+    #[arg(long)]
+    dry_run: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
@@ -175,7 +194,9 @@ async fn act(rest: &Rest, action: &Action) -> Outcome {
             let found = rest.get(&path_of(&named.name, "/offsets")).await?;
             Ok((show::table(&["partition", "offset"], show::items(&found["offsets"])), found))
         }
-        Action::Delete(named) => {
+        Action::Snapshot { named, tables } => snapshot::request(rest, &named.name, tables).await,
+        Action::Delete { named, purge: true } => resources::purge(rest, &named.name).await,
+        Action::Delete { named, .. } => {
             let config = rest.get(&path_of(&named.name, "/config")).await?;
             let (text, json) = change("DELETE", named, "", "Deleted").await?;
             Ok((text + &slot_advice(&config).unwrap_or_default(), json))
@@ -184,11 +205,25 @@ async fn act(rest: &Rest, action: &Action) -> Outcome {
     }
 }
 
+fn is_postgres(config: &Value) -> bool {
+    let class = config["connector.class"].as_str().unwrap_or_default();
+    class.trim_end_matches("Connector").ends_with("Postgres")
+}
+
+/// A list of regular expressions for names like `TABLE` or `SCHEMA.TABLE`.
+fn table_patterns(tables: &[String]) -> String {
+    let whole = |it: &String| if it.contains('.') { it.clone() } else { format!("public.{it}") };
+    Vec::from_iter(tables.iter().map(|it| regex_lite::escape(&whole(it)))).join(",")
+}
+
 fn slot_advice(config: &Value) -> Option<String> {
-    config["connector.class"].as_str()?.trim_end_matches("Connector").strip_suffix("Postgres")?;
+    if !is_postgres(config) {
+        return None;
+    }
     let slot = config["slot.name"].as_str().unwrap_or("debezium").replace('\'', "''");
     Some(format!(
-        "PostgreSQL keeps its WAL until you run: SELECT pg_drop_replication_slot('{slot}');\n"
+        "PostgreSQL keeps its WAL until you run: SELECT pg_drop_replication_slot('{slot}');\n\
+         Its publications and its trigger remain too. `delete --purge` would have removed all.\n"
     ))
 }
 
@@ -197,6 +232,9 @@ async fn create(rest: &Rest, submission: Submission, new: &New) -> Outcome {
     properties
         .extend(new.set.iter().cloned().chain(new.name.clone().map(|it| ("name".into(), it))));
     let name = properties.get("name").ok_or("the connector needs a name: pass --name")?.trim();
+    if new.dry_run {
+        return resources::plan(rest, &properties).await;
+    }
     let body = json!({"name": name, "config": properties, "initial_state": create_as});
     let info = rest.call("POST", "/connectors", Some(body)).await?;
     if new.no_wait {
@@ -234,10 +272,7 @@ fn postgres(url: &str, tables: &[String], name: Option<&str>) -> Result<Properti
     ];
     settings.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
     if !tables.is_empty() {
-        let whole =
-            |it: &String| if it.contains('.') { it.clone() } else { format!("public.{it}") };
-        let patterns = Vec::from_iter(tables.iter().map(|it| regex_lite::escape(&whole(it))));
-        settings.insert("table.include.list".to_owned(), patterns.join(","));
+        settings.insert("table.include.list".to_owned(), table_patterns(tables));
     }
     Ok(settings)
 }
