@@ -81,7 +81,7 @@ fn a_partition_is_read_unless_the_stream_has_carried_its_rows() {
 }
 
 #[test]
-fn a_table_is_read_when_its_name_or_its_entry_is_new() {
+fn a_table_is_read_when_its_name_its_entry_or_its_shape_is_new() {
     const NEW: &str = "DROP TABLE @; CREATE TABLE @ (id int)";
     const KEY: &str = "ALTER TABLE @ ADD PRIMARY KEY (id)";
     const INSERT: &str = "INSERT INTO @ VALUES (2)";
@@ -110,7 +110,15 @@ fn a_table_is_read_when_its_name_or_its_entry_is_new() {
         ("added", &[ADDED], "r2"),
         ("rekeyed", &[NEW, KEY, INSERT, REKEYED, KEY], "c2 r3"),
         ("migrated", &[NEW, KEY, INSERT], "c2"),
-        ("rewritten", &["ALTER TABLE @ ALTER id TYPE bigint"], ""),
+        ("rewritten", &["ALTER TABLE @ ALTER id TYPE bigint"], "r1"),
+        ("computed", &["ALTER TABLE @ ALTER id TYPE int USING id + 1"], "r2"),
+        ("renamed", &["ALTER TABLE @ RENAME note TO remark"], "r1"),
+        ("replaced", &["ALTER TABLE @ DROP note, ADD note text"], "r1"),
+        ("filled", &["ALTER TABLE @ ADD n int DEFAULT 1"], "r1"),
+        ("numbered", &["ALTER TABLE @ ADD n serial"], "r1"),
+        ("young", &[NEW, KEY, INSERT, "ALTER TABLE @ ADD n int DEFAULT 1"], "c2 r2"),
+        ("emptied", &["ALTER TABLE @ ADD n int DEFAULT 1; TRUNCATE @", INSERT], "c2"),
+        ("extended", &["ALTER TABLE @ ADD n int, ALTER note SET DEFAULT ''"], ""),
     ];
     let config = json!({ "table.exclude.list": "public.draft,public.derived" });
     check(&rig, PLAIN, "SELECT", &config, cases);

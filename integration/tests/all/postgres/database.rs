@@ -175,6 +175,21 @@ impl Database {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
+    /// Runs statements in a transaction that stays open until [`Self::end_transactions`].
+    pub(super) fn hold(&self, sql: &str) -> ChildProcess {
+        let mut psql = self.client("psql");
+        psql.args(["-Xqc", &format!("{sql}; SELECT pg_sleep(3600)")]);
+        let session = ChildProcess::start("psql", &mut psql, &self.dir().join("held")).unwrap();
+        self.wait_for("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
+        session
+    }
+
+    pub(super) fn end_transactions(&self) {
+        self.sql(
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+        );
+    }
+
     /// Runs statements in one transaction.
     #[track_caller]
     pub(super) fn sql(&self, sql: &str) -> String {

@@ -1,6 +1,8 @@
 //! The PostgreSQL source and sink, against a real server. kcat and psql judge the results.
 
+mod application;
 mod bypass;
+mod continuity;
 mod copy;
 mod database;
 mod kills;

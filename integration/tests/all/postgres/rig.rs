@@ -95,6 +95,22 @@ impl Rig {
         assert!(status == 400 && words.iter().all(|it| message.contains(it)), "{words:?}: {body}");
     }
 
+    /// Runs `ottla connect`, and returns all that it prints.
+    pub(super) fn printed_by(&self, arguments: &str) -> String {
+        let mut command = std::process::Command::new(ottla_integration::binary::ottla());
+        command.arg("connect").args(arguments.split(' ')).args(["--url", &self.rest.0]);
+        let output = command.output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    }
+
+    /// Waits until the status of the connector `source` contains `words`.
+    #[track_caller]
+    pub(super) fn assert_status(&self, words: &str) {
+        let status = || self.rest.task("source").to_string();
+        eventually(|| status().contains(words));
+        assert!(status().contains(words), "{}", status());
+    }
+
     /// Produces lines of `KEY|VALUE`, where an empty value is a tombstone.
     pub(super) fn produce(&self, topic: &str, lines: &str) {
         let path = self.db.dir().join("input");

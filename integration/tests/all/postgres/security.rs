@@ -100,7 +100,9 @@ fn a_new_name_does_not_expose_a_hidden_column() {
     );
     let (key, mut masked) =
         ("column.mask.with.3.chars", "public.ev.email,public.(users|cards).pin".to_owned());
-    rig.capture(&json!({ "publish.via.partition.root": true, key: masked }));
+    rig.capture(&json!({
+        "publish.via.partition.root": true, "ottla.migration.mode": "warn", key: masked,
+    }));
     rig.stop_capture();
     for sql in [
         "ALTER TABLE cards RENAME pin TO code; INSERT INTO cards VALUES (1, 'secret')",
