@@ -11,7 +11,10 @@ use super::settings::Settings;
 use super::table::Table;
 use crate::connection::{Connection, Row};
 
-const PROGRESS: &str = "SELECT confirmed_flush_lsn - '0/0', CASE WHEN pg_is_in_recovery() \
+/// Beside `synchronous_standby_names = '*'`, the slot is behind what the source has reported.
+const PROGRESS: &str = "SELECT greatest(confirmed_flush_lsn, \
+    (SELECT write_lsn FROM pg_stat_replication WHERE pid = active_pid)) - '0/0', \
+    CASE WHEN pg_is_in_recovery() \
     THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0' \
     FROM pg_replication_slots WHERE slot_name = $1";
 
@@ -59,6 +62,7 @@ impl SourceDatabase {
         let publication = Publication::find(&mut db, &settings).await?;
         let mut tables = publication.tables(&mut db, &settings).await?;
         tables.retain(|it| it.is_captured && (it.is_published || publication.adds_tables));
+        tables.retain(|it| !settings.is_signal_table(&it.schema, &it.name));
         Ok(Self { db, settings, publication, tables })
     }
 

@@ -69,7 +69,7 @@ pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: 
     let submission = |properties| Submission { properties, ..Submission::default() };
     let (of_source, info) = super::create(rest, submission(source), &options).await?;
     let text = of_source + &super::create(rest, submission(sink), &options).await?.0;
-    if new.no_wait {
+    if new.no_wait || new.dry_run {
         return Ok((text, info));
     }
     eprintln!("{text}They continue if you press Ctrl-C.");
