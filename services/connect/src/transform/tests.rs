@@ -1,6 +1,10 @@
 //! Runs each transform on a JSON object and on the same data as a struct.
 
+use ottla_registry::Part;
+use serde_json::{Value as Json, json};
+
 use super::*;
+use crate::convert::Converter;
 use crate::data::parse;
 
 /// Builds one transform from its class and `key=value` settings, separated by semicolons.
@@ -169,4 +173,36 @@ fn a_setting_that_cannot_be_honoured_is_named() {
     ] {
         assert_eq!(chain(settings).err().unwrap().key, key);
     }
+}
+
+/// The value with its schema, then the headers, as `RecordTransforms.java` prints them.
+async fn recorded_form(settings: &str, input: &str) -> Json {
+    let mut converter = Converter::new(&Config::default(), Part::Value, None).unwrap();
+    let value = converter.decode(Some(&input.to_owned().into()), &[]).await.unwrap();
+    let mut record = Record::new("t", value).with_header("h", "1");
+    if chain(settings).unwrap().apply(&mut record, Some(5)).is_err() {
+        return json!("error");
+    }
+    let mut text = Vec::new();
+    converter.encode(&record.topic, &record.value, &mut text).unwrap();
+    let mut parts: Vec<Json> = vec![serde_json::from_slice(&text).unwrap()];
+    for (name, data) in &record.headers {
+        let value = data.view().to_plain().map(|it| String::from_utf8(it).unwrap());
+        parts.extend([json!(name.to_string()), json!(value)]);
+    }
+    Json::Array(parts)
+}
+
+#[tokio::test]
+async fn values_schemas_and_headers_equal_those_of_kafkas_transforms() {
+    let mut differences = Vec::new();
+    for line in include_str!("../../fixtures/transforms.tsv").lines() {
+        let columns = Vec::from_iter(line.split('\t'));
+        let ours = recorded_form(columns[0], columns[1]).await;
+        let kafkas: Json = columns[2].parse().unwrap();
+        if ours != kafkas {
+            differences.push(format!("{}\n   ours: {ours}\n  Kafka: {kafkas}", columns[0]));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
