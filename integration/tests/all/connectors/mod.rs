@@ -1,5 +1,6 @@
 //! Tests of the connector runtime, in brokers, workers and applications. kcat reads the results.
 
+mod converters;
 mod embedded;
 mod files;
 mod http_sink;

@@ -238,7 +238,14 @@ impl RegistryConverter {
         };
         let id = id.map_err(of_registry)?;
         let is_given = matches!(settings.choice, Choice::Latest | Choice::Id(_));
-        let registered = async { registry.schema(id).await.map_err(of_registry) };
+        let registered = async {
+            if is_given {
+                return registry.schema(id).await.map_err(of_registry);
+            }
+            // Fetching the schema would need the right to read the topic.
+            let parsed = ottla_registry::Schema::parse(self.derive(schema)?, &[]);
+            parsed.map(Arc::new).map_err(Error::bad_record)
+        };
         let encoding = match self.format {
             Format::Protobuf => {
                 Encoding::Protobuf(registered.await?.protobuf_type().map_err(Error::fatal)?)

@@ -1,0 +1,37 @@
+"""Reads what a connector's converter wrote, with Confluent's deserializers.
+
+    converters.py REGISTRY_URL HOST:PORT TOPIC
+
+Prints the first value of the topic as JSON. Its schema is Protobuf or JSON Schema.
+"""
+
+import base64
+import json
+import sys
+from typing import Any
+
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pool, json_format, message_factory
+
+
+def read(url: str, bootstrap: str, topic: str) -> Any:
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "python"})
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    value = consumer.poll(60).value()
+    context = SerializationContext(topic, MessageField.VALUE)
+    registry = SchemaRegistryClient({"url": url})
+    schema = registry.get_latest_version(f"{topic}-value", fmt="serialized").schema
+    if schema.schema_type == "JSON":
+        return JSONDeserializer(None, schema_registry_client=registry)(value, context)
+    file = descriptor_pool.Default().AddSerializedFile(base64.b64decode(schema.schema_str))
+    generated = message_factory.GetMessageClass(next(iter(file.message_types_by_name.values())))
+    message = ProtobufDeserializer(generated, schema_registry_client=registry)(value, context)
+    return json_format.MessageToDict(message, preserving_proto_field_name=True)
+
+
+if __name__ == "__main__":
+    print(json.dumps(read(*sys.argv[1:])))
