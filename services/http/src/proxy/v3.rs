@@ -226,7 +226,8 @@ impl Upload {
     /// Reads until parsing again is worthwhile. Returns false at the end of the body.
     async fn read_more(&mut self) -> ApiResult<bool> {
         let before = self.buffer.len();
-        check_size(before, self.caller.options().max_body_bytes)?;
+        let limit = self.caller.options().max_body_bytes;
+        check_size(before, limit)?;
         loop {
             let next = tokio::time::timeout(IDLE, self.payload.next()).await;
             let next = next.map_err(|_| ApiError::new(408, "no data for five minutes"))?;
@@ -235,7 +236,9 @@ impl Upload {
             };
             self.reserved.merge(self.caller.state.memory.take(BODY_COPIES * chunk.len())?);
             self.buffer.extend_from_slice(&chunk);
-            if chunk.trim_ascii_end().ends_with(b"}") || self.buffer.len() >= 2 * before {
+            if chunk.trim_ascii_end().ends_with(b"}")
+                || self.buffer.len() >= (2 * before).min(limit)
+            {
                 return Ok(true);
             }
         }
