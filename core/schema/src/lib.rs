@@ -25,6 +25,7 @@ pub use error::SchemaError;
 pub use fingerprint::{Fingerprint, fingerprint};
 pub use framing::{Framed, Part, SchemaId};
 pub use memory::{check_memory, json_memory, parse_value};
+pub use protobuf::Indexes;
 pub use schema::Schema;
 
 /// How deeply the types of a schema may nest.

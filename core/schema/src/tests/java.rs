@@ -66,14 +66,17 @@ fn protobuf_spellings_share_a_fingerprint_unless_messages_move() {
 fn confluents_options_need_no_import() {
     let schema = proto(
         r#"package io.confluent.shop; message Row {
-             int32 a = 1 [(confluent.field_meta) = { params: [{ value: "int16", key: "type" }] }]; }"#,
+             int32 a = 1 [(confluent.field_meta) = { params: [{ value: "int16", key: "type" }] }];
+           }"#,
     );
     assert!(parse(Protobuf, schema.serialized().unwrap()).definition().text.contains("int16"));
 }
 
 #[test]
 fn an_undecidable_part_that_is_unchanged_does_not_block_a_json_schema() {
-    let closed = |properties: Value| json!({"type": "object", "additionalProperties": false, "properties": properties});
+    fn closed(properties: Value) -> Value {
+        json!({"type": "object", "additionalProperties": false, "properties": properties})
+    }
     let id = json!({"type": "integer", "minimum": 0, "maximum": u64::MAX});
     let event = json!({"oneOf": [closed(json!({"a": {"const": 1}})), closed(json!({"id": id}))]});
     let mut text = closed(json!({"event": event, "description": {"type": "string"}}));
