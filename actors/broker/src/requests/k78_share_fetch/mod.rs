@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use ottla_coordinator::group::ClientLibrary;
 use ottla_coordinator::share_partition::{Budget, FetchStyle, OPEN_EPOCH, PartitionId, SessionEnd};
 use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
@@ -111,9 +112,9 @@ fn admit(request: &Request, body: ShareFetchRequest, wait_ms: u64) -> Result<Fet
 }
 
 fn fetch_style(request: &Request, acquire_mode: i8) -> FetchStyle {
-    match request.session.software.get().map(|it| &*it.name) {
-        Some("kgo") => FetchStyle::Prefetching,
-        Some("apache-kafka-java") if acquire_mode == RECORD_LIMIT => FetchStyle::RoundRobin,
+    match request.session.software.get().map(|it| ClientLibrary::named(&it.name)) {
+        Some(ClientLibrary::FranzGo) => FetchStyle::Prefetching,
+        Some(ClientLibrary::Java) if acquire_mode == RECORD_LIMIT => FetchStyle::RoundRobin,
         _ if request.session.is_librdkafka() => FetchStyle::RoundRobin,
         _ => FetchStyle::Parallel,
     }
