@@ -331,7 +331,7 @@ impl Known {
                 state.topics.note_gap(self.label);
             } else if state.topics.start_generation(self.label, *oid, events.now_ms) {
                 table.generation = state.topics.note_record(self.label, *oid);
-                events.change(table, "t", None, None)?;
+                events.start_generation(table)?;
             }
         }
         Ok(())

@@ -98,6 +98,14 @@ impl Events {
         self.skipped.iter().any(|it| it == op)
     }
 
+    /// Adds the truncate that starts a generation. Its `snapshot` tells it from a `TRUNCATE`.
+    pub(super) fn start_generation(&mut self, table: &mut Table) -> Result<()> {
+        let place = self.moment.snapshot.replace("true");
+        let result = self.change(table, "t", None, None);
+        self.moment.snapshot = place;
+        result
+    }
+
     /// Adds the events for one operation: `r`, `c`, `u`, `d` or `t`.
     pub(super) fn change(
         &mut self,

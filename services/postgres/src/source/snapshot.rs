@@ -216,8 +216,7 @@ impl Snapshot {
                 && !self.events.skips("t")
             {
                 scan.table.generation = topics.note_record(listed.label(), listed.oid);
-                self.events.moment.snapshot = Some("true");
-                self.events.change(&mut scan.table, "t", None, None)?;
+                self.events.start_generation(&mut scan.table)?;
                 self.events.records.drain(..).try_for_each(|it| task.context.send(it))?;
             }
         }
