@@ -50,6 +50,9 @@ impl Expression {
         if text.len() > MAX_BYTES {
             return Err(invalid(format!("it is longer than {MAX_BYTES} bytes")));
         }
+        // One parser at a time, because `RLIMIT_DATA` counts its whole stack.
+        static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _turn = TURN.lock();
         std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
             let thread = thread.spawn_scoped(scope, || Self::compile(text));
