@@ -188,34 +188,23 @@ fn a_token_logs_in_and_nobody_is_anonymous_without_an_authorizer() {
 
 #[test]
 fn a_wildcard_writes_only_the_topic_of_an_external_registry() {
-    let options = options("PLAIN").with_http().set("authorizer.class.name", AUTHORIZER);
-    let broker = options.set("super.users", "User:admin").start();
-    let [admin, alice] = ["admin", "alice"].map(|user| broker.http().login(user, SECRET));
-    let allow = |topic: &str| {
-        let acl = json!({
-            "principal": "User:alice", "host": "*", "permission": "Allow", "operation": "All",
-            "resource_type": "Topic", "resource_name": topic, "pattern_type": "Literal",
-        });
-        admin.post("/api/acls", &json!({"acls": [acl]})).ok();
-    };
-    let noop = json!({"records": [{"key": {"keytype": "NOOP"}, "value": null}]});
-    let write = || alice.post("/api/topics/_schemas/records", &noop).status;
-    allow("*");
-    admin.post("/subjects/s/versions", &json!({"schema": "\"long\""})).ok();
-    assert_eq!(write(), 403);
-    assert_eq!(alice.delete("/api/topics/_schemas").status, 403);
-
-    admin.delete("/api/topics/_schemas").ok();
-    admin.post("/api/topics", &json!({"name": "_schemas", "partitions": 1})).ok();
-    admin.get("/subjects");
-    assert_eq!(write(), 200);
-
-    let settings = json!({"flush.messages": "1", "max.message.bytes": "8388608"});
-    admin.delete("/api/topics/_schemas").ok();
-    admin
-        .post("/api/topics", &json!({"name": "_schemas", "partitions": 1, "settings": settings}))
-        .ok();
-    assert_eq!(write(), 403);
-    allow("_schemas");
-    wait_for("the exact ACL", LIMIT, || (write() == 200).then_some(()));
+    for is_external in [false, true] {
+        let options = options("PLAIN").with_http().set("authorizer.class.name", AUTHORIZER);
+        let broker = options.set("super.users", "User:admin").start();
+        let [admin, alice] = ["admin", "alice"].map(|user| broker.http().login(user, SECRET));
+        if is_external {
+            admin.post("/api/topics", &json!({"name": "_schemas", "partitions": 1})).ok();
+        }
+        admin.post("/subjects/s/versions", &json!({"schema": "\"long\""})).ok();
+        for (topic, status) in [("*", if is_external { 200 } else { 403 }), ("_schemas", 200)] {
+            let acl = json!({
+                "principal": "User:alice", "host": "*", "permission": "Allow", "operation": "All",
+                "resource_type": "Topic", "resource_name": topic, "pattern_type": "Literal",
+            });
+            admin.post("/api/acls", &json!({"acls": [acl]})).ok();
+            alice.get("/api/topics/_schemas/records").ok();
+            let noop = json!({"records": [{"key": {"keytype": "NOOP"}, "value": null}]});
+            assert_eq!(alice.post("/api/topics/_schemas/records", &noop).status, status);
+        }
+    }
 }

@@ -50,6 +50,7 @@ pub(super) async fn high_watermark(client: &Client) -> Result<i64, Error> {
 /// Creates the topic with three replicas, or as many as there are brokers. Each write is synced,
 /// because an id that is lost would be assigned to another schema.
 pub(super) async fn create(client: &Client) -> Result<(), Error> {
+    // The authorizer recognises the topic as ours by `flush.messages` and `max.message.bytes`.
     let settings = [
         (POLICY, "compact"),
         ("flush.messages", "1"),

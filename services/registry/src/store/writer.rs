@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use ottla_client::{AppendAtError, Client, Error, NewRecord, Offset, Producer};
+use kafka_protocol::error::ResponseError::TopicAuthorizationFailed;
+use ottla_client::{AppendAtError, Client, Error, NewRecord, Offset, ProduceError, Producer};
 use tokio::sync::Mutex;
 
 use super::replica::Replica;
 use super::topic;
-use crate::error::{NOT_PERMITTED, Result, STORE_FAILED, fail};
+use crate::error::{FORBIDDEN, NOT_PERMITTED, Result, STORE_FAILED, fail};
 use crate::record::Record;
 use crate::state::State;
 
@@ -52,6 +53,11 @@ impl Writer {
                     let text = "the leader of _schemas has no conditional append: upgrade it, or \
                                 use the URL of its registry";
                     return fail(NOT_PERMITTED, text);
+                }
+                Err(AppendAtError::Failed(ProduceError::Refused(TopicAuthorizationFailed))) => {
+                    let text = "writing the topic _schemas needs an ACL with its exact name: add \
+                                one, or use --schema-registry or schema.registry.url";
+                    return fail(FORBIDDEN, text);
                 }
                 Err(error) => return fail(STORE_FAILED, format!("cannot write _schemas: {error}")),
             };
