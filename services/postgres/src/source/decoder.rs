@@ -367,7 +367,7 @@ impl Change {
             return Ok(uncovered(self));
         };
         let mut covered = [None; 2];
-        for (index, row) in [&self.old, &self.new].into_iter().enumerate() {
+        for (index, row) in [&self.old, &self.new].iter().enumerate() {
             let Some(row) = row else { continue };
             covered[index] =
                 Some(match order.compare(&mut task.db, relation, row, cursor).await? {
