@@ -211,7 +211,10 @@ impl Decoder {
                 if let SchemaId::Id(id) = framed.id {
                     data.schema_id = Some(id);
                     let encode = || schema.encode_text(id, &data.text, JsonStyle::Plain, None);
-                    if detail == Detail::Reversible && encode().is_ok_and(|it| it[..] == bytes[..])
+                    // Protobuf's maps are encoded in any order, so one trial proves nothing.
+                    if detail == Detail::Reversible
+                        && data.format != DataFormat::Protobuf
+                        && encode().is_ok_and(|it| it[..] == bytes[..])
                     {
                         data.base64 = None;
                     }

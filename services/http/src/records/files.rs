@@ -173,7 +173,7 @@ impl FileFormat {
     }
 }
 
-/// The text and the format of a key or a value, such as `avro:7`. If the schema would encode the
+/// The text and the format of a key or a value, such as `avro:7`. If the schema may encode the
 /// text to other bytes, the stored ones follow in base64, after another colon.
 fn cells(data: Option<Data>) -> (String, String) {
     let Some(Data { format, text, schema_id, base64, .. }) = data else {
