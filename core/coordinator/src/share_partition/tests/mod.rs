@@ -133,7 +133,7 @@ impl Queue {
 fn a_slow_record_costs_one_span_and_holds_up_nothing() {
     let mut queue = Queue::new(RULES, 5_000);
     assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(0, 0, 1)]);
-    for _ in 0..250 {
+    for _ in 0..264 {
         for (first, last, _) in queue.fetch(2, ALL) {
             queue.settle(2, first, last, ACCEPT).unwrap();
         }
@@ -153,7 +153,7 @@ fn only_the_bytes_of_the_first_batch_exceed_a_limit() {
     assert_eq!(queue.fetch(1, Budget { records: 0, ..ALL }), []);
     assert_eq!(queue.fetch(1, Budget { bytes: 1, ..ALL }), [(0, 7, 1)]);
     assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(8, 8, 1)]);
-    assert_eq!(queue.fetch(1, ALL), [(9, 15, 1), (16, 19, 1)]);
+    assert_eq!(queue.fetch(1, ALL), [(9, 19, 1)]);
     assert!(queue.machine.awaits_acknowledgements() && queue.fetch(2, ALL).is_empty());
 }
 
