@@ -85,6 +85,8 @@ fn line_at(file: &[u8], position: usize) -> usize {
 pub(super) struct Table<'a> {
     rows: StringRecordsIntoIter<&'a [u8]>,
     names: Vec<String>,
+    /// Whether the header has spaces after delimiters, so that those in rows may not be data.
+    is_spaced: bool,
     /// The number of the row that was read last, from 1.
     pub(super) row_number: usize,
     /// Whether each column has had any text.
@@ -117,7 +119,14 @@ impl<'a> Table<'a> {
         if count("value") == 0 {
             return Err("the first row is too long".to_owned());
         }
-        Ok(Self { rows, is_used: vec![false; names.len()], names, row_number: index + 1 })
+        let is_spaced = header.iter().skip(1).any(|cell| cell.starts_with(' '));
+        Ok(Self {
+            rows,
+            is_spaced,
+            is_used: vec![false; names.len()],
+            names,
+            row_number: index + 1,
+        })
     }
 
     /// The next row that is not blank.
@@ -141,6 +150,9 @@ impl<'a> Table<'a> {
                     "the header has {width} cells, this row {}: {cure}",
                     cells.len()
                 ));
+            }
+            if self.is_spaced && cells.iter().skip(1).any(|cell| cell.starts_with(' ')) {
+                return Err("remove the spaces after the delimiters, also in the header".to_owned());
             }
             let mut row = Row::default();
             for ((cell, name), is_used) in cells.iter().zip(&self.names).zip(&mut self.is_used) {
@@ -268,6 +280,7 @@ mod tests {
         for (file, cause) in [
             (&b"key,vaule\na,value"[..], "no column named value"),
             (b"a\nvalue\nb", "no column named value"),
+            (b"key, value\na, b", "remove the spaces"),
             (b"value,Value\na,b", "two columns"),
             (b"key,value\na,1,5", "this row 3"),
             (b"key,value\na", "this row 1"),
