@@ -77,6 +77,7 @@ export interface Schemas {
   Acls?: Acls;
   ApiError?: ApiError;
   Assessment?: Assessment;
+  ConnectorComparison?: ConnectorComparison;
   ConnectorOffsets?: ConnectorOffsets;
   ConnectorSettings?: ConnectorSettings;
   DataFormat?: DataFormat;
@@ -111,7 +112,9 @@ export interface Schemas {
   ProxyProduce?: ProxyProduce;
   ProxyProduced?: ProxyProduced;
   ProxyRecord?: ProxyRecord;
+  ProxySeek?: ProxySeek;
   ProxySubscription?: ProxySubscription;
+  ProxyTime?: ProxyTime;
   Queue?: Queue;
   Record?: Record;
   RecordAddress?: RecordAddress;
@@ -280,6 +283,16 @@ export interface NodeStatus {
    * Its release.
    */
   version?: string | null;
+}
+export interface ConnectorComparison {
+  /**
+   * The sink that has the copy; by default, the source's topics have it.
+   */
+  sink?: string | null;
+  /**
+   * By default, all tables.
+   */
+  tables?: string[];
 }
 export interface ConnectorOffsets {
   /**
@@ -541,7 +554,12 @@ export interface ProxyInput {
    */
   headers?: HeaderInput[] | null;
   key?: unknown;
+  offset?: number | null;
   partition?: number | null;
+  /**
+   * Ignored like `offset`, so that a record that was read can be written again.
+   */
+  topic?: string | null;
   value?: unknown;
 }
 export interface ProxyOffsets {
@@ -594,6 +612,21 @@ export interface ProxyRecord {
   topic: string;
   value?: unknown;
 }
+export interface ProxySeek {
+  offsets?: ProxyPosition[] | null;
+  timestamps?: ProxyTime[] | null;
+}
+/**
+ * The first record at or after a time, or else the end of the partition.
+ */
+export interface ProxyTime {
+  partition: number;
+  /**
+   * In the form of RFC 3339.
+   */
+  timestamp: string;
+  topic: string;
+}
 export interface ProxySubscription {
   topic_pattern?: string | null;
   topics?: string[] | null;
@@ -626,6 +659,10 @@ export interface RecordData {
    */
   error?: string | null;
   format: DataFormat;
+  /**
+   * The full name of a Protobuf message.
+   */
+  message?: string | null;
   schema_id?: number | null;
   /**
    * The number of stored bytes.

@@ -32,6 +32,7 @@ function encoded(part: "key" | "value", values: Values, original?: RecordData | 
     format,
     text,
     schema_id: format === "registry" && typeof id === "number" ? id : undefined,
+    message: format === "registry" ? original?.message : undefined,
   };
 }
 
@@ -178,16 +179,18 @@ export function ImportDialog({ topic }: { topic: string }) {
   const run = async (values: Values, form: HTMLFormElement) => {
     const file = new FormData(form).get("file") as File;
     const options = {
-      format: /\.csv$/i.test(file.name) ? "csv" : "jsonl",
+      format: /\.[ct]sv$/i.test(file.name) ? "csv" : "jsonl",
       keep_partitions: values("partitions") || "false",
       keep_timestamps: values("timestamps") || "false",
     };
-    const { written } = await request<{ written: number }>(
+    const result = await request<{ written: number; ignored_columns?: string[] }>(
       "POST",
       url`api/topics/${topic}/import` + query(options),
       file,
     );
-    return `Imported ${counted(written, "record")}`;
+    const ignored = result.ignored_columns?.join(", ");
+    const imported = `Imported ${counted(result.written, "record")}`;
+    return ignored ? `${imported}, without these columns: ${ignored}` : imported;
   };
   return (
     <FormDialog title={`Import into ${topic}`} submit="Import" run={run}>
