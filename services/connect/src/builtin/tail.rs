@@ -518,12 +518,9 @@ impl<'a> Tail<'a> {
             }
         }
         for orphan in orphans {
-            if self.search_directory(&orphan)? {
-                continue;
-            }
             if self.may_be_unreadable(&orphan) {
                 self.orphans.push(orphan);
-            } else if orphan.may_be_behind() {
+            } else if !self.search_directory(&orphan)? && orphan.may_be_behind() {
                 self.lost = Some(orphan.path);
             }
         }
