@@ -1,8 +1,9 @@
-"""Reads what a connector's converter wrote, with Confluent's deserializers.
+"""Exchanges records with the converters of connectors, through Confluent's serializers.
 
-    converters.py REGISTRY_URL HOST:PORT TOPIC
+    converters.py REGISTRY_URL HOST:PORT
 
-Prints the first value of the topic as JSON. Its schema is Protobuf or JSON Schema.
+Writes an order to the topics protobuf and json. Then prints the first values of protobuf-days and
+json-days, as a JSON array.
 """
 
 import base64
@@ -10,12 +11,24 @@ import json
 import sys
 from typing import Any
 
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pool, json_format, message_factory
+from registry import serializers
+
+FORMATS = ("protobuf", "json")
+
+
+def write(url: str, bootstrap: str) -> None:
+    producer = Producer({"bootstrap.servers": bootstrap})
+    for name, serializer, order in serializers(SchemaRegistryClient({"url": url}), {}):
+        if name in FORMATS:
+            context = SerializationContext(name, MessageField.VALUE)
+            producer.produce(name, serializer(order, context))
+    assert producer.flush(60) == 0
 
 
 def read(url: str, bootstrap: str, topic: str) -> Any:
@@ -34,4 +47,5 @@ def read(url: str, bootstrap: str, topic: str) -> Any:
 
 
 if __name__ == "__main__":
-    print(json.dumps(read(*sys.argv[1:])))
+    write(sys.argv[1], sys.argv[2])
+    print(json.dumps([read(sys.argv[1], sys.argv[2], f"{it}-days") for it in FORMATS]))

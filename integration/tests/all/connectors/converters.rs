@@ -8,17 +8,12 @@ use super::rig::*;
 #[test]
 fn confluents_serializers_read_from_sources_and_write_to_sinks() {
     let Some(python) = or_skip(Python::fetch()) else { return };
-    let run = |program: &str, arguments: [&str; 3]| {
-        let output = python.program(program).args(arguments).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        output.stdout
-    };
     let directory = tempfile::tempdir().unwrap();
     let broker = options(directory.path()).start();
     let rest = Rest(broker.http().url());
     let input = directory.path().join("in");
+    let output = directory.path().join("out");
     append(&input, "1970-01-03\n");
-    run("registry.py", ["write", &rest.0, &broker.bootstrap()]);
     let transforms = json!({
         "transforms": "date,hoist,insert,cast",
         "transforms.date.type": "TimestampConverter$Value",
@@ -32,21 +27,21 @@ fn confluents_serializers_read_from_sources_and_write_to_sinks() {
         "transforms.cast.type": "Cast$Value",
         "transforms.cast.spec": "n:int16",
     });
-    for (format, class, date) in [
-        ("protobuf", "ProtobufConverter", json!({"year": 1970, "month": 1, "day": 3})),
-        ("json", "JsonSchemaConverter", json!(2)),
-    ] {
+    for (format, class) in [("protobuf", "ProtobufConverter"), ("json", "JsonSchemaConverter")] {
         let converter = json!({"value.converter": class});
         let topic = format!("{format}-days");
         let source = with(file_source(&input, &topic), transforms.clone());
         rest.create(&topic, &with(source, converter.clone()));
-        let output = directory.path().join(format);
-        let sink = file_sink(&output, &format!("{format},{format}-guid"));
-        rest.create(format, &with(sink, converter));
-
-        expect(&"{\"id\":1,\"at\":{\"city\":\"Plzeň\"}}\n".repeat(2), || content(&output));
+        rest.create(format, &with(file_sink(&output, format), converter));
         expect("1", || rest.task(&topic)["records"].to_string());
-        let read = run("converters.py", [&rest.0, &broker.bootstrap(), &topic]);
-        assert_eq!(serde_json::from_slice::<Value>(&read).unwrap(), json!({"on": date, "n": 0}));
     }
+
+    let run =
+        python.program("converters.py").args([&rest.0, &broker.bootstrap()]).output().unwrap();
+    assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
+    assert_eq!(
+        serde_json::from_slice::<Value>(&run.stdout).unwrap(),
+        json!([{"on": {"year": 1970, "month": 1, "day": 3}, "n": 0}, {"on": 2, "n": 0}])
+    );
+    expect(&"{\"id\":1,\"at\":{\"city\":\"Plzeň\"}}\n".repeat(2), || content(&output));
 }
