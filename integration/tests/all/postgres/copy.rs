@@ -18,7 +18,8 @@ const SCHEMA: &str = "
         code text, mood mood, unused int, price numeric(8,2));
     INSERT INTO accounts SELECT n, 0, 'n' || n, '2024-05-05', '#' || n, 'sad', n, n / 8.0
         FROM generate_series(1, 300) n;
-    CREATE TABLE history (account int, at timestamptz); ALTER TABLE history REPLICA IDENTITY FULL;
+    CREATE TABLE history (account int, at timestamptz, mood mood DEFAULT 'sad');
+    ALTER TABLE history REPLICA IDENTITY FULL;
     CREATE TABLE tags (id int PRIMARY KEY, tag text NOT NULL);
     INSERT INTO tags VALUES (1, 'a'), (2, 'b'), (3, 'c')";
 

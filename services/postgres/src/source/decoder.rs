@@ -265,18 +265,21 @@ impl Decoder {
         if change.op == "t" && !self.is_replay {
             task.state.restart_shape(oid, Shape::logged(relation));
         }
+        if let Some(table) = known.table.as_mut().filter(|it| it.conflict.is_none())
+            && let Some(label) =
+                change.new.iter().chain(&change.old).find_map(|row| table.unlisted_label(row))
+            && known.labels.insert(label.to_owned())
+        {
+            *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;
+            // The value may be a renamed one, which other rows have too.
+            known.is_compared = false;
+        }
         if !std::mem::replace(&mut known.is_compared, true) {
             Box::pin(known.compare(task, &mut self.events)).await?;
         }
-        let Known { relation, table: Some(table), labels, label, .. } = known else {
+        let Known { relation, table: Some(table), label, .. } = known else {
             return Ok(());
         };
-        if let Some(label) = change.new.as_ref().and_then(|row| table.unlisted_label(row))
-            && table.conflict.is_none()
-            && labels.insert(label.to_owned())
-        {
-            *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;
-        }
         let coverage = task.state.coverage(oid);
         let Split { covered, mut uncovered } = match coverage {
             None | Some(Coverage::Complete(_)) => Split { covered: Some(change), uncovered: None },
