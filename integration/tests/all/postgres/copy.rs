@@ -163,6 +163,8 @@ fn a_repeated_snapshot_replaces_only_rows_that_the_sink_owns() {
          INSERT INTO mixed.t VALUES (-1)",
     );
     rig.capture(&json!({"topic.creation.default.partitions": 3, "skipped.operations": "none"}));
+    rig.rest.create("itself", &replica(&rig.db, "public", &["t"]));
+    assert!(rig.rest.wait_for("itself", "FAILED").to_string().contains("captured table itself"));
     for schema in ["own", "mixed"] {
         let extra = json!({"truncate.enabled": false, "tasks.max": 2});
         rig.rest.create(schema, &with(replica(&rig.db, schema, &["t"]), &extra));

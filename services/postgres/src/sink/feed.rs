@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::change::{Action, Change};
 use super::offsets::OffsetStore;
 use super::settings::{InsertMode, Settings};
+use super::table::Table;
 use super::writer::{Writer, finish_part};
 use crate::connection::Connection;
 use crate::cutoff::{Cutoff, Stamp};
@@ -35,6 +36,14 @@ const AHEAD: &str = "SELECT FROM {offsets} \
 const WARNINGS: &str = "SELECT owner::jsonb ->> 'warning' FROM {offsets} \
     WHERE connector = $1 AND partition = -1 ORDER BY 1 LIMIT 10";
 const REFERENCES: &str = "SELECT FROM pg_constraint WHERE confrelid = $1 AND conrelid <> $1";
+/// Whether the table `$1` is the one that the source with the prefix `$2` captures. A restored dump
+/// has that source's publications too, but no slot.
+const IS_CAPTURED: &str = "
+    SELECT FROM pg_publication_rel JOIN pg_class c ON c.oid = prrelid
+    JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE prrelid = $1 AND obj_description(prpubid, 'pg_publication') = $2
+        AND (relname, nspname, current_database()) = ($3, $4, $5)
+        AND EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -76,6 +85,20 @@ pub(super) async fn warnings(db: &mut Connection, store: &OffsetStore) -> Result
     Ok((!lines.is_empty()).then(|| lines.join("\n")))
 }
 
+/// Different addresses can lead to one database, whose own table the sink must never empty.
+async fn refuse_loop(db: &mut Connection, table: &Table, change: &Change<'_>) -> Result<()> {
+    let prefix = change.source.and_then(|it| it.field("name")?.value.as_str()).unwrap_or_default();
+    let [name, schema, database] = change.origin();
+    let oid = table.oid.to_string();
+    if db.query(IS_CAPTURED, &[&oid, prefix, name, schema, database]).await?.is_empty() {
+        return Ok(());
+    }
+    Err(Error::fatal(format!(
+        "{} is the captured table itself: change connection.url or table.name.format",
+        table.quoted
+    )))
+}
+
 impl Feed {
     /// Locks the feed of `change`, or creates it. `writer` is the index of its table's writer.
     pub(super) async fn open(
@@ -90,6 +113,7 @@ impl Feed {
         let is_new = rows.is_empty();
         if is_new {
             let table = &context.writer.table;
+            refuse_loop(context.db, table, change).await?;
             let others =
                 context.db.query(&context.store.sql(SHARE), &[&name, &table.quoted]).await?;
             let was_empty = context.settings.deletes && table.is_empty(context.db).await?;
