@@ -172,9 +172,18 @@ impl Table {
                 < self.columns.iter().filter(|it| it.is_required).count()
     }
 
-    /// The quoted name of the column of a field.
-    pub(crate) fn column(&self, field: &str) -> Option<&str> {
-        self.position(field, 0).map(|it| &*self.columns[it].quoted)
+    /// The SQL that reads the column of a field as the type `cast`, or null if there is none.
+    pub(crate) fn read_as(&self, field: &str, cast: Option<&str>) -> String {
+        match (self.position(field, 0).map(|it| &self.columns[it]), cast) {
+            (None, _) => "NULL".to_owned(),
+            // A structure that was written as JSON cannot be cast back.
+            (Some(column), Some(cast))
+                if column.target.family != Family::Json || cast.starts_with("json") =>
+            {
+                format!("{}::{cast}", column.quoted)
+            }
+            (Some(column), _) => column.quoted.clone(),
+        }
     }
 
     pub(super) async fn is_empty(&self, db: &mut Connection) -> Result<bool> {

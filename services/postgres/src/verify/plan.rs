@@ -84,8 +84,7 @@ impl Plan {
         // not added yet counts as null.
         let select = self.select(|position| {
             let column = &self.table.columns[position];
-            let name = copy.column(&column.field).unwrap_or("NULL");
-            column.cast.as_ref().map_or(name.to_owned(), |cast| format!("{name}::{cast}"))
+            copy.read_as(&column.field, column.cast.as_deref())
         });
         self.copy_query = (copy.oid != 0).then(|| format!("{select} FROM {}", copy.quoted));
         self.copy = copy.quoted;
