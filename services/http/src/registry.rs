@@ -7,7 +7,9 @@ use std::sync::Arc;
 use actix_web::http::header::{CONTENT_TYPE, ContentType, USER_AGENT};
 use actix_web::web::{Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
-use ottla_registry::api::{Arguments, Call, ENDPOINTS, Endpoint, Kind, LOOKUP, Need, REGISTER};
+use ottla_registry::api::{
+    Arguments, Call, ENDPOINTS, Endpoint, FROM_JAVA, Kind, LOOKUP, Need, REGISTER,
+};
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -80,6 +82,9 @@ async fn serve(
     for (name, value) in request.match_info().iter() {
         parameters.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into());
     }
+    let agent = request.headers().get(USER_AGENT).and_then(|it| it.to_str().ok());
+    parameters
+        .insert(FROM_JAVA.to_owned(), agent.is_some_and(|it| it.contains("Java/")).to_string());
     let mut call = Call { endpoint, arguments: Arguments { parameters, body: Value::Null } };
     if let Some(payload) = payload {
         caller.registry()?.authorize(&call).await?;

@@ -22,6 +22,9 @@ use crate::error::{Result, TOO_LARGE, fail};
 use crate::record::{MAX_VALUE_MEMORY, Record};
 use crate::state::State;
 
+/// The parameter with which the server marks the call of a Java client.
+pub const FROM_JAVA: &str = "ottla.java";
+
 /// What an endpoint does, which decides where it runs and how current the state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

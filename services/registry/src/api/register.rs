@@ -45,11 +45,10 @@ fn given(cx: &Context<'_>) -> Result<Version> {
 }
 
 /// With `normalize`, Java's serializer sends the entry types of maps but does not count them. It
-/// ignores the subject's setting, and serializers that send a descriptor always count them.
+/// ignores the subject's setting. Other serializers send a descriptor, and always count them.
 fn normalized(cx: &Context<'_>, given: &Version) -> Option<Version> {
-    let has_entry_types =
-        given.definition.format == Format::Protobuf && given.definition.text.contains("map_entry");
-    if !has_entry_types || !cx.flag("normalize") {
+    let is_from_java = cx.flag(super::FROM_JAVA) || given.definition.text.contains("map_entry");
+    if given.definition.format != Format::Protobuf || !is_from_java || !cx.flag("normalize") {
         return None;
     }
     let mut definition = given.definition.clone();
@@ -273,7 +272,7 @@ fn imported(cx: &Context<'_>, mut given: Version, id: i32, number: Option<i32>) 
     }
     given.id = id;
     if !cx.flag("force") && cx.state.redefines_erased_id(&given) {
-        let cure = "if no record and no client has it any more, add force=true";
+        let cure = "if no record or client has it any more, POST this with ?force=true";
         return fail(NOT_PERMITTED, format!("the id {id} belonged to another schema: {cure}"));
     }
     Ok(given)

@@ -35,6 +35,8 @@ fn spellings_share_an_id_only_if_their_message_indexes_agree() {
 
     let mut descriptor = log.call(BY_ID.call().with("id", 2).with("format", "serialized"));
     descriptor["id"].take();
+    let from_java = REGISTER.of("java").with("normalize", true).with(FROM_JAVA, true);
+    assert_eq!(log.call(from_java.body(descriptor.clone()))["id"], 1);
     let mut other = Log::default();
     other.call(REGISTER.of("python").with("normalize", true).body(descriptor));
     assert_eq!(second_nested(&other, "python"), "Event.A");
