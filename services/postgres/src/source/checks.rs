@@ -6,7 +6,7 @@ use ottla_connect::{Config, Problem};
 
 use super::publication::{Listed, Publication};
 use super::scan::{ATTRIBUTES, relation};
-use super::settings::{MIGRATIONS, NAMING, SIGNAL_TABLE, Settings, UNICODE_NAMING};
+use super::settings::{MIGRATIONS, MigrationMode, NAMING, SIGNAL_TABLE, Settings, UNICODE_NAMING};
 use super::slot::{Replication, Slot};
 use super::state::State;
 use super::table::Table;
@@ -241,7 +241,7 @@ pub(super) fn difference(table: &Listed, state: &State, settings: &Settings) -> 
         };
     }
     let topic = state.topics.get(table.label())?;
-    let is_strict = settings.config.string(MIGRATIONS) != "ignore";
+    let is_strict = settings.migration_mode != MigrationMode::Ignore;
     let cure = || {
         let command = format!("ottla connect snapshot {} {}", settings.config.name(), table.path());
         format!("run `{command}`, or set {MIGRATIONS}=ignore")

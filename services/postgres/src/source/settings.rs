@@ -73,7 +73,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         &["initial", "no_data", "never", "initial_only", "always", "when_needed", "exported"],
     ),
     Setting::string("snapshot.include.collection.list", "Tables whose existing rows are read"),
-    choice(MIGRATIONS, "What follows DDL that changes rows", &["snapshot", "warn", "ignore"]),
+    Setting::string(MIGRATIONS, "What follows DDL that changes rows; snapshot if unset")
+        .one_of(&["snapshot", "warn", "ignore"]),
     Setting::int(CHUNK_SIZE, "The rows of a later snapshot between two turns of the stream")
         .range(1, 1 << 40)
         .default("100000"),
@@ -146,7 +147,29 @@ pub(super) struct CustomKey {
     pub(super) columns: Vec<Patterns>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum MigrationMode {
+    Snapshot,
+    Warn,
+    Ignore,
+}
+
+impl MigrationMode {
+    fn of(config: &Config) -> Self {
+        // The rows of an outbox are messages, which a snapshot would deliver a second time.
+        let is_outbox =
+            |name: &&str| config.string(&format!("transforms.{name}.type")).contains("EventRouter");
+        match config.get(MIGRATIONS) {
+            Some("warn") => Self::Warn,
+            Some("ignore") => Self::Ignore,
+            None if config.list("transforms").iter().any(is_outbox) => Self::Warn,
+            _ => Self::Snapshot,
+        }
+    }
+}
+
 pub(super) struct Settings {
+    pub(super) migration_mode: MigrationMode,
     pub(super) config: Config,
     pub(super) endpoint: Endpoint,
     /// Holds only characters that need no quoting.
@@ -185,6 +208,7 @@ impl Settings {
         let signal_table =
             config.get(SIGNAL_TABLE).filter(|_| config.list(SIGNAL_CHANNELS).contains(&"source"));
         Ok(Self {
+            migration_mode: MigrationMode::of(config),
             requested: Patterns::new(REQUEST, requested)?,
             signal_table: signal_table.map(|it| it.replace('"', "")),
             config: config.clone(),
@@ -248,7 +272,7 @@ impl Settings {
     }
 
     pub(super) fn follows_migrations(&self, schema: &str, table: &str) -> bool {
-        self.config.string(MIGRATIONS) == "snapshot" && self.snapshots(schema, table)
+        self.migration_mode == MigrationMode::Snapshot && self.snapshots(schema, table)
     }
 
     pub(super) fn captures(&self, schema: &str, table: &str) -> bool {
@@ -337,4 +361,26 @@ fn custom_keys(config: &Config) -> Result<Vec<CustomKey>, Problem> {
         })
     };
     config.string(key).split_terminator(';').map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_migration_repeats_an_outbox_only_on_request() {
+        for (mode, is_repeated) in [("", false), ("snapshot", true)] {
+            let pairs =
+                [("transforms", "a"), ("transforms.a.type", "EventRouter"), (MIGRATIONS, mode)];
+            let settings = Settings::new(&Config::new(SETTINGS, pairs)).unwrap();
+            assert_eq!(settings.follows_migrations("public", "outbox"), is_repeated);
+        }
+    }
+
+    #[test]
+    fn unicode_topic_names_keep_tables_apart() {
+        let config = Config::new(SETTINGS, [("topic.prefix", "db"), (NAMING, UNICODE_NAMING)]);
+        let topic = Settings::new(&config).unwrap().table_topic("public", "订单_a");
+        assert_eq!(topic, "db.public._u8ba2_u5355_u005fa");
+    }
 }

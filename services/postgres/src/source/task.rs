@@ -9,7 +9,7 @@ use super::checks::{self, MAX_FINDINGS};
 use super::order::Order;
 use super::publication::{Listed, Publication};
 use super::route;
-use super::settings::{MIGRATIONS, Settings};
+use super::settings::{MigrationMode, Settings};
 use super::signal;
 use super::slot::{Replication, Slot};
 use super::state::{Coverage, State};
@@ -99,7 +99,7 @@ impl<'a> Task<'a> {
         &mut self,
         tables: impl Iterator<Item = &Listed>,
     ) -> Result<()> {
-        let ignores_migrations = self.settings.config.string(MIGRATIONS) == "ignore";
+        let ignores_migrations = self.settings.migration_mode == MigrationMode::Ignore;
         for table in tables.filter(|it| !it.parts.is_empty()) {
             if !matches!(self.state.coverage(table.oid), Some(Coverage::Complete(_))) {
                 continue;
