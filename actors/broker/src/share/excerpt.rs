@@ -59,7 +59,7 @@ impl Excerpts {
     }
 
     /// How many records of the batch in `slice` an excerpt of `room` bytes takes, even if they have
-    /// twice the average size.
+    /// twice the average size. That is at least one, unless no excerpt is possible.
     pub(super) fn capacity(
         &mut self,
         batch: &BatchExtent,
@@ -68,8 +68,9 @@ impl Excerpts {
     ) -> Option<i64> {
         let Decoded { section, records, .. } = self.decode(batch, slice)?;
         let count = records.len() as i64;
-        let fitting = count * room as i64 / (2 * section.len().max(1) as i64);
-        (count >= FRACTION && fitting > 0).then_some(fitting.min(count / FRACTION))
+        let record_bytes = 2 * section.len().div_ceil(records.len().max(1)).max(1);
+        (count >= FRACTION && record_bytes <= RESPONSE_BYTES)
+            .then(|| ((room / record_bytes) as i64).clamp(1, count / FRACTION))
     }
 
     fn decode(&mut self, batch: &BatchExtent, slice: &LogSlice) -> Option<&Decoded> {
