@@ -16,6 +16,8 @@ struct Job {
     /// Whether a worker has accepted the record, confirmed or not.
     is_accepted: bool,
     is_dead_letter: bool,
+    /// Whether the brokers have counted the record as dropped.
+    is_dropped: bool,
     /// When a broker confirmed that the record was accepted or rejected.
     confirmed_at: Option<Instant>,
     /// When the worker that got this confirmation had received the record.
@@ -55,7 +57,7 @@ impl Jobs {
 
     /// Checks that the brokers' figures account for every record of a drained queue, and agree with
     /// what the clients have seen. An acceptance may have come too late to count.
-    pub(crate) fn check_balance(&self, reported: &QueueStatistics) -> Result<(), String> {
+    pub(crate) fn check_balance(&mut self, reported: &QueueStatistics) -> Result<(), String> {
         let QueueStatistics { depth, exits, .. } = *reported;
         let count = |is: fn(&Job) -> bool| self.jobs.values().filter(|job| is(job)).count() as i64;
         let produced = count(|job| job.is_produced);
@@ -66,6 +68,9 @@ impl Jobs {
             && letters == exits.dead_lettered.iter().sum::<i64>()
             && self.unfinished().len() as i64 <= exits.dropped.iter().sum::<i64>();
         if is_balanced && depth == 0 {
+            for id in self.unfinished() {
+                self.job(id).is_dropped = true;
+            }
             return Ok(());
         }
         Err(format!(
@@ -111,12 +116,11 @@ impl Jobs {
         self.jobs.values().filter(|job| job.is_produced).count()
     }
 
-    /// The acknowledged records that are neither accepted nor dead letters.
+    /// The acknowledged records that are not accepted, dead-lettered or dropped.
     pub(crate) fn unfinished(&self) -> Vec<JobId> {
-        let open = self
-            .jobs
-            .iter()
-            .filter(|(_, job)| job.is_produced && !job.is_accepted && !job.is_dead_letter);
+        let open = self.jobs.iter().filter(|(_, job)| {
+            job.is_produced && !job.is_accepted && !job.is_dead_letter && !job.is_dropped
+        });
         open.filter(|_| !self.is_excused).map(|(id, _)| *id).collect()
     }
 }

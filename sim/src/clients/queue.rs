@@ -32,20 +32,16 @@ const LONGEST_FETCH: Duration = Duration::from_secs(6);
 impl Clients {
     /// Gives the share group its settings.
     pub(super) async fn configure_queue(&self, admin: &Admin) -> Result<(), String> {
-        // Drops can be checked only while no leader loses its counters.
-        let drops = self.is_fault_free && one_in(3);
         let settings = [
             ("share.auto.offset.reset", "earliest"),
             ("share.delivery.count.limit", one_of(&["2", "4"])),
             ("share.partition.max.record.locks", one_of(&["100", "2000"])),
             ("ottla.share.backoff.ms", one_of(&["0", "100"])),
             ("ottla.share.key.order.enable", one_of(&["false", "false", "true"])),
-            (DEAD_LETTER_TOPIC, if drops { "" } else { DEAD_LETTERS }),
+            (DEAD_LETTER_TOPIC, DEAD_LETTERS),
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ];
-        let changes = settings.map(|(key, value)| ConfigChange::Set(key.into(), value.into()));
-        let result = admin.alter_configs(ResourceKind::Group, GROUP, &changes).await;
-        result.map_err(text)?.map_err(|refusal| format!("cannot configure the queue: {refusal}"))
+        alter_group(admin, &settings).await
     }
 
     /// Produces until the run ends, but at least once, and works until all records are finished.
@@ -57,8 +53,19 @@ impl Clients {
         let consumers = Self { done: Default::default(), ..self.clone() };
         let workers = try_join_all((0..3).map(|_| consumers.keep_working()));
         let producer = async {
+            let admin = Admin::start(self.config("admin")).map_err(text)?;
+            // Leaders lose their counters in faults, and in the restarts after the run.
+            let has_counters = self.is_fault_free && !self.done.get();
+            let drops = has_counters && one_in(3);
+            if drops {
+                alter_group(&admin, &[(DEAD_LETTER_TOPIC, "")]).await?;
+            }
             self.produce_jobs().await?;
-            self.wait_until_drained().await?;
+            self.wait_until_drained(&admin, has_counters).await?;
+            if drops {
+                alter_group(&admin, &[(DEAD_LETTER_TOPIC, DEAD_LETTERS)]).await?;
+            }
+            admin.close().await;
             consumers.done.set(true);
             Ok(())
         };
@@ -98,23 +105,21 @@ impl Clients {
         }
     }
 
-    async fn wait_until_drained(&self) -> Result<(), String> {
+    async fn wait_until_drained(&self, admin: &Admin, has_counters: bool) -> Result<(), String> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
-        let admin = Admin::start(self.config("admin")).map_err(text)?;
-        while let Err(violation) = self.check_drained(&admin).await {
+        while let Err(violation) = self.check_drained(admin, has_counters).await {
             if Instant::now() > deadline {
                 return Err(violation);
             }
             sleep(POLL_INTERVAL).await;
         }
-        admin.close().await;
         Ok(())
     }
 
-    async fn check_drained(&self, admin: &Admin) -> Result<(), String> {
-        if self.is_fault_free {
+    async fn check_drained(&self, admin: &Admin, has_counters: bool) -> Result<(), String> {
+        if has_counters {
             let reported = queue_statistics(admin).await?;
-            return self.env.jobs.borrow().check_balance(&reported);
+            return self.env.jobs.borrow_mut().check_balance(&reported);
         }
         let unfinished = self.env.jobs.borrow().unfinished();
         let Some(first) = unfinished.first() else { return Ok(()) };
@@ -252,6 +257,13 @@ impl Clients {
         }
         Ok(())
     }
+}
+
+async fn alter_group(admin: &Admin, settings: &[(&str, &str)]) -> Result<(), String> {
+    let changes = settings.iter().map(|&(key, value)| ConfigChange::Set(key.into(), value.into()));
+    let changes: Vec<_> = changes.collect();
+    let result = admin.alter_configs(ResourceKind::Group, GROUP, &changes).await;
+    result.map_err(text)?.map_err(|refusal| format!("cannot configure the queue: {refusal}"))
 }
 
 /// The depth and the counters that the brokers report, summed over all partitions.
