@@ -25,6 +25,8 @@ use crate::{ApiError, ApiResult, Caller};
 /// The memory for the matches that wait in all lanes, and for one page.
 const MATCH_BYTES: usize = 16 << 20;
 const PAGE_BYTES: usize = 8 << 20;
+/// A page is held as records, as text and base64, and in the growing buffer of its response.
+pub(super) const PAGE_COPIES: usize = 8;
 const FETCH_BYTES: RangeInclusive<u64> = 16 << 10..=1 << 20;
 const SLOW_WINDOW: Duration = Duration::from_millis(200);
 /// The longest timeout of a request, and the longest time for one window.
@@ -231,12 +233,13 @@ impl Work {
         Ok(pass.rest().start < end)
     }
 
-    /// Raises the reservation to what the keys, the lanes and a page may hold by now.
-    fn reserve(&mut self, memory: &Limit) -> ApiResult<()> {
-        let in_lanes = MATCH_BYTES.min(self.lanes.len() * PAGE_BYTES / 2);
-        // A page is also held as text, and a hash map has spare capacity.
-        let needed = 2 * (self.key_bytes + self.match_bytes.min(in_lanes / 2 + PAGE_BYTES));
-        self.reserved.merge(memory.take(needed - self.reserved.num_permits())?);
+    /// Raises the reservation to what the keys, the lanes and a page of `page_bytes` may take.
+    fn reserve(&mut self, memory: &Limit, page_bytes: usize) -> ApiResult<()> {
+        let in_lanes = self.match_bytes.min(MATCH_BYTES).min(self.lanes.len() * PAGE_BYTES / 2);
+        // A hash map has spare capacity. The largest search must fit if it is alone.
+        let needed = 2 * self.key_bytes + in_lanes + PAGE_COPIES * page_bytes;
+        let more = needed.min(memory.most / 4 * 3).saturating_sub(self.reserved.num_permits());
+        self.reserved.merge(memory.take(more)?);
         Ok(())
     }
 
@@ -340,6 +343,7 @@ impl Scan {
             match next {
                 Some(record) => {
                     bytes += size_of_record(&record);
+                    self.work.lock().reserve(&self.caller.state.memory, bytes)?;
                     page.push(record);
                 }
                 None if has_advanced && Instant::now() >= deadline => continue,
@@ -378,7 +382,7 @@ impl Scan {
             let examine = move || (work.lock().on_fetch(index, &mut pass, fetched), pass);
             let goes_on;
             (goes_on, pass) = self.caller.compute(examine).await?;
-            self.work.lock().reserve(&self.caller.state.memory)?;
+            self.work.lock().reserve(&self.caller.state.memory, 0)?;
             if !goes_on? {
                 return Ok(pass);
             }

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use super::decode::{Decoder, Detail, Formats, Record};
 use super::filter::Filter;
-use super::scan::{Order, Scan, Selection, read_one};
+use super::scan::{Order, PAGE_COPIES, Scan, Selection, read_one, size_of_record};
 use crate::{ApiError, ApiResult, Caller};
 
 const DEFAULT_LIMIT: usize = 50;
@@ -70,6 +70,9 @@ pub(super) async fn one(
 ) -> ApiResult<web::Json<Record>> {
     let (_permit, (topic, partition, offset)) = (caller.state.searches.take(1)?, path.into_inner());
     let record = read_one(&caller, &topic, partition, offset).await?;
+    let memory = &caller.state.memory;
+    let _reserved =
+        memory.take((PAGE_COPIES * size_of_record(&record)).min(memory.most / 4 * 3))?;
     let decoder = Decoder::new(&caller, Formats { raw: true, ..*formats })?;
     caller.compute(move || web::Json(decoder.record(&record, Detail::Exact))).await
 }
