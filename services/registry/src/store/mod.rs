@@ -161,11 +161,20 @@ impl Store {
         let job = move |client| async move {
             let _permit = permit;
             // Most registrations find their schema, and need not queue behind a slow write.
-            let (response, records) = decide(shared.replica.snapshot()).await?;
+            let state = shared.replica.snapshot();
+            let position = state.position;
+            let (response, records) = decide(state).await?;
             drop(turn);
             if records.is_empty() {
                 return Ok(response);
             }
+            // Other changes wait for the writer, so it decides again only after a new record.
+            let decide = |state: Arc<State>| {
+                if position.is_some() && state.position == position {
+                    return ready(Ok((response.clone(), records.clone()))).left_future();
+                }
+                decide(state).right_future()
+            };
             shared
                 .within(WRITE_TIMEOUT, shared.writer.change(&client, &shared.replica, decide))
                 .await
@@ -209,7 +218,7 @@ impl Shared {
     async fn within<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
             let known = self.replica.progress.borrow().as_ref().map(ToString::to_string);
-            let cause = known.as_deref().unwrap_or("check its leader and its in-sync replicas");
+            let cause = known.as_deref().unwrap_or("check its leader, its replicas and the load");
             fail(TIMED_OUT, format!("the topic _schemas did not respond in {limit:?}: {cause}"))
         })
     }
