@@ -70,6 +70,11 @@ pub fn limit() -> usize {
     LIMIT.load(Ordering::Relaxed)
 }
 
+/// Whether the process has a memory limit that has lowered the [`limit`].
+pub(crate) fn is_lowered() -> bool {
+    limit() < MAX_PARSED_BYTES
+}
+
 /// Lowers the [`limit`], and with it the budget, for the whole process.
 pub fn lower_limit(bytes: usize) {
     LIMIT.fetch_min(bytes, Ordering::Relaxed);

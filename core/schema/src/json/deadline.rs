@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::document::{Document, depth};
 use crate::budget;
-use crate::memory::{MAX_PARSED_BYTES, children, value_memory};
+use crate::memory::{children, value_memory};
 
 /// Only the pages that a comparison touches take memory, but `RLIMIT_DATA` counts the whole stack.
 const BASE_STACK_BYTES: usize = 32 << 20;
@@ -40,7 +40,7 @@ pub(super) fn run<T: Send + 'static>(
     let all: Vec<&Value> = imports.chain(documents.iter().map(|it| &it.json)).collect();
     let levels: usize = all.iter().copied().map(max_levels).sum();
     let stack = MAX_STACK_BYTES.min(BASE_STACK_BYTES + levels * STACK_BYTES_PER_LEVEL);
-    if budget::limit() < MAX_PARSED_BYTES && stack > BASE_STACK_BYTES + 2 * budget::limit() {
+    if budget::is_lowered() && stack > BASE_STACK_BYTES + 2 * budget::limit() {
         return Err(overloaded("this node's memory limit is too low to compare these schemas"));
     }
     let heap = COPIES * all.iter().copied().map(value_memory).sum::<usize>();

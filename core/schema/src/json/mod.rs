@@ -36,7 +36,9 @@ impl JsonSchema {
         let document = Document::parse(text, imports)?;
         let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);
         let compiled = references::check(&document).and_then(|growth| {
-            patterns::check(documents(), budget::limit() * origin.allowance())?;
+            // Under a memory limit there is no room for more, and decoding needs no patterns.
+            let allowance = if budget::is_lowered() { 1 } else { origin.allowance() };
+            patterns::check(documents(), budget::limit() * allowance)?;
             let options = jsonschema::options().with_draft(document.draft);
             let validator = options.with_retriever(document.imports.clone()).build(&document.json);
             Ok((validator.map_err(|error| at(error.instance_path().as_str(), &error))?, growth))
