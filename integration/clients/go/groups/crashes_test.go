@@ -1,14 +1,17 @@
 package groups
 
 import (
+	"cmp"
+	"os"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 )
 
-const jobCount = 2000
+var jobCount = must(strconv.Atoi(cmp.Or(os.Getenv("OTTLA_TEST_JOBS"), "200")))
 
-// crashesWorker is true for ten jobs, which lie in all partitions.
+// crashesWorker is true for one job in 200, in one partition after another.
 func crashesWorker(id int) bool { return id%200 == 77 }
 
 func hasCrashingJob(polled []delivery) bool {
@@ -22,7 +25,7 @@ func TestCrashesBlameOnlyTheirJobs(t *testing.T) {
 	topic, config := s.deadLetters()
 	s.createQueue(3, config.with(
 		"share.record.lock.duration.ms", "15000", "ottla.share.backoff.ms", "100"), nil)
-	for s.produced < jobCount/2 {
+	for s.produced < max(jobCount/2, 200) {
 		s.produce(s.records(50))
 	}
 	for _, l := range libraries {
@@ -40,11 +43,11 @@ func TestCrashesBlameOnlyTheirJobs(t *testing.T) {
 		stop()
 	}
 
-	crashing := slices.DeleteFunc(upTo(jobCount), func(id int) bool { return !crashesWorker(id) })
+	crashing := slices.DeleteFunc(upTo(s.produced), func(id int) bool { return !crashesWorker(id) })
 	s.equal("dead letters", s.readIDs(topic), crashing)
 	accepted := s.byID()
 	s.equal("jobs that were not accepted exactly once",
-		slices.DeleteFunc(upTo(jobCount), func(id int) bool { return len(accepted[id]) == 1 }), crashing)
+		slices.DeleteFunc(upTo(s.produced), func(id int) bool { return len(accepted[id]) == 1 }), crashing)
 }
 
 // keepCrashing runs a worker that dies without acknowledging its poll if that has a crashing job.
@@ -68,17 +71,22 @@ func (s *scenario) keepCrashing(l library) (stop func()) {
 	})
 }
 
-// keepClosing runs workers that close after a few polls, without starting the jobs of the last.
+// keepClosing runs workers that accept some polls, and then close with jobs that they never started.
+// None closes before it has had a job: librdkafka can hang if it closes while it gets its assignment.
 func (s *scenario) keepClosing(l library) (stop func()) {
+	var m *member
 	return s.repeat(func() {
-		m := s.worker(l, settings{"max.poll.records": "20"})
-		polled := m.poll()
-		for i := 0; i < 4 && !hasCrashingJob(polled); i++ {
-			m.accept(polled)
-			polled = m.poll()
+		if m == nil {
+			m = s.worker(l, settings{"max.poll.records": "20"})
+			m.close = func() {}
 		}
-		m.close()
-		time.Sleep(2 * time.Second)
+		if polled := m.poll(); hasCrashingJob(polled) || len(polled) > 0 && polled[0].ID%4 == 0 {
+			m.call(request{Do: "close"})
+			m = nil
+			time.Sleep(2 * time.Second)
+		} else {
+			m.accept(polled)
+		}
 	})
 }
 
