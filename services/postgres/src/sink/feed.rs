@@ -20,14 +20,16 @@ use crate::cutoff::{Cutoff, Stamp};
 
 const LOAD: &str =
     "SELECT owner FROM {offsets} WHERE (connector, topic, partition) = ($1, $2, -1) FOR SHARE";
-const CREATE: &str = "INSERT INTO {offsets} (connector, topic, partition, owner) VALUES ($1, $2, -1, $3) \
+const CREATE: &str = "INSERT INTO {offsets} (connector, topic, partition, owner) \
+     VALUES ($1, $2, -1, $3) \
      ON CONFLICT DO NOTHING";
 const SAVE: &str =
     "UPDATE {offsets} SET owner = $3 WHERE (connector, topic, partition) = ($1, $2, -1)";
 /// Marks the other feeds of the table `$2`, whichever connector has them.
 const SHARE: &str = r#"UPDATE {offsets} SET owner = owner::jsonb || '{"is_shared": true}'
     WHERE partition = -1 AND topic <> $1 AND starts_with(topic, $2 || ' <- ') RETURNING 1"#;
-const SAVE_LSN: &str = "INSERT INTO {offsets} (connector, topic, partition, next_offset) VALUES ($1, $2, $3, $4) \
+const SAVE_LSN: &str = "INSERT INTO {offsets} (connector, topic, partition, next_offset) \
+     VALUES ($1, $2, $3, $4) \
      ON CONFLICT (connector, topic, partition) DO UPDATE SET next_offset = excluded.next_offset";
 const CLEAR_LSNS: &str =
     "UPDATE {offsets} SET next_offset = NULL WHERE (connector, topic) = ($1, $2)";
