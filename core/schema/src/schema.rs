@@ -100,6 +100,16 @@ impl Schema {
         matches!(&self.parsed, Parsed::Protobuf(it) if it.is_ambiguous)
     }
 
+    /// Whether both are written alike, apart from layout, comments and the order of JSON keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_spelled_like(&self, other: &Self) -> bool {
+        match (&self.parsed, &other.parsed) {
+            (Parsed::Protobuf(one), Parsed::Protobuf(other)) => one.printed() == other.printed(),
+            _ => parse_json(&self.definition.text).ok() == parse_json(&other.definition.text).ok(),
+        }
+    }
+
     /// The schema as a registry stores it: compact JSON, or the text of a `.proto` file.
     #[must_use]
     pub fn definition(&self) -> &Definition {

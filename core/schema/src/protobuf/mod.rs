@@ -62,12 +62,13 @@ impl Protobuf {
             .then(|| print::file(&self.file, Style::EntriesLast))
     }
 
+    pub(crate) fn printed(&self) -> String {
+        print::file(&self.file, Style::Exact)
+    }
+
     /// The `.proto` text of this schema, which was parsed from `given`.
     pub(crate) fn source(&self, given: &str) -> String {
-        compile::descriptor(given).map_or_else(
-            || without_bom(given).to_owned(),
-            |_| print::file(&self.file, Style::Exact),
-        )
+        compile::descriptor(given).map_or_else(|| without_bom(given).to_owned(), |_| self.printed())
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {

@@ -66,13 +66,25 @@ fn is_meant(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
     fits_contract(given, known) && cx.state.is_same(given, known)
 }
 
-/// The newest of `versions` that the caller means. Another registry may have given several ids to
-/// spellings of one schema, so the same spelling goes first, and then the same references.
+/// The newest of `versions` that the caller means. An earlier release or another registry may have
+/// given several ids to spellings of one schema. The closest spelling goes first, because another
+/// id would move the caller's keys to other partitions.
 fn find<'a>(cx: &Context<'_>, given: &Version, versions: &[&'a Version]) -> Option<&'a Version> {
     let exact = versions.iter().filter(|it| it.definition == given.definition);
-    let count = given.definition.references.len();
-    let alike = versions.iter().filter(|it| it.definition.references.len() == count);
-    versions.iter().chain(alike).chain(exact).copied().rfind(|it| is_meant(cx, given, it))
+    if let Some(found) = exact.copied().rfind(|it| is_meant(cx, given, it)) {
+        return Some(found);
+    }
+    let mut meant = versions.to_vec();
+    meant.retain(|it| is_meant(cx, given, it));
+    if meant.len() < 2 {
+        return meant.pop();
+    }
+    let schema = cx.state.parsed(given).ok();
+    meant.into_iter().max_by_key(|it| {
+        let both = schema.as_ref().zip(cx.state.parsed(it).ok());
+        let is_spelled_alike = both.is_some_and(|(schema, known)| schema.is_spelled_like(&known));
+        (it.definition.references.len() == given.definition.references.len(), is_spelled_alike)
+    })
 }
 
 pub(super) fn lookup(cx: &mut Context<'_>) -> Result<Value> {

@@ -19,6 +19,26 @@ fn a_record_that_redefines_an_id_is_skipped_and_what_it_overwrote_is_restored() 
 }
 
 #[test]
+fn spellings_that_have_their_own_ids_keep_them_in_another_layout() {
+    let avro_texts = [r#"{"type":"long"}"#, r#"{"type":"long","doc":"cents"}"#];
+    let protobuf_texts = [
+        r#"syntax = "proto3"; message M { int32 a = 1; int32 b = 2; }"#,
+        r#"syntax = "proto3"; message M { int32 b = 2; int32 a = 1; }"#,
+    ];
+    for (format, texts) in [("AVRO", avro_texts), ("PROTOBUF", protobuf_texts)] {
+        let mut log = Log::default();
+        log.call(SET_GLOBAL_MODE.call().body(json!({"mode": "IMPORT"})));
+        for (id, text) in (1..).zip(texts) {
+            log.register("a", json!({"id": id, "schemaType": format, "schema": text}));
+        }
+        for (id, text) in (1_i32..).zip(texts) {
+            let body = json!({"schemaType": format, "schema": text.replace('{', "{ ")});
+            assert_eq!(log.register("a", body), id, "{text}");
+        }
+    }
+}
+
+#[test]
 fn an_erased_id_is_imported_only_with_its_schema() {
     let mut log = Log::default();
     log.register("a", avro("int"));
