@@ -14,7 +14,7 @@ use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
 use crate::memory::{check_full_names, check_schema, full_name_bytes, parse_value};
 use crate::numbers::RoundedNumbers;
-use crate::protobuf::{Longs, Protobuf};
+use crate::protobuf::{Longs, Protobuf, has_fixed_order};
 use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, Origin, SchemaError};
 
 /// A schema that is parsed together with the schemas that it references.
@@ -246,6 +246,16 @@ impl Schema {
                 Ok([prefix(id), compact_json(json).into_bytes()].concat())
             }
             _ => self.encode_value(id, &value, &rounded, style, message),
+        }
+    }
+
+    /// Whether the JSON of a key or value is encoded to the same bytes each time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_stable_encoding(&self, framed: &Framed<'_>) -> bool {
+        match &self.parsed {
+            Parsed::Protobuf(it) => it.read(framed).is_ok_and(|it| has_fixed_order(&it)),
+            Parsed::Avro(_) | Parsed::Json(_) => true,
         }
     }
 

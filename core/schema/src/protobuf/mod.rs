@@ -181,6 +181,22 @@ fn check_fields(message: &DynamicMessage) -> Result<()> {
     message.fields().try_for_each(|(field, it)| check(it).map_err(|it| it.within(field.name())))
 }
 
+/// Whether a message has no map of several entries, which are encoded in any order. An `Any` may
+/// hide one.
+pub(crate) fn has_fixed_order(message: &DynamicMessage) -> bool {
+    fn is_fixed(value: &Value) -> bool {
+        match value {
+            Value::Message(message) => has_fixed_order(message),
+            Value::List(items) => items.iter().all(is_fixed),
+            Value::Map(entries) => entries.len() < 2 && entries.values().all(is_fixed),
+            _ => true,
+        }
+    }
+    message.descriptor().full_name() != "google.protobuf.Any"
+        && message.fields().all(|(_, it)| is_fixed(it))
+        && message.extensions().all(|(_, it)| is_fixed(it))
+}
+
 fn to_json(kind: MessageDescriptor, payload: &[u8], longs: Longs) -> Result<String> {
     let mut message = DynamicMessage::decode(kind, payload).or_else(fail)?;
     let options = SerializeOptions::new()

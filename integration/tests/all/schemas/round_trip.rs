@@ -186,4 +186,7 @@ fn a_file_keeps_what_its_text_does_not_show_and_can_be_edited() {
             assert_eq!(record["value"]["text"], r#"{"note":"!"}"#);
         }
     }
+    let first_message = json!({"value": hex("0000000001 00 0807")});
+    http.post("/api/topics/t/records", &json!({"records": [first_message]})).ok();
+    assert!(http.get("/api/topics/t/export?format=csv").body.contains(r#","protobuf:1","#));
 }

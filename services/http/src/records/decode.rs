@@ -211,9 +211,8 @@ impl Decoder {
                 if let SchemaId::Id(id) = framed.id {
                     data.schema_id = Some(id);
                     let encode = || schema.encode_text(id, &data.text, JsonStyle::Plain, None);
-                    // Protobuf's maps are encoded in any order, so one trial proves nothing.
                     if detail == Detail::Reversible
-                        && data.format != DataFormat::Protobuf
+                        && schema.has_stable_encoding(&framed)
                         && encode().is_ok_and(|it| it[..] == bytes[..])
                     {
                         data.base64 = None;
