@@ -189,4 +189,11 @@ fn a_file_keeps_what_its_text_does_not_show_and_can_be_edited() {
     let first_message = json!({"value": hex("0000000001 00 0807")});
     http.post("/api/topics/t/records", &json!({"records": [first_message]})).ok();
     assert!(http.get("/api/topics/t/export?format=csv").body.contains(r#","protobuf:1","#));
+
+    let next = json!({"schemaType": "PROTOBUF", "schema": format!("{PROTOBUF} message New {{}}")});
+    assert_eq!(http.post("/subjects/t-value/versions", &next).ok()["id"], 2);
+    let moved = copy(&http, "t-jsonl", "csv", |file| file.replace("protobuf:1", "protobuf:2"));
+    let value = stored(&http, &moved)[0]["value"].take();
+    assert_eq!(value["schema_id"], 2);
+    assert_eq!(value["message"], "Cancelled");
 }

@@ -9,7 +9,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::{Header, NewRecord};
-use ottla_registry::{Definition, Format, Framed, JsonStyle, Part, Registry, Schema, SchemaError};
+use ottla_registry::{
+    Definition, Format, Framed, JsonStyle, Part, Registry, Schema, SchemaError, SchemaId,
+};
 use ottla_schema::parse_value;
 use ottla_wire::base::HashMap;
 use serde::de::{self, IgnoredAny};
@@ -181,7 +183,7 @@ impl Encoder {
                 return Ok(bytes);
             }
             if let Some(framed) = framed.filter(|_| data.format.has_schema()) {
-                let schema = self.decoder.schema(framed.id)?;
+                let schema = self.decoder.schema(data.schema_id.map_or(framed.id, SchemaId::Id))?;
                 data.message = data.message.or_else(|| message_name(&schema, &framed));
             }
         }
@@ -199,7 +201,7 @@ impl Encoder {
         self.within_limit(|| schema.encode_text(id, &data.text, JsonStyle::Plain, message))
     }
 
-    /// Whether the text says something else than the bytes that came with it. Bytes that cannot be
+    /// Whether the text or the id differs from the bytes that came with it. Bytes that cannot be
     /// decoded, as when records are moved before their schemas, count as unchanged.
     fn is_edited(
         &self,
@@ -214,6 +216,9 @@ impl Encoder {
             return Ok(decode_plain(bytes, data.format).is_ok_and(|it| it.text != data.text));
         }
         let Some(framed) = framed else { return Ok(false) };
+        if matches!((framed.id, data.schema_id), (SchemaId::Id(old), Some(new)) if old != new) {
+            return Ok(true);
+        }
         let schema = match self.decoder.schema(framed.id) {
             Ok(schema) => schema,
             Err(error) if error.status_code().is_server_error() => return Err(error),
