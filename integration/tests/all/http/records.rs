@@ -105,6 +105,7 @@ fn an_export_is_imported_byte_for_byte() {
     let import = |csv: String| http.send("POST", "/api/topics/t/import?format=csv", csv.as_bytes());
     import(format!("value\n{}\n", "v".repeat(5000))).ok();
     assert_refused(import(",".repeat(5000)), 422, "the first row is too long");
+    assert_eq!(import(String::new()).ok()["written"], 0);
     let extra = import("Timestamp,Value,Note\n1.8E+12,a,b".to_owned()).ok();
     assert_eq!(extra, json!({"written": 1, "ignored_columns": ["note"]}));
 }

@@ -252,6 +252,7 @@ impl ImportOptions {
                     add(parse(line)).map_err(|error| error.at(format!("line {number}")))?;
                 }
             }
+            FileFormat::Csv if text.trim().is_empty() => {}
             FileFormat::Csv => {
                 let mut table = Table::open(&text).map_err(invalid)?;
                 while let Some(row) = table.next_row().transpose() {
