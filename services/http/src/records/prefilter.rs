@@ -12,7 +12,7 @@ use cel::common::types::{CelBool, CelInt, CelString};
 use cel::common::value::{CowVal, Val};
 use cel::context::VariableResolver;
 use cel::{Context, IdedExpr, Value};
-use memchr::memmem::{self, Finder};
+use memchr::memmem::Finder;
 
 use super::expression::from_json;
 
@@ -99,11 +99,9 @@ struct Scalars<'a> {
 impl VariableResolver for Scalars<'_> {
     fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
         if let Some(path) = variable.parse().ok().and_then(|index: usize| self.paths.get(index)) {
-            let may_escape_names =
-                || ["\\u", "\\/"].iter().any(|it| memmem::find(self.json, it.as_bytes()).is_some());
             match path.iter().try_fold(self.json, find_field).map(scalar) {
                 Some(Some(value)) => return Some(CowVal::Owned(value)),
-                None if !may_escape_names() => return None,
+                None if !may_escape_names(self.json) => return None,
                 _ => {}
             }
         }
@@ -112,7 +110,13 @@ impl VariableResolver for Scalars<'_> {
     }
 }
 
-/// The text from the value of a field on, if `json` begins with an object that has the field.
+/// Whether the text has an escape sequence that could spell the name of a field in a filter.
+fn may_escape_names(json: &[u8]) -> bool {
+    memchr::memchr_iter(b'\\', json).any(|at| matches!(json.get(at + 1), Some(b'u' | b'/')))
+}
+
+/// The text from the value of a field on, if `json` begins with an object that has the field, and
+/// no escaped name after it.
 fn find_field<'a>(json: &'a [u8], quoted_name: &Finder<'_>) -> Option<&'a [u8]> {
     let [b'{', fields @ ..] = json.trim_ascii_start() else { return None };
     let mut rest = fields;
@@ -128,9 +132,14 @@ fn find_field<'a>(json: &'a [u8], quoted_name: &Finder<'_>) -> Option<&'a [u8]> 
                 {
                     found = Some(value.trim_ascii_start());
                     // Of two fields with one name, the last counts.
-                    if quoted_name.find(value).is_none() {
+                    if quoted_name.find(value).is_none() && !may_escape_names(value) {
                         break;
                     }
+                } else if found.is_some()
+                    && after.trim_ascii_start().starts_with(b":")
+                    && may_escape_names(string)
+                {
+                    return None;
                 }
                 rest = after;
                 continue;
@@ -196,6 +205,7 @@ mod tests {
             ("value.id == 7", r#"{"a":[{"id":8}],"b":"id","c":"\"}\\","id":7}"#, MayMatch),
             ("value.id == 7", r#"{"id":8,"id":7}"#, MayMatch),
             ("value.id == 7", r#"{"\u0069d":7}"#, MayMatch),
+            ("value.id == 7", r#"{"id":8,"\u0069d":7}"#, MayMatch),
             ("value.id == 7", r#"{"a":{"id":7}}"#, Fails),
             ("value.a.id == 7", r#"{"a":{"id":-7},"id":7}"#, NoMatch),
             ("value.a.id == 7", r#"{"a":null,"id":7}"#, Fails),
