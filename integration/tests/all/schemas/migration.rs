@@ -16,7 +16,7 @@ fn an_import_is_complete_and_repeatable_and_stops_at_a_conflict() {
         "references": [{"name": "F", "subject": "z/shared", "version": 1}],
         "metadata": {"properties": {"owner": "shop"}},
     });
-    old.put("/config", &json!({"compatibility": "NONE"})).ok();
+    old.put("/config", &json!({"compatibility": "NONE", "validateNewSchemas": false})).ok();
     for (subject, size) in [("z%2Fshared", 1), ("z%2Fshared", 2), (":.test:z%2Fshared", 3)] {
         register(subject, fixed(size));
     }

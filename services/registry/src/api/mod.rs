@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(crate) use context::Context;
 pub use context::{Arguments, Need};
 use serde_json::{Value, json};
-pub(crate) use settings::UNSUPPORTED;
+pub(crate) use settings::{FLAGS, UNSUPPORTED};
 
 use crate::Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 use crate::Rights;

@@ -51,6 +51,9 @@ const OVERRIDE: &str = "READONLY_OVERRIDE";
 
 pub(super) const VALIDATE: &str = "validateNewSchemas";
 
+/// The boolean settings of `/config`.
+pub(crate) const FLAGS: [&str; 2] = ["normalize", VALIDATE];
+
 /// Confluent's settings that would have no effect here.
 pub(crate) const UNSUPPORTED: [&str; 6] = [
     "alias",
@@ -137,7 +140,7 @@ pub(super) fn set_level(cx: &mut Context<'_>) -> Result<Value> {
     if let Some(name) = UNSUPPORTED.iter().find(|it| !cx.body[it].is_null() && cx.body[it] != "") {
         return fail(NOT_PERMITTED, format!("{name} is not supported"));
     }
-    let flags = ["normalize", VALIDATE].into_iter().filter(|name| cx.body[name].is_boolean());
+    let flags = FLAGS.into_iter().filter(|name| cx.body[name].is_boolean());
     let flags: Fields = flags.map(|name| (name.to_owned(), cx.body[name].clone())).collect();
     let level = &cx.body["compatibility"];
     let level = (!level.is_null() || flags.is_empty()).then(|| LEVEL.parse(level)).transpose()?;

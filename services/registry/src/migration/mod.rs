@@ -48,14 +48,16 @@ impl Settings {
         self.config.get("compatibilityLevel")?.as_str()
     }
 
-    fn normalizes(&self) -> Option<bool> {
-        self.config.get("normalize")?.as_bool()
+    fn flags(&self) -> Map<String, Value> {
+        let mut flags = self.config.clone();
+        flags.retain(|name, value| api::FLAGS.contains(&name.as_str()) && value.is_boolean());
+        flags
     }
 
     fn is_met_by(&self, found: &Self) -> bool {
-        // With `normalize` alone, a registry may report the inherited level too.
-        (self.level() == found.level() || self.level().is_none() && self.normalizes().is_some())
-            && self.normalizes().is_none_or(|it| found.normalizes() == Some(it))
+        // With flags alone, a registry may report the inherited level too.
+        (self.level() == found.level() || self.level().is_none() && !self.flags().is_empty())
+            && self.flags().iter().all(|(name, it)| found.config.get(name) == Some(it))
             && self.mode == found.mode
     }
 }
@@ -225,10 +227,14 @@ async fn copy_settings(destination: &Registry, scope: &str, wanted: &Settings) -
     if !is_writable {
         retried(destination, set_mode("IMPORT")).await?;
     }
-    let level = match (wanted.level(), wanted.normalizes()) {
-        (None, None) => scoped(scope, &api::RESET_GLOBAL_LEVEL, &api::RESET_LEVEL),
-        (level, normalize) => scoped(scope, &api::SET_GLOBAL_LEVEL, &api::SET_LEVEL)
-            .body(json!({"compatibility": level, "normalize": normalize})),
+    let mut config = wanted.flags();
+    if let Some(level) = wanted.level() {
+        config.insert("compatibility".to_owned(), level.into());
+    }
+    let level = if config.is_empty() {
+        scoped(scope, &api::RESET_GLOBAL_LEVEL, &api::RESET_LEVEL)
+    } else {
+        scoped(scope, &api::SET_GLOBAL_LEVEL, &api::SET_LEVEL).body(Value::Object(config))
     };
     let outcome = or_default::<Value>(destination, level).await;
     let reset_mode = scoped(scope, &api::RESET_GLOBAL_MODE, &api::RESET_MODE);
