@@ -72,10 +72,13 @@ impl Cutoff {
             0 => stamp.timestamp < self.generation,
             generation => generation < self.generation,
         };
+        stamp.is_stale || is_older || self.has_truncated(stamp)
+    }
+
+    /// Whether the record is older than the latest truncate.
+    pub(crate) fn has_truncated(&self, stamp: Stamp) -> bool {
         let is_truncated =
             |it: Truncate| stamp.lsn <= Some(it.lsn) && stamp.timestamp <= it.timestamp;
-        stamp.is_stale
-            || is_older
-            || (stamp.generation <= self.generation && self.truncate.is_some_and(is_truncated))
+        stamp.generation <= self.generation && self.truncate.is_some_and(is_truncated)
     }
 }

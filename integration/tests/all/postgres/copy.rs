@@ -157,19 +157,16 @@ fn a_copy_ends_equal_after_migrations_a_failover_and_a_restore() {
 #[test]
 fn a_repeated_snapshot_replaces_only_rows_that_the_sink_owns() {
     let Some(rig) = Rig::start() else { return };
-    rig.db.sql(
-        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 30);
-         CREATE SCHEMA mixed; CREATE TABLE mixed.t (id int PRIMARY KEY);
-         INSERT INTO mixed.t VALUES (-1)",
-    );
+    rig.db.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 30)");
     rig.capture(&json!({"topic.creation.default.partitions": 3, "skipped.operations": "none"}));
     rig.rest.create("itself", &replica(&rig.db, "public", &["t"]));
     assert!(rig.rest.wait_for("itself", "FAILED").to_string().contains("captured table itself"));
-    for schema in ["own", "mixed"] {
-        let extra = json!({"truncate.enabled": false, "tasks.max": 2});
+    for (schema, evolution) in [("own", "full"), ("mixed", "basic")] {
+        let extra = json!({"schema.evolution": evolution, "tasks.max": 2});
         rig.rest.create(schema, &with(replica(&rig.db, schema, &["t"]), &extra));
         rig.db.wait_for(&format!("SELECT count(*) FROM {schema}.t WHERE id > 0"), "30");
     }
+    rig.db.sql("INSERT INTO mixed.t VALUES (-1)");
     rig.db.sql("ALTER TABLE t ALTER id TYPE bigint USING id + 1");
     rig.db.wait_for("SELECT count(*), min(id) FROM own.t", "30|2");
     rig.db.wait_for("SELECT count(*), min(id) FROM mixed.t", "32|-1");

@@ -53,7 +53,7 @@ struct State {
     cutoff: Cutoff,
     /// The captured table, its schema and its database; `None` if the records are no events.
     origin: Option<[String; 3]>,
-    /// Whether the table had no rows before this feed's first.
+    /// Whether the table had no rows when the feed or its latest generation began.
     was_empty: bool,
     /// Whether another captured table is written to the same table.
     is_shared: bool,
@@ -137,11 +137,25 @@ impl Feed {
             Some("the records are not change events")
         } else if settings.insert_mode == InsertMode::Update {
             Some("insert.mode is update")
-        } else if !settings.truncates && !self.state.was_empty {
-            Some("truncate.enabled is false")
+        } else if !settings.mirrors {
+            // Any other table may hold history, or the rows of other writers.
+            Some("schema.evolution is not full")
+        } else if !settings.deletes {
+            Some("delete.enabled is false")
         } else {
             None
         }
+    }
+
+    /// Whether a snapshot or a truncate replaces what `change` would do to this table.
+    fn is_superseded(&self, settings: &Settings, change: &Change<'_>, stamp: Stamp) -> bool {
+        let State { cutoff, is_shared, was_empty, .. } = &self.state;
+        if self.obstacle(settings).is_none() {
+            return cutoff.supersedes(stamp);
+        }
+        // Without a key, the snapshot's row would not replace that of the change.
+        let would_repeat = *was_empty && stamp.is_stale && change.record.record.key.value.is_null();
+        !is_shared && (would_repeat || cutoff.has_truncated(stamp))
     }
 
     /// Prepares the table for `change`, and says whether to write it.
@@ -159,7 +173,7 @@ impl Feed {
                 self.save(context).await?;
             }
         }
-        if self.obstacle(context.settings).is_none() && self.state.cutoff.supersedes(stamp) {
+        if self.is_superseded(context.settings, change, stamp) {
             return Ok(false);
         }
         if stamp.generation > self.state.cutoff.generation {
@@ -187,8 +201,11 @@ impl Feed {
         context.store.query(context.db, CLEAR_LSNS, &[&self.name]).await?;
         context.writer.reload(context.db).await?;
         let table = &context.writer.table;
-        if table.oid == 0 || (self.is_new && self.state.was_empty) {
-            return Ok(());
+        // An append-only sink may lack the right to read its table.
+        self.state.was_empty =
+            table.oid == 0 || (context.settings.deletes && table.is_empty(context.db).await?);
+        if self.state.was_empty {
+            return self.save(context).await;
         }
         let mut obstacle = self.obstacle(context.settings);
         if self.is_new && !stamp.is_snapshot {
@@ -199,15 +216,12 @@ impl Feed {
         let name = &table.quoted;
         let Some(obstacle) = obstacle else {
             tracing::info!(table = name, "emptying a table for a repeated snapshot");
-            let verb = if context.settings.truncates { "TRUNCATE" } else { "DELETE FROM" };
-            return Ok(context.db.run(&format!("{verb} {name}")).await.map(drop)?);
+            return Ok(context.db.run(&format!("TRUNCATE {name}")).await.map(drop)?);
         };
-        if !table.is_empty(context.db).await? {
-            self.state.warning = Some(format!(
-                "{name} may have extra rows: it was not emptied for a repeated snapshot, because \
-                 {obstacle}; `ottla connect verify` finds them"
-            ));
-        }
+        self.state.warning = Some(format!(
+            "{name} may have extra rows: it was not emptied for a repeated snapshot, because \
+             {obstacle}; `ottla connect verify` finds them"
+        ));
         self.save(context).await
     }
 
