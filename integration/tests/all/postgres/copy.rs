@@ -182,3 +182,29 @@ fn a_repeated_snapshot_replaces_only_rows_that_the_sink_owns() {
     let extra = json!([{"key": "id=50", "kind": "extra"}]);
     assert_eq!(verify(&rig, "source --table t")["tables"][0]["differences"], extra);
 }
+
+#[test]
+fn a_snapshot_of_one_shard_keeps_the_rows_of_the_others() {
+    let Some(rig) = Rig::start() else { return };
+    let event = |shard: &str, id: i32| {
+        let source = json!({"name": shard, "db": "shop", "schema": "public", "table": "t"});
+        let row = json!({"id": id});
+        format!("{row}|{}\n", json!({"op": "r", "after": row, "source": source}))
+    };
+    rig.produce("db.public.t", &(event("east", 1) + &event("west", 2)));
+    let mut kcat = ottla_integration::tools::kcat().unwrap();
+    kcat.args([
+        "-P",
+        "-K|",
+        "-H__ottla.generation=1",
+        "-tdb.public.t",
+        "-b",
+        &rig.broker.bootstrap(),
+    ]);
+    assert!(
+        kcat.arg("-l").arg(rig.db.write("again", &event("east", 3))).status().unwrap().success()
+    );
+    let mirror = with(replica(&rig.db, "public", &["t"]), &json!({"schema.evolution": "full"}));
+    rig.rest.create("mirror", &mirror);
+    rig.db.wait_for("SELECT array_agg(id ORDER BY id) FROM t", "{1,2,3}");
+}

@@ -87,6 +87,11 @@ impl<'a> Change<'a> {
         })
     }
 
+    /// The `topic.prefix` of the source that has sent the event.
+    pub(super) fn prefix(&self) -> &'a str {
+        self.source.and_then(|it| it.field("name")?.value.as_str()).unwrap_or_default()
+    }
+
     /// The key's cells; none for a table without a key. `position` holds the record's topic,
     /// partition and offset.
     pub(super) fn key(

@@ -51,8 +51,9 @@ const IS_CAPTURED: &str = "
 #[serde(default)]
 struct State {
     cutoff: Cutoff,
-    /// The captured table, its schema and its database; `None` if the records are no events.
-    origin: Option<[String; 3]>,
+    /// The captured table, its schema, its database and its source's prefix, which tells shards
+    /// apart; `None` if the records are no events.
+    origin: Option<[String; 4]>,
     /// Whether the table had no rows when the feed or its latest generation began.
     was_empty: bool,
     /// Whether another captured table is written to the same table.
@@ -89,7 +90,7 @@ pub(super) async fn warnings(db: &mut Connection, store: &OffsetStore) -> Result
 
 /// Different addresses can lead to one database, whose own table the sink must never empty.
 async fn refuse_loop(db: &mut Connection, table: &Table, change: &Change<'_>) -> Result<()> {
-    let prefix = change.source.and_then(|it| it.field("name")?.value.as_str()).unwrap_or_default();
+    let prefix = change.prefix();
     let [name, schema, database] = change.origin();
     let oid = table.oid.to_string();
     if db.query(IS_CAPTURED, &[&oid, prefix, name, schema, database]).await?.is_empty() {
@@ -166,7 +167,8 @@ impl Feed {
     ) -> Result<bool> {
         let stamp = Stamp::of(&change.record.record, change.source);
         if change.source.is_some() && !self.state.is_shared {
-            let origin = change.origin();
+            let [table, schema, database] = change.origin();
+            let origin = [table, schema, database, change.prefix()];
             if self.state.origin.as_ref().is_none_or(|known| *known != origin) {
                 self.state.is_shared =
                     self.state.origin.replace(origin.map(str::to_owned)).is_some();
@@ -193,7 +195,19 @@ impl Feed {
         Ok(true)
     }
 
+    /// Looks for other feeds of the table. Two that began at the same time missed each other.
+    async fn detect_sharing(&mut self, context: &mut Context<'_>) -> Result<()> {
+        if !self.state.is_shared {
+            finish_part(context.db).await?;
+            let parameters = [&*self.name, &*context.writer.table.quoted];
+            let others = context.db.query(&context.store.sql(SHARE), &parameters).await?;
+            self.state.is_shared = !others.is_empty();
+        }
+        Ok(())
+    }
+
     async fn start_generation(&mut self, context: &mut Context<'_>, stamp: Stamp) -> Result<()> {
+        self.detect_sharing(context).await?;
         self.state.cutoff = Cutoff::of_generation(stamp.generation);
         self.state.warning = None;
         self.save(context).await?;
@@ -232,6 +246,7 @@ impl Feed {
         partition: i32,
     ) -> Result<()> {
         let Some(lsn) = stamp.lsn else { return Ok(()) };
+        self.detect_sharing(context).await?;
         self.state.cutoff.truncate(stamp);
         self.save(context).await?;
         self.save_lsns(context.db, context.store).await?;
@@ -244,6 +259,13 @@ impl Feed {
                 context.writer.table.quoted, self.topic
             )
         });
+        if self.state.is_shared {
+            self.state.warning = Some(format!(
+                "{} may lack rows: it holds several captured tables, and a truncate in {} has \
+                 emptied it; repair it with `ottla connect snapshot`",
+                context.writer.table.quoted, self.topic
+            ));
+        }
         self.save(context).await
     }
 
