@@ -11,7 +11,7 @@ use super::rig::{Rig, source};
 fn a_restore_is_noticed_after_the_log_has_grown_again() {
     let Some(mut rig) = Rig::start() else { return };
     rig.db.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
-    rig.capture(&json!({ "skipped.operations": "none" }));
+    rig.capture(&json!({ "skipped.operations": "none", "ottla.snapshot.truncate": true }));
     let [data, backup] = ["data", "backup"].map(|it| rig.db.dir().join(it));
     rig.db.kill();
     assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
@@ -46,7 +46,7 @@ fn a_requested_snapshot_is_read_in_chunks_and_ends_a_warning() {
     rig.capture(&json!({
         "table.include.list": "public.(t|u|big),public.typo", "ottla.migration.mode": "warn",
         "signal.data.collection": "public.signals", "signal.enabled.channels": "source,kafka",
-        "ottla.snapshot.chunk.size": 100,
+        "ottla.snapshot.chunk.size": 100, "skipped.operations": "none",
     }));
     let data = |table: &str| json!({ "data-collections": [table] });
     let signal = json!({ "type": "execute-snapshot", "data": data("public.u") });

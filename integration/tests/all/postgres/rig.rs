@@ -26,6 +26,7 @@ pub(super) fn source(db: &Database, extra: &Value) -> Value {
         "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
         "database.hostname": "127.0.0.1", "database.port": db.port, "database.user": "postgres",
         "database.dbname": "postgres", "topic.prefix": "db", "schema.include.list": "public",
+        "ottla.migration.mode": "snapshot",
         "key.converter.schemas.enable": false, "value.converter.schemas.enable": false,
     });
     with(config, extra)

@@ -255,7 +255,10 @@ pub(super) fn difference(table: &Listed, state: &State, settings: &Settings) -> 
             cure()
         ))
     } else if topic.is_empty && is_strict {
-        Some(format!("{name} is empty, which its topic does not say: truncates are skipped"))
+        Some(format!(
+            "{name} is empty, which its topic does not say: that needs \
+             skipped.operations=none and ottla.snapshot.truncate=true"
+        ))
     } else {
         let is_wanted = |it: &&String| settings.columns.allows(&format!("{}.{it}", table.path()));
         let column = table.definition.unsent.iter().find(is_wanted)?;

@@ -332,7 +332,9 @@ impl Known {
             // Any records of the topic are those of an earlier table of this name.
             if !follows_migrations {
                 state.topics.note_gap(self.label);
-            } else if state.topics.start_generation(self.label, *oid, events.now_ms) {
+            } else if state.topics.start_generation(self.label, *oid, events.now_ms)
+                && events.announces_generations()
+            {
                 table.generation = state.topics.note_record(self.label, *oid);
                 events.start_generation(table)?;
             }

@@ -8,7 +8,7 @@ use ottla_connect::{Data, Record, Result, Text, Value};
 use super::codec::Binary;
 use super::column::Cell;
 use super::schemas::{self, Schemas};
-use super::settings::Settings;
+use super::settings::{SNAPSHOT_TRUNCATE, Settings};
 use super::table::Table;
 use crate::placeholder::{GENERATION, NEW_KEY, OLD_KEY, STALE};
 
@@ -52,6 +52,7 @@ pub(super) struct Events {
     no_snapshot: Option<&'static str>,
     skipped: Vec<String>,
     skips_unchanged: bool,
+    truncates_for_snapshots: bool,
     sends_tombstones: bool,
     binary: Binary,
     messages: Channel,
@@ -82,6 +83,7 @@ impl Events {
             database: settings.endpoint.get("dbname").into(),
             skipped: config.list("skipped.operations").into_iter().map(str::to_owned).collect(),
             skips_unchanged: config.boolean("skip.messages.without.change"),
+            truncates_for_snapshots: config.boolean(SNAPSHOT_TRUNCATE),
             sends_tombstones: config.boolean("tombstones.on.delete"),
             binary,
             messages: channel([prefix, "message"], schemas::message(content)),
@@ -96,6 +98,11 @@ impl Events {
 
     pub(super) fn skips(&self, op: &str) -> bool {
         self.skipped.iter().any(|it| it == op)
+    }
+
+    /// Whether a truncate starts each generation. Other sinks take it for the table's own.
+    pub(super) fn announces_generations(&self) -> bool {
+        self.truncates_for_snapshots && !self.skips("t")
     }
 
     /// Adds the truncate that starts a generation. Its `snapshot` tells it from a `TRUNCATE`.

@@ -19,6 +19,7 @@ pub(super) const NAMING: &str = "topic.naming.strategy";
 pub(super) const UNICODE_NAMING: &str = "io.debezium.schema.SchemaUnicodeTopicNamingStrategy";
 pub(super) const MIGRATIONS: &str = "ottla.migration.mode";
 pub(super) const CHUNK_SIZE: &str = "ottla.snapshot.chunk.size";
+pub(super) const SNAPSHOT_TRUNCATE: &str = "ottla.snapshot.truncate";
 pub(super) const REQUEST: &str = "ottla.snapshot.request";
 pub(super) const SIGNAL_TABLE: &str = "signal.data.collection";
 pub(super) const SIGNAL_CHANNELS: &str = "signal.enabled.channels";
@@ -73,8 +74,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         &["initial", "no_data", "never", "initial_only", "always", "when_needed", "exported"],
     ),
     Setting::string("snapshot.include.collection.list", "Tables whose existing rows are read"),
-    Setting::string(MIGRATIONS, "What follows DDL that changes rows; snapshot if unset")
-        .one_of(&["snapshot", "warn", "ignore"]),
+    choice(MIGRATIONS, "What follows DDL that changes rows", &["warn", "snapshot", "ignore"]),
+    Setting::boolean(SNAPSHOT_TRUNCATE, "A truncate starts a repeated snapshot").default("false"),
     Setting::int(CHUNK_SIZE, "The rows of a later snapshot between two turns of the stream")
         .range(1, 1 << 40)
         .default("100000"),
@@ -156,14 +157,11 @@ pub(super) enum MigrationMode {
 
 impl MigrationMode {
     fn of(config: &Config) -> Self {
-        // The rows of an outbox are messages, which a snapshot would deliver a second time.
-        let is_outbox =
-            |name: &&str| config.string(&format!("transforms.{name}.type")).contains("EventRouter");
         match config.get(MIGRATIONS) {
-            Some("warn") => Self::Warn,
+            Some("snapshot") => Self::Snapshot,
             Some("ignore") => Self::Ignore,
-            None if config.list("transforms").iter().any(is_outbox) => Self::Warn,
-            _ => Self::Snapshot,
+            // A webhook, an outbox or a sink that inserts would get each row a second time.
+            _ => Self::Warn,
         }
     }
 }
@@ -368,10 +366,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_migration_repeats_an_outbox_only_on_request() {
+    fn a_migration_repeats_rows_only_on_request() {
         for (mode, is_repeated) in [("", false), ("snapshot", true)] {
-            let pairs =
-                [("transforms", "a"), ("transforms.a.type", "EventRouter"), (MIGRATIONS, mode)];
+            let pairs = [(MIGRATIONS, mode)];
             let settings = Settings::new(&Config::new(SETTINGS, pairs)).unwrap();
             assert_eq!(settings.follows_migrations("public", "outbox"), is_repeated);
         }

@@ -213,7 +213,7 @@ impl Snapshot {
             task.state.set_shape(listed.oid, listed.definition.shape());
             let topics = &mut task.state.topics;
             if topics.start_generation(listed.label(), listed.oid, self.events.now_ms)
-                && !self.events.skips("t")
+                && self.events.announces_generations()
             {
                 scan.table.generation = topics.note_record(listed.label(), listed.oid);
                 self.events.start_generation(&mut scan.table)?;

@@ -8,12 +8,14 @@ use super::show::{items, table};
 use super::{New, Outcome};
 
 /// What a source needs so that its events describe their tables, and a gap is repaired.
-const SOURCE_SETTINGS: [(&str, &str); 7] = [
+const SOURCE_SETTINGS: [(&str, &str); 9] = [
     ("key.converter.schemas.enable", "true"),
     ("value.converter.schemas.enable", "true"),
     ("column.propagate.source.type", ".*"),
     ("include.unknown.datatypes", "true"),
     ("snapshot.mode", "when_needed"),
+    ("ottla.migration.mode", "snapshot"),
+    ("ottla.snapshot.truncate", "true"),
     ("topic.creation.default.partitions", "1"),
     ("producer.override.compression.type", "lz4"),
 ];
