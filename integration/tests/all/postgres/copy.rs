@@ -102,6 +102,11 @@ fn copy_through_everything(start: fn() -> Option<Database>, migrations_at_once: 
     let (Some(mut rig), Some(target)) = (start().and_then(Rig::on), start()) else { return };
     rig.db.sql(SCHEMA);
     create_types(&rig);
+    rig.db.sql(
+        "ALTER TABLE types ADD grid int[] DEFAULT '{{1,2},{3,4}}', ADD moods mood[] DEFAULT '{ok}',
+         ADD zoned timetz DEFAULT '10:00+05:30', ADD flags varbit(9) DEFAULT '0010',
+         ADD area polygon DEFAULT '((0,0),(1,1),(2,0))'",
+    );
     let [from, to] =
         [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
     under_load(&rig.db, || {

@@ -84,8 +84,15 @@ async fn types(
     keys: usize,
 ) -> Result<Vec<Wanted>> {
     let describe = |(index, cell): (usize, &Cell<'_>)| {
-        let fallback = column_type(cell.view, index < keys);
+        let mut fallback = column_type(cell.view, index < keys);
         let captured = cell.view.schema.filter(|_| settings.mirrors).and_then(captured_type);
+        // The name of an array type starts with an underscore.
+        if fallback == "text"
+            && captured.as_ref().is_some_and(|it| it.0.starts_with('_'))
+            && cell.view.schema.is_some_and(|it| it.name().is_none())
+        {
+            fallback += "[]";
+        }
         // A structure, such as that of a polygon, is written as JSON.
         let fits = |it: &(String, i32)| fallback != "jsonb" || Family::of(&it.0) != Family::Other;
         let (name, size) = captured.filter(fits).unzip();

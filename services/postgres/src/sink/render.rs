@@ -302,7 +302,9 @@ impl Target {
                      decimal.handling.mode=string",
                 ));
             }
-            (Family::Bits, _) if encoding.is_event => self.bytes(&base64(text)?, schema, out),
+            (Family::Bits, _) if encoding.is_event && schema.is_none() => {
+                self.bytes(&base64(text)?, schema, out)
+            }
             (Family::Numeric, "POSITIVE_INFINITY") => out.push_str("Infinity"),
             (Family::Numeric, "NEGATIVE_INFINITY") => out.push_str("-Infinity"),
             _ => out.push_str(text),

@@ -112,6 +112,14 @@ impl Codec {
             .then(|| (Self::Array { item: Box::new(codec), delimiter }, schema))
     }
 
+    /// Whether Debezium's form can lose a part of a value: dimensions, a zone or leading zeros.
+    /// The sink cannot turn the WKB of a built-in shape back.
+    pub(super) fn is_lossy(kind: &ColumnType) -> bool {
+        kind.array_delimiter.is_some()
+            || ["timetz", "varbit"].contains(&&*kind.name)
+            || geometry::TYPES.contains(&&*kind.name)
+    }
+
     fn scalar(kind: &ColumnType, config: &Config) -> Option<(Self, Schema)> {
         let plain = |codec, kind| (codec, Schema::new(kind));
         let text = |name| named(Type::String, name);

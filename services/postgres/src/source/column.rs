@@ -5,7 +5,7 @@ use ottla_connect::{Field, Schema, Text, Type, Value};
 use super::catalog::ColumnType;
 use super::codec::{Codec, Unit};
 use super::mask::Mask;
-use super::settings::Settings;
+use super::settings::{LOSSLESS_TYPES, Settings};
 use crate::placeholder::{self, Placeholder};
 
 /// A column's part of a logged or selected row.
@@ -72,12 +72,20 @@ impl Column {
     pub(super) fn new(
         position: usize,
         name: &str,
+        path: &str,
         kind: &ColumnType,
         is_key: bool,
         settings: &Settings,
     ) -> Option<Self> {
-        let as_text = || is_key.then(|| (Codec::Text, Schema::new(Type::String)));
-        let (codec, mut schema) = Codec::of(kind, &settings.config).or_else(as_text)?;
+        let as_text = || (Codec::Text, Schema::new(Type::String));
+        // Masks work on an array's items, and would damage its text.
+        let keeps_text = settings.config.boolean(LOSSLESS_TYPES)
+            && Codec::is_lossy(kind)
+            && !settings.masks.iter().any(|it| it.1.matches(path));
+        let (codec, mut schema) = match keeps_text {
+            true => as_text(),
+            false => Codec::of(kind, &settings.config).or_else(|| is_key.then(as_text))?,
+        };
         if !kind.is_required {
             schema = schema.optional();
         }

@@ -20,6 +20,7 @@ pub(super) const UNICODE_NAMING: &str = "io.debezium.schema.SchemaUnicodeTopicNa
 pub(super) const MIGRATIONS: &str = "ottla.migration.mode";
 pub(super) const CHUNK_SIZE: &str = "ottla.snapshot.chunk.size";
 pub(super) const SNAPSHOT_TRUNCATE: &str = "ottla.snapshot.truncate";
+pub(super) const LOSSLESS_TYPES: &str = "ottla.lossless.types";
 pub(super) const REQUEST: &str = "ottla.snapshot.request";
 pub(super) const SIGNAL_TABLE: &str = "signal.data.collection";
 pub(super) const SIGNAL_CHANNELS: &str = "signal.enabled.channels";
@@ -83,6 +84,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::list(SIGNAL_CHANNELS, "Where signals come from: source, kafka").default("source"),
     Setting::string(SIGNAL_TABLE, "The SCHEMA.TABLE whose inserts are signals"),
     Setting::string("signal.kafka.topic", "The topic of signals; PREFIX-signal if unset"),
+    Setting::boolean(LOSSLESS_TYPES, "Sends arrays, timetz, varbit and shapes as their text")
+        .default("false"),
     choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
     choice(
         "time.precision.mode",

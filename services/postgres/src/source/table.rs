@@ -92,11 +92,14 @@ impl Table {
             let (name, is_key) = (&attribute.name, positions.contains(&position));
             let full_name = format!("{path}.{name}");
             let is_excluded = !settings.columns.allows(&full_name);
-            let mut column = Column::new(position, name, kind, is_key, settings);
+            let mut column = Column::new(position, name, &full_name, kind, is_key, settings);
             let is_masked =
                 column.as_mut().and_then(|it| it.protect(&full_name, settings)).is_some();
             hidden.extend((is_excluded || is_masked).then_some(position));
-            if is_key && let Some(mut part) = Column::new(position, name, kind, true, settings) {
+            if is_key
+                && let Some(mut part) =
+                    Column::new(position, name, &full_name, kind, true, settings)
+            {
                 part.protect(&full_name, settings);
                 if (is_excluded || is_masked) && !part.is_pseudonym() {
                     conflict = Some(key_conflict(&full_name));

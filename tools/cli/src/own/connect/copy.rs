@@ -8,11 +8,12 @@ use super::show::{items, table};
 use super::{New, Outcome};
 
 /// What a source needs so that its events describe their tables, and a gap is repaired.
-const SOURCE_SETTINGS: [(&str, &str); 9] = [
+const SOURCE_SETTINGS: [(&str, &str); 10] = [
     ("key.converter.schemas.enable", "true"),
     ("value.converter.schemas.enable", "true"),
     ("column.propagate.source.type", ".*"),
     ("include.unknown.datatypes", "true"),
+    ("ottla.lossless.types", "true"),
     ("snapshot.mode", "when_needed"),
     ("ottla.migration.mode", "snapshot"),
     ("ottla.snapshot.truncate", "true"),
