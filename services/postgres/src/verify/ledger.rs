@@ -171,8 +171,8 @@ impl Ledger {
     }
 
     fn join(&mut self, tally: &mut Tally, memory: usize) -> io::Result<()> {
+        let mut pairs = HashMap::<u128, Pair>::default();
         for file in self.files.values_mut() {
-            let mut pairs = HashMap::<u128, Pair>::default();
             let mut used = 0;
             read(file, &mut |entry| {
                 if used <= memory {
@@ -186,9 +186,9 @@ impl Ledger {
                 Ok(())
             })?;
             if used <= memory {
-                pairs.values().for_each(|pair| tally.count(pair));
+                pairs.drain().for_each(|(_, pair)| tally.count(&pair));
             } else {
-                drop(pairs);
+                pairs = HashMap::default();
                 let mut parts = Self { shift: self.shift + FILE_BITS, ..Self::default() };
                 read(file, &mut |entry| parts.write(entry))?;
                 parts.join(tally, memory)?;

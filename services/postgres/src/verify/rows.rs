@@ -43,6 +43,20 @@ impl<'a> Event<'a> {
     }
 }
 
+/// Values with the same JSON have the same digest: without a schema, bytes arrive as a string.
+fn digest(field: View<'_>, buffer: &mut Vec<u8>) -> Digest {
+    if let Value::String(text) = field.value {
+        return xxh3_64(text.as_bytes()).to_le_bytes();
+    }
+    buffer.clear();
+    field.write_json(buffer);
+    match buffer.as_slice() {
+        [b'"', text @ .., b'"'] => xxh3_64(text).to_le_bytes(),
+        // The complement tells a number from the string of its digits.
+        json => (!xxh3_64(json)).to_le_bytes(),
+    }
+}
+
 pub(super) struct Rows {
     pub(super) plan: Plan,
     pub(super) ledger: Ledger,
@@ -128,11 +142,7 @@ impl Rows {
             self.digests.push(match field.filter(|it| !it.value.is_null()) {
                 None => NULL,
                 Some(field) if self.placeholder.matches(field.value) => UNCHANGED,
-                Some(field) => {
-                    self.buffer.clear();
-                    field.write_json(&mut self.buffer);
-                    xxh3_64(&self.buffer).to_le_bytes()
-                }
+                Some(field) => digest(field, &mut self.buffer),
             });
         }
     }
