@@ -112,13 +112,19 @@ async fn serve(
 }
 
 /// Confluent's Java client fails on unknown fields before version 6.2. It does not send its
-/// version, but the versions that read the newer fields ask for them.
+/// version, and 8.0 reads `guid` without asking for it, so the request has to show its age.
 fn may_be_old_java_client(request: &HttpRequest) -> bool {
     let headers = request.headers();
     let starts_with = |name, start: &str| {
         headers.get(name).is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()))
     };
-    starts_with(USER_AGENT, "Java/")
+    let mut parameters = request.query_string().split('&').filter_map(|it| it.split_once('='));
+    let is_newer_request = parameters.any(|it| ["normalize", "subject", "format"].contains(&it.0))
+        || request.match_info().get("guid").is_some();
+    // All versions ask for the latest schema alike, but 8.0 does not run on Java 8.
+    let is_latest = request.match_info().get("version") == Some("latest");
+    starts_with(USER_AGENT, if is_latest { "Java/1." } else { "Java/" })
+        && !is_newer_request
         && starts_with(CONTENT_TYPE, MEDIA_TYPE)
         && !headers.contains_key("confluent-accept-unknown-properties")
 }
