@@ -93,6 +93,20 @@ impl Schema {
         if let Parsed::Protobuf(it) = &self.parsed { it.normalized_text() } else { None }
     }
 
+    /// The `.proto` text with `map` fields, from which `protoc` derives this schema's indexes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn protoc_text(&self) -> Option<String> {
+        self.protobuf().ok().map(Protobuf::protoc_text)
+    }
+
+    /// Whether the text was printed from a Protobuf descriptor.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_from_descriptor(&self) -> bool {
+        self.protobuf().is_ok_and(|it| it.prints_as(&self.definition.text))
+    }
+
     /// Whether Java and `protoc` derive different message indexes from this `.proto` text.
     #[doc(hidden)]
     #[must_use]

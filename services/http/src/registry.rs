@@ -8,7 +8,8 @@ use actix_web::http::header::{CONTENT_TYPE, ContentType, USER_AGENT};
 use actix_web::web::{Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
 use ottla_registry::api::{
-    Arguments, Call, ENDPOINTS, Endpoint, FROM_JAVA, Kind, LOOKUP, Need, REGISTER,
+    Arguments, Call, ENDPOINTS, Endpoint, FROM_GO, FROM_JAVA, FROM_KAFKAJS, Kind, LOOKUP, Need,
+    REGISTER,
 };
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::body::allow_large_body;
 use crate::guard::READ_ONLY;
+use crate::origin::header;
 use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -82,9 +84,7 @@ async fn serve(
     for (name, value) in request.match_info().iter() {
         parameters.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into());
     }
-    let agent = request.headers().get(USER_AGENT).and_then(|it| it.to_str().ok());
-    parameters
-        .insert(FROM_JAVA.to_owned(), agent.is_some_and(|it| it.contains("Java/")).to_string());
+    parameters.extend(client_flags(&request));
     let mut call = Call { endpoint, arguments: Arguments { parameters, body: Value::Null } };
     if let Some(payload) = payload {
         caller.registry()?.authorize(&call).await?;
@@ -109,6 +109,17 @@ async fn serve(
         Value::String(schema) => HttpResponse::Ok().content_type(ContentType::json()).body(schema),
         json => HttpResponse::Ok().json(json),
     })
+}
+
+/// Names the caller's library, because libraries differ in how they treat Protobuf's maps.
+fn client_flags(request: &HttpRequest) -> Vec<(String, String)> {
+    let agent = header(request, USER_AGENT).unwrap_or_default();
+    let flags = [
+        (FROM_JAVA, agent.contains("Java/")),
+        (FROM_GO, agent.starts_with("Go-http-client/") || agent.starts_with("franz-go")),
+        (FROM_KAFKAJS, agent.starts_with("@kafkajs/")),
+    ];
+    flags.map(|(name, is_set)| (name.to_owned(), is_set.to_string())).into()
 }
 
 /// Confluent's Java client fails on unknown fields before version 6.2. It does not send its

@@ -66,6 +66,14 @@ impl Protobuf {
         print::file(&self.file, Style::Exact)
     }
 
+    pub(crate) fn protoc_text(&self) -> String {
+        print::file(&self.file, Style::Protoc)
+    }
+
+    pub(crate) fn prints_as(&self, text: &str) -> bool {
+        print::file(&self.file, Style::Exact) == text
+    }
+
     /// The `.proto` text of this schema, which was parsed from `given`.
     pub(crate) fn source(&self, given: &str) -> String {
         compile::descriptor(given).map_or_else(|| without_bom(given).to_owned(), |_| self.printed())

@@ -12,6 +12,8 @@ use prost_reflect::{
 pub(super) enum Style {
     /// Keeps all message indexes, and writes out the entry types of maps where that takes it.
     Exact,
+    /// Keeps all message indexes for a parser that counts as `protoc` does.
+    Protoc,
     /// Keeps the indexes that result from skipping the entry types of maps.
     EntriesLast,
     /// Also sorts all whose order has no meaning. The result is only for comparisons.
@@ -154,12 +156,15 @@ impl Printer {
             field.kind().as_message().filter(|_| is_hidden).cloned()
         };
         let hidden: Vec<_> = fields.iter().filter_map(hidden_in).collect();
+        let moves_entries = self.style != Style::Protoc;
         let mut nested = message.child_messages().filter(|it| !hidden.contains(it)).peekable();
         for field in &fields {
             let own = hidden_in(field);
             // With the nested messages before the first map, `protoc` counts as Java does.
             while let Some(it) = nested.next_if(|it| {
-                own.as_ref().is_some_and(|own| own.is_map_entry() || it.path() < own.path())
+                own.as_ref().is_some_and(|own| {
+                    moves_entries && own.is_map_entry() || it.path() < own.path()
+                })
             }) {
                 self.message(&it);
             }

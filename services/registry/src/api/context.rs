@@ -181,6 +181,17 @@ impl<'a> Context<'a> {
             (Some("serialized"), Format::Protobuf) => {
                 json["schema"] = self.state.parsed(version)?.serialized().into();
             }
+            // Go's parser refuses a map's entry type in a text, and KafkaJS reads it as a list.
+            (_, Format::Protobuf)
+                if (self.flag(super::FROM_GO) || self.flag(super::FROM_KAFKAJS))
+                    && version.definition.text.contains("option map_entry") =>
+            {
+                if let Ok(schema) = self.state.parsed(version)
+                    && (self.flag(super::FROM_GO) || schema.is_from_descriptor())
+                {
+                    json["schema"] = schema.protoc_text().into();
+                }
+            }
             (Some("resolved"), Format::Avro) => {
                 json["schema"] =
                     self.state.parsed(version)?.avro_json().map(|it| it.to_string()).into();

@@ -24,6 +24,10 @@ use crate::state::State;
 
 /// The parameter with which the server marks the call of a Java client.
 pub const FROM_JAVA: &str = "ottla.java";
+/// The same for a Go client.
+pub const FROM_GO: &str = "ottla.go";
+/// The same for KafkaJS.
+pub const FROM_KAFKAJS: &str = "ottla.kafkajs";
 
 /// What an endpoint does, which decides where it runs and how current the state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The requests of Java's serializers.
+//! The requests of Java's serializers, and of those that share schemas with them.
 
 use ottla_schema::Framed;
 
@@ -12,6 +12,11 @@ fn event(map: &str) -> Value {
     let text =
         format!("syntax = 'proto3'; message Event {{ {map} message A {{}} message B {{}} }}");
     json!({"schemaType": "PROTOBUF", "schema": text})
+}
+
+fn descriptor(map: &str) -> Value {
+    let schema = ottla_schema::Schema::parse(serde_json::from_value(event(map)).unwrap(), &[]);
+    json!({"schemaType": "PROTOBUF", "schema": schema.unwrap().serialized()})
 }
 
 /// The message that has the indexes [0, 1] in the first version of a subject.
@@ -85,4 +90,15 @@ fn a_new_version_may_keep_a_violation_but_not_add_one() {
     log.call(RESET_GLOBAL_LEVEL.call());
     assert_eq!(log.register("a", row(json!(2))), 2);
     assert_eq!(log.register("a", row(json!("none"))), 42201);
+}
+
+#[test]
+fn go_and_kafkajs_get_the_maps_of_a_descriptor_as_map_fields() {
+    let mut log = Log::default();
+    log.register("python", descriptor(SPELLED_MAP));
+    for client in [FROM_GO, FROM_KAFKAJS] {
+        let response = log.call(BY_ID.call().with("id", 1).with(client, true));
+        let (before, after) = response["schema"].as_str().unwrap().split_once("map<").unwrap();
+        assert!(!before.contains("message A") && !after.contains("map_entry"), "{response}");
+    }
 }
