@@ -154,8 +154,8 @@ pub enum Origin {
     New,
     /// A registry holds it, so records may depend on it.
     Stored,
-    /// It was stored by a release of Ottla whose Protobuf message indexes counted the entry type
-    /// of a `map` field at the position of that field, as `protoc` does.
+    /// An earlier release of Ottla or a Go client, whose Protobuf message indexes count the entry
+    /// type of a `map` field at the position of that field, as `protoc` does.
     Legacy,
 }
 

@@ -8,8 +8,8 @@ use actix_web::http::header::{CONTENT_TYPE, ContentType, USER_AGENT};
 use actix_web::web::{Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
 use ottla_registry::api::{
-    Arguments, Call, ENDPOINTS, Endpoint, FROM_GO, FROM_JAVA, FROM_KAFKAJS, Kind, LOOKUP, Need,
-    REGISTER,
+    Arguments, Call, ENDPOINTS, Endpoint, FROM_GO, FROM_JAVA, FROM_JAVASCRIPT, FROM_KAFKAJS, Kind,
+    LOOKUP, Need, REGISTER,
 };
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
@@ -114,9 +114,11 @@ async fn serve(
 /// Names the caller's library, because libraries differ in how they treat Protobuf's maps.
 fn client_flags(request: &HttpRequest) -> Vec<(String, String)> {
     let agent = header(request, USER_AGENT).unwrap_or_default();
+    let version = header(request, "confluent-client-version").unwrap_or_default();
     let flags = [
         (FROM_JAVA, agent.contains("Java/")),
         (FROM_GO, agent.starts_with("Go-http-client/") || agent.starts_with("franz-go")),
+        (FROM_JAVASCRIPT, version.starts_with("javascript/")),
         (FROM_KAFKAJS, agent.starts_with("@kafkajs/")),
     ];
     flags.map(|(name, is_set)| (name.to_owned(), is_set.to_string())).into()

@@ -26,6 +26,8 @@ use crate::state::State;
 pub const FROM_JAVA: &str = "ottla.java";
 /// The same for a Go client.
 pub const FROM_GO: &str = "ottla.go";
+/// The same for Confluent's JavaScript client.
+pub const FROM_JAVASCRIPT: &str = "ottla.javascript";
 /// The same for KafkaJS.
 pub const FROM_KAFKAJS: &str = "ottla.kafkajs";
 

@@ -41,14 +41,20 @@ fn given(cx: &Context<'_>) -> Result<Version> {
     let contract = CONTRACT.iter().filter(|it| cx.body[it].is_object());
     let contract = contract.map(|it| ((*it).to_owned(), cx.body[it].clone())).collect();
     let given = Version::new(cx.subject, definition, contract);
+    if cx.flag(super::FROM_GO) && cx.state.has_ambiguous_indexes(&given) {
+        return Ok(given.counted_like_protoc());
+    }
     Ok(normalized(cx, &given).unwrap_or(given))
 }
 
 /// With `normalize`, Java's serializer sends the entry types of maps but does not count them. It
-/// ignores the subject's setting. Other serializers send a descriptor, and always count them.
+/// ignores the subject's setting. JavaScript's sends a descriptor, and never counts them.
 fn normalized(cx: &Context<'_>, given: &Version) -> Option<Version> {
     let is_from_java = cx.flag(super::FROM_JAVA) || given.definition.text.contains("map_entry");
-    if given.definition.format != Format::Protobuf || !is_from_java || !cx.flag("normalize") {
+    let is_descriptor = !given.definition.text.contains('{');
+    let skips_entries =
+        is_from_java && cx.flag("normalize") || cx.flag(super::FROM_JAVASCRIPT) && is_descriptor;
+    if given.definition.format != Format::Protobuf || !skips_entries {
         return None;
     }
     let mut definition = given.definition.clone();
@@ -63,7 +69,21 @@ fn fits_contract(given: &Version, known: &Version) -> bool {
 
 /// Whether `known` is what the caller means.
 fn is_meant(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
-    fits_contract(given, known) && cx.state.is_same(given, known)
+    // Go prints maps first wherever the file has them, so a version that tells the order is better.
+    let tells_order = || {
+        given.origin == Origin::Legacy
+            && cx.state.equivalent(given, known).is_some()
+            && !cx.state.has_ambiguous_indexes(known)
+    };
+    fits_contract(given, known) && (cx.state.is_same(given, known) || tells_order())
+}
+
+/// Whether the caller's file declares nested messages before maps, and `known` after them. Java's
+/// indexes are the same in both, but Go's are not.
+fn is_reordered(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
+    let is_file =
+        cx.body["schema"].as_str().is_some_and(|it| it.contains('{') && !it.contains("map_entry"));
+    is_file && cx.state.has_ambiguous_indexes(known) && !cx.state.has_ambiguous_indexes(given)
 }
 
 /// The newest of `versions` that the caller means. An earlier release or another registry may have
@@ -192,7 +212,7 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
     let mut fitting = live.clone();
     fitting.retain(|it| id.unwrap_or(it.id) == it.id && number.unwrap_or(it.version) == it.version);
     fitting.retain(|it| cx.may_use(Operation::Write, it));
-    if let Some(known) = find(cx, &given, &fitting) {
+    if let Some(known) = find(cx, &given, &fitting).filter(|it| !is_reordered(cx, &given, it)) {
         return cx.show(known);
     }
     cx.require(Operation::Write, cx.subject)?;
@@ -243,6 +263,7 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
     let mut contract = live.last().map(|it| it.contract()).unwrap_or_default();
     contract.extend(given.contract());
     let mut new = Version::new(cx.subject, schema.definition().clone(), contract);
+    new.origin = given.origin;
     if new.definition != given.definition && !cx.state.is_same(given, &new) {
         return Err(invalid_schema("the descriptor has no equivalent text: send the .proto file"));
     }
@@ -251,6 +272,7 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
     let known = cx.state.within(context).find(|it| {
         it.definition.references.len() == count
             && cx.state.is_same(&new, it)
+            && !is_reordered(cx, given, it)
             && it.contract() == new.rest
     });
     match known {

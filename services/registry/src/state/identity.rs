@@ -60,6 +60,12 @@ impl State {
 
     /// Whether clients have been using an id with both ways of counting nested messages.
     fn has_two_readings(&self, it: &Version) -> bool {
-        it.origin == Origin::Legacy && self.parsed(it).is_ok_and(|it| it.has_ambiguous_indexes())
+        it.origin == Origin::Legacy && self.has_ambiguous_indexes(it)
+    }
+
+    /// Whether a `.proto` text has a `map` field before a nested message.
+    pub(crate) fn has_ambiguous_indexes(&self, it: &Version) -> bool {
+        it.definition.format == Format::Protobuf
+            && self.parsed(it).is_ok_and(|it| it.has_ambiguous_indexes())
     }
 }

@@ -64,6 +64,16 @@ impl Version {
         Self { subject: subject.to_owned(), version, origin, ..self }.with_guid()
     }
 
+    /// The same text with the message indexes that `protoc` derives from it.
+    pub(crate) fn counted_like_protoc(self) -> Self {
+        Self {
+            origin: Origin::Legacy,
+            parsed: Arc::default(),
+            fingerprint: OnceLock::new(),
+            ..self
+        }
+    }
+
     pub(crate) fn with_guid(mut self) -> Self {
         let text = |name| self.rest.get(name)?.as_str();
         let stored = text("guid").and_then(|it| Uuid::parse_str(it).ok()).map(Uuid::into_bytes);

@@ -102,3 +102,35 @@ fn go_and_kafkajs_get_the_maps_of_a_descriptor_as_map_fields() {
         assert!(!before.contains("message A") && !after.contains("map_entry"), "{response}");
     }
 }
+
+#[test]
+fn go_counts_an_earlier_map_and_javascript_does_not() {
+    let mut log = Log::default();
+    let from_go = |call: Call| call.with(FROM_GO, true).body(event(&format!(" {MAP}")));
+    log.call(from_go(REGISTER.of("go")));
+    assert_eq!(second_nested(&log, "go"), "Event.A");
+    log.call(REGISTER.of("js").with(FROM_JAVASCRIPT, true).body(descriptor(SPELLED_MAP)));
+    assert_eq!(second_nested(&log, "js"), "Event.B");
+
+    let mut log = Log::default();
+    log.register("map-first", event(MAP));
+    assert_eq!(log.call(from_go(LOOKUP.of("map-first"))), 40403);
+    assert_eq!(log.call(from_go(REGISTER.of("map-first")))["id"], 2);
+
+    let mut log = Log::default();
+    let text =
+        format!("syntax = 'proto3'; message Event {{ message A {{}} message B {{}} {MAP} }}");
+    log.register("map-last", json!({"schemaType": "PROTOBUF", "schema": text}));
+    assert_eq!(log.call(from_go(REGISTER.of("map-last")))["id"], 1);
+}
+
+#[test]
+fn declaring_nested_messages_first_is_a_new_version_that_all_serializers_find() {
+    let mut log = Log::default();
+    log.register("a", event(MAP));
+    let text =
+        format!("syntax = 'proto3'; message Event {{ message A {{}} message B {{}} {MAP} }}");
+    assert_eq!(log.register("a", json!({"schemaType": "PROTOBUF", "schema": text})), 2);
+    let from_go = LOOKUP.of("a").with(FROM_GO, true).body(event(&format!(" {MAP}")));
+    assert_eq!(log.call(from_go)["id"], 2);
+}
