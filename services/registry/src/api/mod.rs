@@ -30,6 +30,8 @@ pub const FROM_GO: &str = "ottla.go";
 pub const FROM_JAVASCRIPT: &str = "ottla.javascript";
 /// The same for KafkaJS.
 pub const FROM_KAFKAJS: &str = "ottla.kafkajs";
+/// The field of an import that holds the source's descriptor of a `.proto` text.
+pub(crate) const DESCRIPTOR: &str = "ottla.descriptor";
 
 /// What an endpoint does, which decides where it runs and how current the state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

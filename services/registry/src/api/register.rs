@@ -305,9 +305,26 @@ fn imported(cx: &Context<'_>, mut given: Version, id: i32, number: Option<i32>) 
         }
     }
     given.id = id;
+    given = with_indexes_of_source(cx, &given).unwrap_or(given);
     if !cx.flag("force") && cx.state.redefines_erased_id(&given) {
         let cure = "if no record or client has it any more, POST this with ?force=true";
         return fail(NOT_PERMITTED, format!("the id {id} belonged to another schema: {cure}"));
     }
     Ok(given)
+}
+
+/// An import with `protoc`'s message indexes, if the descriptor from its source has those.
+fn with_indexes_of_source(cx: &Context<'_>, given: &Version) -> Option<Version> {
+    let text = cx.body[super::DESCRIPTOR].as_str().filter(|it| it.len() <= MAX_SCHEMA_BYTES)?;
+    let mut definition = given.definition.clone();
+    definition.text = text.to_owned();
+    let descriptor = Version::new(cx.subject, definition, given.contract());
+    // The record of such a version has no GUID, so the computed one must be right.
+    let mut counted =
+        Version::new(cx.subject, given.definition.clone(), given.contract()).counted_like_protoc();
+    counted.id = given.id;
+    let is_like_source = cx.state.has_ambiguous_indexes(given)
+        && counted.guid() == given.guid()
+        && cx.state.fingerprint(&descriptor)?.indexes == cx.state.fingerprint(&counted)?.indexes;
+    is_like_source.then_some(counted)
 }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_schema::Definition;
+use ottla_schema::{Definition, Format};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::api::{self, Call};
-use crate::error::Result;
+use crate::error::{RegistryError, Result};
 use crate::registry::typed;
 use crate::{Registry, subject};
 
@@ -32,6 +32,9 @@ pub(super) struct Entry {
     pub(super) rule_set: Value,
     #[serde(skip)]
     pub(super) deleted: bool,
+    /// Tells how the registry counts nested messages, if the schema may have a Protobuf map.
+    #[serde(skip)]
+    pub(super) descriptor: Option<Value>,
 }
 
 impl Entry {
@@ -110,7 +113,16 @@ async fn read_subject(registry: &Registry, name: &str) -> Result<Vec<(Place, Ent
     let mut versions = Vec::new();
     for number in all {
         let call = api::VERSION.of(name).with("version", number).with("deleted", true);
-        let entry: Entry = typed(retried(registry, call).await?)?;
+        let mut entry: Entry = typed(retried(registry, call.clone()).await?)?;
+        if entry.definition.format == Format::Protobuf && entry.definition.text.contains("map") {
+            let call = call.with("format", "serialized");
+            let mut response = registry.call(call.clone()).await;
+            let may_pass = |error: &RegistryError| error.is_retriable() && error.status() != 501;
+            if response.as_ref().is_err_and(may_pass) {
+                response = Ok(retried(registry, call).await?);
+            }
+            entry.descriptor = response.ok().map(|it| it["schema"].clone());
+        }
         versions
             .push(((name.to_owned(), number), Entry { deleted: !live.contains(&number), ..entry }));
     }

@@ -185,6 +185,9 @@ async fn copy_versions<'a>(
         body["id"] = entry.id.into();
         body["version"] = place.1.into();
         body["guid"] = json!(entry.guid);
+        if let Some(descriptor) = &entry.descriptor {
+            body[api::DESCRIPTOR] = descriptor.clone();
+        }
         body["metadata"] = entry.metadata.clone();
         body["ruleSet"] = entry.rule_set.clone();
         (place, api::REGISTER.of(&place.0).with("deleted", true).body(body))

@@ -134,3 +134,20 @@ fn declaring_nested_messages_first_is_a_new_version_that_all_serializers_find() 
     let from_go = LOOKUP.of("a").with(FROM_GO, true).body(event(&format!(" {MAP}")));
     assert_eq!(log.call(from_go)["id"], 2);
 }
+
+#[test]
+fn an_import_keeps_the_message_indexes_of_its_source() {
+    for (served, expected) in [
+        (descriptor(SPELLED_MAP), "Event.A"),
+        (descriptor(MAP), "Event.B"),
+        (event(MAP), "Event.B"),
+    ] {
+        let mut log = Log::default();
+        log.call(SET_GLOBAL_MODE.call().body(json!({"mode": "IMPORT"})));
+        let mut body = event(MAP);
+        body["id"] = 7.into();
+        body[DESCRIPTOR] = served["schema"].clone();
+        assert_eq!(log.register("a", body), 7);
+        assert_eq!(second_nested(&log, "a"), expected);
+    }
+}
