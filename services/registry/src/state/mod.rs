@@ -65,11 +65,15 @@ impl State {
         self.skipped.remove(raw_key);
         let id = number(&json, "id").filter(|_| key.keytype == KeyType::Schema);
         let misplaced = key.seq.filter(|seq| *seq != offset && !json.is_null());
+        let own_key = record::key(key.keytype, subject, key.version);
+        // Other registries start a value with the subject. Karapace sorted the fields until 2023,
+        // but wrote spaces or another key.
+        let is_own = own_key == raw_key
+            && value.strip_prefix(br#"{"deleted":"#).is_some_and(|rest| !rest.starts_with(b" "));
         let result = match misplaced {
             Some(seq) => Err(format!("it was meant for offset {seq}")),
-            None => self.change(&key, subject, json, value),
+            None => self.change(&key, subject, json, is_own),
         };
-        let own_key = record::key(key.keytype, subject, key.version);
         if own_key != raw_key && !is_void {
             self.spellings.entry(own_key).or_default().insert(raw_key.to_vec());
         }
@@ -87,12 +91,18 @@ impl State {
         result
     }
 
-    fn change(&mut self, key: &Key, subject: &str, value: Value, raw: &[u8]) -> Result<(), String> {
+    fn change(
+        &mut self,
+        key: &Key,
+        subject: &str,
+        value: Value,
+        is_own: bool,
+    ) -> Result<(), String> {
         match (key.keytype, value.as_object()) {
             (KeyType::Schema, _) => {
                 let version = key.version.ok_or("its key has no version")?;
                 let new = Option::<Version>::deserialize(value).map_err(|it| it.to_string())?;
-                let new = new.map(|new| new.stored(subject, version, raw));
+                let new = new.map(|new| new.stored(subject, version, is_own));
                 if new.as_ref().is_some_and(|new| self.redefines_id(new)) {
                     return Err("its id belongs to another schema".to_owned());
                 }

@@ -56,10 +56,10 @@ impl Version {
         new.with_guid()
     }
 
-    /// Completes a version that was deserialized from `raw`.
-    pub(super) fn stored(self, subject: &str, version: i32, raw: &[u8]) -> Self {
-        // Other registries start a record with the subject, and this one now writes the GUID.
-        let is_legacy = raw.starts_with(br#"{"deleted":"#) && !self.rest.contains_key("guid");
+    /// Completes a version that was deserialized. `is_own` if Ottla has written its record.
+    pub(super) fn stored(self, subject: &str, version: i32, is_own: bool) -> Self {
+        // A record with Java's message indexes has the GUID.
+        let is_legacy = is_own && !self.rest.contains_key("guid");
         let origin = if is_legacy { Origin::Legacy } else { Origin::Stored };
         Self { subject: subject.to_owned(), version, origin, ..self }.with_guid()
     }

@@ -151,3 +151,19 @@ fn an_import_keeps_the_message_indexes_of_its_source() {
         assert_eq!(second_nested(&log, "a"), expected);
     }
 }
+
+#[test]
+fn the_sorted_records_of_karapace_have_javas_message_indexes() {
+    let mut value = event(MAP);
+    value["id"] = 1.into();
+    value["deleted"] = false.into();
+    for (key, separator) in [
+        (r#"{"subject":"a","version":1,"magic":1,"keytype":"SCHEMA"}"#, ":"),
+        (r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#, ": "),
+    ] {
+        let mut log = Log::default();
+        let value = Some(value.to_string().replace(':', separator));
+        log.append(Record { key: key.into(), value });
+        assert_eq!(second_nested(&log, "a"), "Event.B");
+    }
+}
