@@ -5,7 +5,7 @@
 //! | 2 | renewal (KIP-1222) |
 
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::{BACKLOG_EPOCH, OPEN_EPOCH};
+use ottla_coordinator::share_partition::{BACKLOG_EPOCH, EXCLUSIVE_EPOCH, OPEN_EPOCH};
 use ottla_wire::messages::share_acknowledge_response::{
     PartitionData, ShareAcknowledgeTopicResponse as TopicData,
 };
@@ -24,6 +24,15 @@ pub(crate) fn handle(mut request: Request) {
     {
         if let Some(member) = request.node.shares.sessions().member(key) {
             member.on_backlog_elsewhere(ottla_runtime::monotonic_ms());
+        }
+        return request.respond(&response);
+    }
+    if body.share_session_epoch == EXCLUSIVE_EPOCH
+        && let Ok(key) = &key
+        && let Ok(address) = key.member.parse()
+    {
+        if let Some(host) = request.node.shares.sessions().host(&key.group, address) {
+            host.on_exclusive_elsewhere(ottla_runtime::monotonic_ms());
         }
         return request.respond(&response);
     }

@@ -114,7 +114,8 @@ impl Turn {
 fn open(request: &Request, key: &SessionKey) -> Result<(), ResponseError> {
     let (shares, connection) = (request.node.shares.clone(), request.session.id.0);
     let limit = request.node.dynamic.load().group_share_max_share_sessions;
-    let opened = shares.sessions().open(key, connection, limit.try_into().unwrap_or(0));
+    let address = request.peer.ip().to_canonical();
+    let opened = shares.sessions().open(key, connection, address, limit.try_into().unwrap_or(0));
     if opened.is_err() {
         request.warn_once(format_args!("group.share.max.share.sessions ({limit}) is reached"));
     }

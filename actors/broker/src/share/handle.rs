@@ -7,7 +7,8 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{GroupId, TopicName};
 use ottla_coordinator::share_partition::{
-    BACKLOG_EPOCH, Holder, QueueStatistics, SessionEnd, SessionKey, Sessions,
+    BACKLOG_EPOCH, EXCLUSIVE_ANNOUNCE_MS, EXCLUSIVE_EPOCH, Holder, Member, QueueStatistics,
+    SessionEnd, SessionKey, Sessions,
 };
 use ottla_coordinator::share_state::ShareKey;
 use ottla_metadata::MetadataImage;
@@ -113,11 +114,32 @@ impl Shares {
 
     /// Asks the other brokers not to keep a member waiting, because this one has records for it.
     pub(crate) fn announce_backlog(&self, key: &SessionKey) {
+        self.announce(key, BACKLOG_EPOCH);
+    }
+
+    /// If a member has just got an exclusive delivery, tells the other brokers until that ends.
+    pub(crate) fn announce_exclusive_delivery(&self, group: &Arc<str>, member: &Member) {
+        let Some(delivery) = member.exclusive_delivery() else { return };
+        let address = member.host.address.to_string();
+        let key = SessionKey { group: Arc::clone(group), member: address.into() };
+        let shares = self.clone();
+        ottla_runtime::spawn(async move {
+            loop {
+                ottla_runtime::sleep(Duration::from_millis(EXCLUSIVE_ANNOUNCE_MS)).await;
+                if delivery.strong_count() == 0 {
+                    break;
+                }
+                shares.announce(&key, EXCLUSIVE_EPOCH);
+            }
+        });
+    }
+
+    fn announce(&self, key: &SessionKey, epoch: i32) {
         let host = self.host();
         let request = ShareAcknowledgeRequest::default()
             .with_group_id(Some(GroupId(key.group.to_string().into())))
             .with_member_id(Some(key.member.to_string().into()))
-            .with_share_session_epoch(BACKLOG_EPOCH);
+            .with_share_session_epoch(epoch);
         let image = host.image.load();
         for broker in live_brokers(&image).filter(|id| *id != host.broker_id) {
             host.brokers.send(broker, 1..=1, request.clone(), ANNOUNCE_TIMEOUT, drop);

@@ -13,6 +13,9 @@ use super::SharePartition;
 use super::member::{Activity, Holding, MIN_WAIT_MS, Member};
 use super::spans::{Holder, Span, State};
 
+/// How long other records pass one that waits for the end of an exclusive delivery.
+const EXCLUSIVE_RETRY_MS: u64 = 100;
+
 /// Where a batch is, in the log and among the bytes that were read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchExtent {
@@ -93,6 +96,15 @@ impl SharePartition {
                 self.schedule(now, span, now.monotonic_ms + wait_ms);
                 continue;
             }
+            let mut exclusive = None;
+            if span.history.is_exclusive() && activity.locks.exclusive.is_none() {
+                exclusive = member.host.try_exclusive(now.monotonic_ms);
+                if exclusive.is_none() {
+                    self.spans.remove(span.first);
+                    self.schedule(now, span, now.monotonic_ms + EXCLUSIVE_RETRY_MS);
+                    continue;
+                }
+            }
             if !self.admits(now, &mut activity, &span) {
                 break;
             }
@@ -123,6 +135,7 @@ impl SharePartition {
             locks.has_fetched = false;
             if span.history.needs_isolation() && locks.acquired == 1 {
                 locks.withheld_until_ms = Some(u64::MAX);
+                locks.exclusive = exclusive;
             }
         }
         if is_isolating {

@@ -67,12 +67,23 @@ pub(super) struct History {
     /// Those losses that do not count. Clients see them in the delivery count all the same, which
     /// tells them that the job may have run.
     pub(super) excused: u8,
+    /// Those losses that came with the loss of a connection.
+    crashes: u8,
     closes: u8,
 }
 
 impl History {
     pub(super) fn needs_isolation(self) -> bool {
         self.losses >= LOSSES_TO_ISOLATE
+    }
+
+    fn has_lost_alone(self) -> bool {
+        self.losses > self.excused.min(LOSSES_TO_ISOLATE)
+    }
+
+    /// Whether the record must not run on one host with another of its kind.
+    pub(super) fn is_exclusive(self) -> bool {
+        self.crashes >= LOSSES_TO_ISOLATE && self.has_lost_alone()
     }
 
     /// The most records in a response with this one.
@@ -85,10 +96,13 @@ impl SharePartition {
     /// Releases all records of a session that has ended.
     pub fn release(&mut self, now: Tick, holder: Holder, end: SessionEnd) {
         while let Some((_, first)) = self.spans.index().newest_lock(holder) {
-            let span = self.spans.remove(first);
+            let mut span = self.spans.remove(first);
             match end {
                 SessionEnd::Closed => self.on_closed(now, holder, span),
-                SessionEnd::Disconnected => self.on_lock_lost(now, holder, span),
+                SessionEnd::Disconnected => {
+                    span.history.crashes = span.history.crashes.saturating_add(1);
+                    self.on_lock_lost(now, holder, span);
+                }
                 SessionEnd::Interrupted => self.undo_delivery(now, span),
             }
         }
@@ -139,7 +153,7 @@ impl SharePartition {
 
     /// Whether a record has lost a lock while it was alone on this broker, and there are others.
     pub(super) fn needs_slot(&self, history: History) -> bool {
-        self.rules.slot.count > 1 && history.losses > history.excused.min(LOSSES_TO_ISOLATE)
+        self.rules.slot.count > 1 && history.has_lost_alone()
     }
 
     fn undo_delivery(&mut self, now: Tick, span: Span) {

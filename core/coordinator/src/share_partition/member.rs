@@ -2,9 +2,9 @@
 //!
 //! Times are monotonic milliseconds.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use super::Holder;
+use super::{ExclusiveDelivery, Holder, Host};
 
 /// The shortest wait of a fetch that holds up its member's acknowledgements.
 pub(super) const MIN_WAIT_MS: u64 = 2;
@@ -34,6 +34,8 @@ pub enum FetchStyle {
 pub struct Member {
     /// Names the member in its locks.
     pub holder: Holder,
+    /// Where the member runs.
+    pub host: Arc<Host>,
     activity: Mutex<Activity>,
 }
 
@@ -61,6 +63,7 @@ pub(super) struct Locks {
     pub(super) has_fetched: bool,
     /// Until when it gets no further records, so that a suspect record can run alone.
     pub(super) withheld_until_ms: Option<u64>,
+    pub(super) exclusive: Option<Arc<ExclusiveDelivery>>,
 }
 
 impl Activity {
@@ -79,13 +82,18 @@ impl Activity {
 }
 
 impl Member {
-    pub(super) fn new(holder: Holder) -> Arc<Self> {
-        Arc::new(Self { holder, activity: Mutex::default() })
+    pub(super) fn new(holder: Holder, host: Arc<Host>) -> Arc<Self> {
+        Arc::new(Self { holder, host, activity: Mutex::default() })
     }
 
     pub(super) fn activity(&self) -> MutexGuard<'_, Activity> {
         // A partition that panics gives up its locks, which leaves the rest consistent.
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The member's exclusive delivery, if it has one.
+    pub fn exclusive_delivery(&self) -> Option<Weak<ExclusiveDelivery>> {
+        self.activity().locks.exclusive.as_ref().map(Arc::downgrade)
     }
 
     /// The style of the member's last fetch.

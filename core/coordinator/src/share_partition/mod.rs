@@ -17,6 +17,7 @@ mod acquire;
 mod blame;
 mod delayed;
 mod exits;
+mod host;
 mod machine;
 mod member;
 mod scan;
@@ -30,11 +31,13 @@ pub use acknowledge::{Acknowledgement, parse_acknowledgements};
 pub use acquire::{Acquired, BatchExtent, Budget};
 pub use blame::{SessionEnd, Slot};
 pub use exits::{Exits, PendingLetter, Reason};
+pub use host::{EXCLUSIVE_ANNOUNCE_MS, ExclusiveDelivery, Host};
 pub use machine::{Changes, Rules, SharePartition};
 pub use member::{FetchStyle, Member};
 pub use scan::{Run, Scan, Wanted};
 pub use sessions::{
-    BACKLOG_EPOCH, CLOSE_EPOCH, OPEN_EPOCH, PartitionId, SessionKey, SessionUpdate, Sessions,
+    BACKLOG_EPOCH, CLOSE_EPOCH, EXCLUSIVE_EPOCH, OPEN_EPOCH, PartitionId, SessionKey,
+    SessionUpdate, Sessions,
 };
 pub use spans::Holder;
 pub use statistics::QueueStatistics;

@@ -1,12 +1,13 @@
 //! The share sessions of one broker: each member's partitions, and the order of its requests.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{HashMap, TopicId};
 
-use super::{Holder, Member};
+use super::{Holder, Host, Member};
 
 /// The epoch of a request that opens a session.
 pub const OPEN_EPOCH: i32 = 0;
@@ -15,6 +16,8 @@ pub const CLOSE_EPOCH: i32 = -1;
 /// The epoch of a ShareAcknowledge by which another broker says that it has a backlog for the
 /// member. Earlier releases refuse it without any effect.
 pub const BACKLOG_EPOCH: i32 = -932;
+/// The same for an exclusive delivery to the host whose address is in the place of the member id.
+pub const EXCLUSIVE_EPOCH: i32 = -933;
 
 /// The most partitions in all sessions together.
 const MAX_PARTITIONS: usize = 2_000_000;
@@ -67,6 +70,7 @@ impl Sessions {
         &mut self,
         key: &SessionKey,
         connection: u64,
+        address: IpAddr,
         limit: usize,
     ) -> Result<Option<Holder>, ResponseError> {
         let old = self.remove(key);
@@ -77,7 +81,10 @@ impl Sessions {
         let inherited = old.as_ref().filter(|it| it.connection == connection);
         let member = match inherited {
             Some(session) => Arc::clone(&session.member),
-            None => Member::new(Holder(self.last_holder)),
+            None => {
+                let host = self.host(&key.group, address).unwrap_or_else(|| Host::new(address));
+                Member::new(Holder(self.last_holder), host)
+            }
         };
         let holder = member.holder;
         let partitions = BTreeSet::new();
@@ -95,6 +102,13 @@ impl Sessions {
     #[must_use]
     pub fn member(&self, key: &SessionKey) -> Option<&Arc<Member>> {
         self.open.get(key).map(|it| &it.member)
+    }
+
+    /// The host of the group's open sessions from `address`.
+    #[must_use]
+    pub fn host(&self, group: &str, address: IpAddr) -> Option<Arc<Host>> {
+        let sessions = self.open.iter().filter(|(key, _)| *key.group == *group);
+        sessions.map(|(_, it)| &it.member.host).find(|host| host.address == address).cloned()
     }
 
     /// Admits a request. [`CLOSE_EPOCH`] removes the session, whose locks the caller releases.

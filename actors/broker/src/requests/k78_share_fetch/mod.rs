@@ -150,6 +150,9 @@ async fn serve(mut request: Request, mut fetch: Fetch) {
     if deliveries.values().any(|it| it.has_backlog) && turn.member.on_backlog(monotonic_ms()) {
         shares.announce_backlog(&turn.key);
     }
+    if deliveries.values().any(|it| !it.records.is_empty()) {
+        shares.announce_exclusive_delivery(&turn.key.group, &turn.member);
+    }
     for id in listed {
         deliveries.entry(id).or_default();
     }

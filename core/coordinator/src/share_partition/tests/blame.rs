@@ -80,3 +80,25 @@ fn a_quota_extends_a_lock_once() {
     queue.wait(1);
     assert_eq!(queue.fetch(2, ALL), [(0, 0, 2)]);
 }
+
+#[test]
+fn records_that_have_crashed_twice_run_one_after_another_on_a_host() {
+    let mut queue = Queue::new(Rules { lock_ms: 30_000, ..RULES }, 3);
+    let host = Arc::clone(&queue.members[1].host);
+    queue.members[2] = Member::new(Holder(2), Arc::clone(&host));
+    let one = Budget { records: 1, ..ALL };
+    for count in [1, 2] {
+        assert_eq!(queue.fetch(1, one), [(0, 0, count)]);
+        assert_eq!(queue.fetch(2, one), [(1, 1, count)]);
+        queue.machine.release(queue.now, Holder(1), SessionEnd::Disconnected);
+        queue.machine.release(queue.now, Holder(2), SessionEnd::Disconnected);
+    }
+    assert_eq!(queue.fetch(1, one), [(0, 0, 3)]);
+    assert_eq!(queue.fetch(2, one), [(2, 2, 1)]);
+    queue.settle(1, 0, 0, ACCEPT).unwrap();
+    host.on_exclusive_elsewhere(queue.now.monotonic_ms);
+    queue.wait(500);
+    assert_eq!(queue.fetch(1, one), []);
+    queue.wait(500);
+    assert_eq!(queue.fetch(1, one), [(1, 1, 3)]);
+}

@@ -4,6 +4,7 @@ mod blame;
 mod model;
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ const RULES: Rules = Rules {
     max_bytes: usize::MAX,
     slot: Slot { index: 0, count: 1 },
 };
+const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const ALL: Budget = Budget { records: 1_000, bytes: 1_000, is_empty: true };
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,7 +60,7 @@ fn batch(first_offset: i64, last_offset: i64, types: &[i8]) -> AcknowledgementBa
 impl Queue {
     fn new(rules: Rules, count: usize) -> Self {
         let machine = SharePartition::new(rules, Offset::ZERO, Vec::new());
-        let members = (0..10).map(|it| Member::new(Holder(it))).collect();
+        let members = (0..10).map(|it| Member::new(Holder(it), Host::new(ADDRESS))).collect();
         Self { machine, members, log: vec![Record::default(); count], now: Tick::at(1) }
     }
 
@@ -259,16 +261,19 @@ fn sessions_check_epochs_rotate_partitions_and_end_with_their_connection() {
     let key = |member: &str| SessionKey { group: "g".into(), member: member.into() };
     let (mut sessions, one, none) = (Sessions::default(), key("one"), BTreeSet::new());
     assert_eq!(sessions.advance(&one, 1).err(), Some(ResponseError::ShareSessionNotFound));
-    assert_eq!(sessions.open(&one, 7, 1), Ok(None));
-    assert_eq!(sessions.open(&key("two"), 7, 1), Err(ResponseError::ShareSessionLimitReached));
+    assert_eq!(sessions.open(&one, 7, ADDRESS, 1), Ok(None));
+    assert_eq!(
+        sessions.open(&key("two"), 7, ADDRESS, 1),
+        Err(ResponseError::ShareSessionLimitReached)
+    );
     let holder = sessions.advance(&one, OPEN_EPOCH).unwrap().holder;
     assert_eq!(sessions.advance(&one, 2).err(), Some(ResponseError::InvalidShareSessionEpoch));
     let [a, b] = [0, 1].map(|index| (TopicId::nil(), index));
     assert_eq!(sessions.update(&one, vec![a, b], &none).unwrap().partitions, [a, b]);
     assert_eq!(sessions.update(&one, vec![], &none).unwrap().partitions, [b, a]);
     assert_eq!(sessions.update(&one, vec![a], &[a].into()).unwrap().partitions, [b]);
-    assert_eq!(sessions.open(&one, 7, 1), Ok(None));
-    assert_eq!(sessions.open(&one, 8, 1), Ok(Some(holder)));
+    assert_eq!(sessions.open(&one, 7, ADDRESS, 1), Ok(None));
+    assert_eq!(sessions.open(&one, 8, ADDRESS, 1), Ok(Some(holder)));
     assert_eq!((sessions.disconnect(7).len(), sessions.disconnect(8).len()), (0, 1));
     assert!(sessions.member(&one).is_none());
 }
@@ -305,7 +310,7 @@ fn statistics_scan_only_the_head_of_a_queue() {
 
 #[test]
 fn a_fetch_does_not_wait_while_another_broker_has_a_backlog() {
-    let member = Member::new(Holder(1));
+    let member = Member::new(Holder(1), Host::new(ADDRESS));
     let wait_ms = |now_ms| member.on_fetch(now_ms, FetchStyle::RoundRobin, 500);
     member.on_backlog_elsewhere(0);
     assert_eq!(wait_ms(1), 0);
