@@ -133,9 +133,12 @@ impl SharePartition {
             locks.acquired += span.len();
             locks.acquired_at_ms = now.monotonic_ms;
             locks.has_fetched = false;
-            if span.history.needs_isolation() && locks.acquired == 1 {
-                locks.withheld_until_ms = Some(u64::MAX);
-                locks.exclusive = exclusive;
+            if span.history.needs_isolation() {
+                locks.is_isolated = locks.acquired == 1;
+                locks.exclusive = exclusive.filter(|_| locks.is_isolated);
+                if self.spans.available_from(0).is_none_or(|next| !next.history.needs_isolation()) {
+                    self.waiting_suspects = Arc::default();
+                }
             }
         }
         if is_isolating {
@@ -147,8 +150,12 @@ impl SharePartition {
     /// Whether a member may get `span` now. For a record that runs alone, it must first finish
     /// its others, unless it renews their locks.
     fn admits(&self, now: Tick, activity: &mut Activity, span: &Span) -> bool {
-        if span.history.needs_isolation() && activity.locks.acquired > 0 {
-            activity.locks.withheld_until_ms.get_or_insert(now.monotonic_ms + self.rules.lock_ms);
+        if span.history.needs_isolation()
+            && activity.locks.acquired > 0
+            && activity.drain_deadline_ms().is_none()
+        {
+            let until_ms = now.monotonic_ms + self.rules.lock_ms;
+            activity.locks.draining = Some((Arc::downgrade(&self.waiting_suspects), until_ms));
         }
         // A new member is likely to get records from all brokers at once.
         let is_too_new = activity.fetches <= 1 && self.needs_slot(span.history);

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 use ottla_wire::base::{HashMap, Offset, Tick};
 
 use super::delayed::Delayed;
-use super::member::Holding;
+use super::member::{Holding, WaitingSuspects};
 use super::spans::{Span, Spans, State};
 use super::{Exits, Holder, QueueStatistics, Reason, Slot};
 use crate::share_state::{DeliveryState, StateRange};
@@ -79,6 +80,7 @@ pub struct SharePartition {
     pub(super) unwritten: Changes,
     /// The members that have locks.
     pub(super) holdings: BTreeMap<Holder, Holding>,
+    pub(super) waiting_suspects: Arc<WaitingSuspects>,
     /// The log has deleted all earlier records, and none of them waits for a delivery.
     pub(super) purged: i64,
 }
@@ -97,6 +99,7 @@ impl SharePartition {
             delayed: Delayed::default(),
             keys: HashMap::default(),
             holdings: BTreeMap::new(),
+            waiting_suspects: Arc::default(),
             purged: 0,
             unwritten: Changes { start_offset, ..Changes::default() },
         };

@@ -61,14 +61,26 @@ pub(super) struct Locks {
     pub(super) acquired_at_ms: u64,
     /// Whether it has fetched since then.
     pub(super) has_fetched: bool,
-    /// Until when it gets no further records, so that a suspect record can run alone.
-    pub(super) withheld_until_ms: Option<u64>,
+    /// Whether it runs a suspect record alone.
+    pub(super) is_isolated: bool,
+    /// The suspects for which it is to finish its records, and until when they wait for that.
+    pub(super) draining: Option<(Weak<WaitingSuspects>, u64)>,
     pub(super) exclusive: Option<Arc<ExclusiveDelivery>>,
 }
 
+/// Replaced by a share partition when it has delivered the suspects that were waiting.
+#[derive(Debug, Default)]
+pub(super) struct WaitingSuspects;
+
 impl Activity {
+    /// Whether the member gets no further records, so that a suspect record can run alone.
     pub(super) fn is_withheld(&self, now_ms: u64) -> bool {
-        self.locks.withheld_until_ms.is_some_and(|until_ms| now_ms < until_ms)
+        self.locks.is_isolated || self.drain_deadline_ms().is_some_and(|until_ms| now_ms < until_ms)
+    }
+
+    pub(super) fn drain_deadline_ms(&self) -> Option<u64> {
+        let (suspects, until_ms) = self.locks.draining.as_ref()?;
+        (suspects.strong_count() > 0).then_some(*until_ms)
     }
 
     /// Whether the last response is probably still in the client's buffer, or a quota holds up its

@@ -102,3 +102,17 @@ fn records_that_have_crashed_twice_run_one_after_another_on_a_host() {
     queue.wait(500);
     assert_eq!(queue.fetch(1, one), [(1, 1, 3)]);
 }
+
+#[test]
+fn a_busy_member_gets_records_again_once_another_has_taken_the_suspect() {
+    let mut queue = Queue::new(RULES, 3);
+    let one = Budget { records: 1, ..ALL };
+    assert_eq!(queue.fetch(1, one), [(0, 0, 1)]);
+    for _ in 0..2 {
+        queue.fetch(2, one);
+        queue.machine.release(queue.now, Holder(2), SessionEnd::Disconnected);
+    }
+    assert_eq!(queue.fetch(1, one), []);
+    assert_eq!(queue.fetch(2, one), [(1, 1, 3)]);
+    assert_eq!(queue.fetch(1, one), [(2, 2, 1)]);
+}
