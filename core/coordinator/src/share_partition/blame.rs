@@ -17,7 +17,8 @@ const SMALL_GROUP: i64 = 16;
 /// The number of lost locks from which a record travels alone.
 const LOSSES_TO_ISOLATE: u8 = 2;
 /// How often a record gets the benefit of the doubt. It must end, because an exception in a job
-/// also closes its consumer cleanly, and a crash may come before the client's next fetch.
+/// also closes its consumer cleanly, a crash may come before the client's next fetch, and a member
+/// that renews other locks may never hold the record alone.
 const MAX_DOUBTS: u8 = 10;
 
 /// The length of a slot, and of the part in which records are delivered. The rest outlasts a
@@ -148,7 +149,7 @@ impl SharePartition {
         let lacked_slot =
             self.rules.slot.count > 1 && span.history.losses > 0 && !self.needs_slot(span.history);
         let is_doubtful = lacked_slot || activity.cannot_acknowledge(now.monotonic_ms);
-        activity.locks.acquired == 1 && (!is_doubtful || span.history.losses >= MAX_DOUBTS)
+        activity.locks.acquired == 1 && !is_doubtful || span.history.losses >= MAX_DOUBTS
     }
 
     /// Whether a record has lost a lock while it was alone on this broker, and there are others.

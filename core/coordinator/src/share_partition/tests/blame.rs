@@ -116,3 +116,14 @@ fn a_busy_member_gets_records_again_once_another_has_taken_the_suspect() {
     assert_eq!(queue.fetch(2, one), [(1, 1, 3)]);
     assert_eq!(queue.fetch(1, one), [(2, 2, 1)]);
 }
+
+#[test]
+fn a_record_that_always_hangs_beside_a_renewed_one_is_given_up() {
+    let mut queue = Queue::new(Rules { has_dead_letters: true, ..RULES }, 2);
+    for _ in 0..100 {
+        queue.fetch(1, ALL);
+        queue.settle(1, 0, 0, RENEW).unwrap();
+        queue.wait(RULES.lock_ms / 2);
+    }
+    assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset.0).eq([1]));
+}
