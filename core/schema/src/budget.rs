@@ -33,6 +33,7 @@ thread_local! {
 struct Work {
     reservation: Option<Reservation>,
     overloaded: Option<Overloaded>,
+    has_waited: bool,
 }
 
 /// Why this node could not do some work. It says nothing about the input.
@@ -43,10 +44,11 @@ pub struct Overloaded(pub &'static str);
 pub(crate) struct Reservation(usize);
 
 impl Reservation {
-    fn wait_for(bytes: usize) -> Option<Self> {
+    fn wait_for(bytes: usize, has_waited: &mut bool) -> Option<Self> {
         // Beside the largest reservation, there is room for smaller ones.
         let is_short = |reserved: &mut usize| *reserved + bytes > limit() + limit() / 4;
-        let reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        *has_waited |= is_short(&mut reserved);
         let waited = RELEASED.wait_timeout_while(reserved, MAX_WAIT, is_short);
         let (mut reserved, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
@@ -138,6 +140,12 @@ pub fn is_overloaded() -> bool {
     overload().is_some()
 }
 
+/// Whether this thread's work has waited for memory, so that its duration is not its own fault.
+#[must_use]
+pub fn has_waited() -> bool {
+    CURRENT.with_borrow(|work| work.as_ref().is_some_and(|it| it.has_waited))
+}
+
 /// Fails this thread's work as a whole.
 pub(crate) fn set_overloaded(reason: &'static str) {
     CURRENT.with_borrow_mut(|work| {
@@ -159,7 +167,7 @@ pub(crate) fn reserve(bytes: usize) -> Result<()> {
         let Some(work) = work else { return Ok(()) };
         if work.overloaded.is_none() && work.reservation.as_ref().is_none_or(|it| it.0 < bytes) {
             drop(work.reservation.take());
-            work.reservation = Reservation::wait_for(bytes);
+            work.reservation = Reservation::wait_for(bytes, &mut work.has_waited);
             if work.reservation.is_none() {
                 work.overloaded = Some(Overloaded("this node's memory for parsing is in use"));
             }

@@ -110,7 +110,7 @@ impl Filter {
             let matches = filter.satisfies(record, context);
             match Instant::now() < deadline {
                 true => Ok(matches),
-                false => Err(ApiError::new(422, "the filter takes too long: use fewer loops")),
+                false => Err(timed_out()),
             }
         }
     }
@@ -176,6 +176,13 @@ impl Filter {
 fn to_variable(decoded: &Decoded<'_>, fields: &Fields) -> Value {
     let json = decoded.is_structured().then(|| expression::from_json(&decoded.text, fields));
     json.flatten().unwrap_or_else(|| decoded.text.to_string().into())
+}
+
+fn timed_out() -> ApiError {
+    if ottla_schema::budget::has_waited() {
+        return ApiError::unavailable("the filter has waited too long for memory: retry later");
+    }
+    ApiError::new(422, "the filter takes too long: use fewer loops")
 }
 
 impl FromRequest for Filter {
