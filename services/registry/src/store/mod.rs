@@ -162,7 +162,7 @@ impl Store {
             let _permit = permit;
             // Most registrations find their schema, and need not queue behind a slow write.
             let state = shared.replica.snapshot();
-            let position = state.position;
+            let position = known_position(&state);
             let (response, records) = decide(state).await?;
             drop(turn);
             if records.is_empty() {
@@ -170,7 +170,7 @@ impl Store {
             }
             // Other changes wait for the writer, so it decides again only after a new record.
             let decide = |state: Arc<State>| {
-                if position.is_some() && state.position == position {
+                if position.is_some() && known_position(&state) == position {
                     return ready(Ok((response.clone(), records.clone()))).left_future();
                 }
                 decide(state).right_future()
@@ -181,6 +181,11 @@ impl Store {
         };
         self.worker.run(job).await
     }
+}
+
+/// The position of `state`. A registry without its topic is the same as one with an empty topic.
+fn known_position(state: &State) -> Option<i64> {
+    state.position.or_else(|| state.all().next().is_none().then_some(0))
 }
 
 /// Runs `work` within the memory budget, and off the registry's thread, which every call needs.
