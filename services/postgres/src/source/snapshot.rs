@@ -159,6 +159,9 @@ impl Snapshot {
                 self.tables.iter().find(|it| it.oid == cursor.table && task.needs_snapshot(it))
         {
             let scan = Scan::prepare(&mut self.db, task, table).await?;
+            // The task's other connection reads this table too. If it queued behind DDL that waits
+            // for this lock, all three would wait in a cycle that the server cannot see.
+            self.db.run("ROLLBACK TO unlocked").await?;
             let is_same = scan.description == cursor.order
                 && table.label() == cursor.label
                 && !(table.follows_migrations
