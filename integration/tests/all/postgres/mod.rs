@@ -6,6 +6,7 @@ mod continuity;
 mod copy;
 mod database;
 mod kills;
+mod rewrites;
 mod rig;
 mod security;
 mod sink;

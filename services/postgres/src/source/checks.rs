@@ -254,6 +254,11 @@ pub(super) fn difference(table: &Listed, state: &State, settings: &Settings) -> 
              deletes: {}",
             cure()
         ))
+    } else if state.partitions.has_new_file(table) && is_strict {
+        Some(format!(
+            "a partition of {name} was truncated or rewritten, so its topic may lack deletes: {}",
+            cure()
+        ))
     } else if topic.is_empty && is_strict {
         Some(format!(
             "{name} is empty, which its topic does not say: that needs \

@@ -215,6 +215,16 @@ impl Decoder {
         // Before a partition's first change, `pgoutput` describes its root and then itself.
         let partition = self.described.take().filter(|it| op != "t" && !oids.contains(it));
         for oid in oids {
+            if task.publication.via_root
+                && self.relations.get(oid).is_some_and(|it| it.table.is_some())
+            {
+                let partitions = &mut task.state.partitions;
+                if let Some(partition) = partition {
+                    partitions.note_change(*oid, partition);
+                } else if let ("t", Some(xid)) = (op, self.events.moment.xid) {
+                    Box::pin(partitions.note_truncate(&mut task.db, *oid, xid)).await?;
+                }
+            }
             if task.settings.hides_columns()
                 && self.relations.get(oid).is_some_and(|it| !it.is_reviewed)
             {

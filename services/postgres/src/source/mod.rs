@@ -23,6 +23,7 @@ mod history;
 mod literals;
 mod mask;
 mod order;
+mod partitions;
 mod publication;
 mod resources;
 mod route;

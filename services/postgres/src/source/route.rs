@@ -13,6 +13,14 @@ use super::publication::{HAS_ROWS, Listed, Publication};
 use crate::connection::Connection;
 use crate::error::DbResult;
 
+/// Whether the table `c`, whose `ctid` is `created`, was never attached or detached. Both update
+/// every column, and nothing updates `ctid`. The command after the creation may store defaults,
+/// but no row can precede it.
+const IS_UNMOVED: &str = "EXISTS (
+    SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0
+        AND a.xmin = created.xmin AND a.xmax = 0
+        AND a.cmin::text::bigint <= created.cmin::text::bigint + 1)";
+
 /// The parts of the tables `$3`, with their routes. It walks `pg_inherits` itself, because
 /// `pg_partition_tree` ignores the transaction's snapshot.
 const PARTS: &str = "
@@ -41,8 +49,9 @@ const PARTS: &str = "
         -- A table with an entry of its own cannot become unlogged.
         CASE WHEN own.oid IS NULL THEN relfilenode END,
         CASE WHEN own.oid IS NULL THEN reltoastrelid END,
-        relpersistence = 'p' AND relkind <> 'f'
+        relpersistence = 'p' AND relkind <> 'f', id <> top AND {is_unmoved}
     FROM part JOIN pg_class c ON c.oid = id
+    JOIN pg_attribute created ON created.attrelid = id AND created.attname = 'ctid'
     JOIN pg_publication main ON main.pubname = $1 JOIN pg_publication p ON p.pubname = $2
     LEFT JOIN pg_publication_rel own ON (own.prpubid, own.prrelid) = (p.oid, id) AND id = top
     LEFT JOIN pg_publication_rel updates
@@ -56,12 +65,7 @@ const UNPROVEN: &str = "
     JOIN pg_publication main ON main.pubname = $1 JOIN pg_publication p ON p.pubname = $2
     LEFT JOIN pg_publication_rel own ON (own.prpubid, own.prrelid) = (p.oid, c.oid)
     LEFT JOIN pg_publication_rel updates ON (updates.prpubid, updates.prrelid) = (main.oid, c.oid),
-    LATERAL (SELECT relfilenode IN (0, c.oid) AS has_first_file,
-        -- ATTACH and DETACH update every column, and nothing updates `ctid`. The command after
-        -- the creation may store defaults, but no row can precede it.
-        EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0
-            AND a.xmin = created.xmin AND a.xmax = 0
-            AND a.cmin::text::bigint <= created.cmin::text::bigint + 1) AS is_unmoved) facts
+    LATERAL (SELECT relfilenode IN (0, c.oid) AS has_first_file, {is_unmoved} AS is_unmoved) facts
     WHERE c.oid = ANY ($3::oid[]) AND CASE
         WHEN c.oid <> $4 THEN is_unmoved AND has_first_file
         WHEN age(created.xmin) >= least(age(p.xmin), age(main.xmin)) THEN false
@@ -108,7 +112,7 @@ pub(super) struct Route {
     /// The entry that publishes updates and deletes; 0 if the part has none.
     entry: u32,
     /// The data file and the TOAST table, both of which `SET LOGGED` replaces.
-    file: u32,
+    pub(super) file: u32,
     toast: u32,
 }
 
@@ -143,6 +147,8 @@ pub(super) struct Part {
     pub(super) route: Route,
     /// False for an unlogged or foreign partition.
     pub(super) is_logged: bool,
+    /// Whether it was created as a partition, and has stayed one.
+    pub(super) is_unmoved: bool,
 }
 
 pub(super) fn array(oids: impl Iterator<Item = u32>) -> String {
@@ -156,7 +162,8 @@ pub(super) async fn load(
     tables: &mut [Listed],
 ) -> DbResult<()> {
     let oids = array(tables.iter().filter(|it| it.is_captured && it.is_published).map(|it| it.oid));
-    let rows = db.query(PARTS, &[&publication.name, &publication.inserts(), &oids]).await?;
+    let sql = PARTS.replace("{is_unmoved}", IS_UNMOVED);
+    let rows = db.query(&sql, &[&publication.name, &publication.inserts(), &oids]).await?;
     for table in tables {
         let first = rows.partition_point(|row| row.number::<u32>(0) < table.oid);
         let own = rows.iter().skip(first).take_while(|row| row.number::<u32>(0) == table.oid);
@@ -164,6 +171,7 @@ pub(super) async fn load(
             oid: row.number(1),
             route: [fingerprint(row.text(2)), row.number(3), row.number(4), row.number(5)].into(),
             is_logged: row.flag(6),
+            is_unmoved: row.flag(7),
         }));
     }
     Ok(())
@@ -176,7 +184,8 @@ pub(super) async fn unproven(
     table: &Listed,
     parts: &[&Part],
 ) -> DbResult<Vec<u32>> {
-    let (sql, oids) = (UNPROVEN.replace("{has_rows}", HAS_ROWS), parts.iter().map(|it| it.oid));
+    let sql = UNPROVEN.replace("{has_rows}", HAS_ROWS).replace("{is_unmoved}", IS_UNMOVED);
+    let oids = parts.iter().map(|it| it.oid);
     let parameters =
         [&*publication.name, &publication.inserts(), &array(oids), &table.oid.to_string()];
     Ok(db.query(&sql, &parameters).await?.iter().map(|row| row.number(0)).collect())

@@ -34,7 +34,6 @@ const DEFINITIONS: &str = "
             atthasdef OR attidentity <> '', coalesce(labels, '[]')) ORDER BY attnum)
             FILTER (WHERE attgenerated::text IN ('', sent)), '[]'),
         coalesce(json_agg(attname) FILTER (WHERE attgenerated::text NOT IN ('', sent)), '[]'),
-        parts::int8[],
         coalesce((SELECT (array_agg(relfilenode::int8 ORDER BY oid))[1] FROM pg_class
             WHERE oid = ANY (parts) AND relkind = 'r'), 0),
         (SELECT min(indkey::text) FROM pg_index WHERE indrelid = t.oid AND indisprimary))
@@ -62,7 +61,6 @@ pub(super) struct Definition {
     columns: Vec<Column>,
     /// The generated columns that changes lack.
     pub(super) unsent: Vec<String>,
-    parts: Vec<u32>,
     /// The data file of the table or of its oldest partition.
     file: u32,
     /// The numbers of the primary key's columns.
@@ -84,7 +82,7 @@ pub(super) async fn definitions(
 
 /// It is stored as an array, because the shapes of all tables share one record.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "[u32; 10]", into = "[u32; 10]")]
+#[serde(from = "[u32; 8]", into = "[u32; 8]")]
 pub(super) struct Shape {
     /// The number of columns. The fingerprints cover no later ones.
     count: u32,
@@ -97,34 +95,19 @@ pub(super) struct Shape {
     /// The fingerprint of the enums' labels up to the OID `last_label`.
     labels: u32,
     last_label: u32,
-    /// The number of parts up to the OID `last_part`.
-    parts: u32,
-    last_part: u32,
 }
 
-impl From<[u32; 10]> for Shape {
-    fn from(all: [u32; 10]) -> Self {
-        let [count, names, numbers, versions, file, key, labels, last_label, parts, last_part] =
-            all;
-        Self { count, names, numbers, versions, file, key, labels, last_label, parts, last_part }
+impl From<[u32; 8]> for Shape {
+    fn from(all: [u32; 8]) -> Self {
+        let [count, names, numbers, versions, file, key, labels, last_label] = all;
+        Self { count, names, numbers, versions, file, key, labels, last_label }
     }
 }
 
-impl From<Shape> for [u32; 10] {
-    fn from(it: Shape) -> Self {
-        let Shape { labels, last_label, parts, last_part, .. } = it;
-        [
-            it.count,
-            it.names,
-            it.numbers,
-            it.versions,
-            it.file,
-            it.key,
-            labels,
-            last_label,
-            parts,
-            last_part,
-        ]
+impl From<Shape> for [u32; 8] {
+    fn from(shape: Shape) -> Self {
+        let Shape { count, names, numbers, versions, file, key, labels, last_label } = shape;
+        [count, names, numbers, versions, file, key, labels, last_label]
     }
 }
 
@@ -159,12 +142,11 @@ impl Definition {
         self.shape_within(Shape {
             count: self.columns.len() as u32,
             last_label: labels.map(|(oid, _)| *oid).max().unwrap_or(0),
-            last_part: self.parts.iter().copied().max().unwrap_or(0),
             ..Shape::default()
         })
     }
 
-    /// The shape without the columns, labels and parts that were added after `known`.
+    /// The shape without the columns and labels that were added after `known`.
     fn shape_within(&self, known: Shape) -> Shape {
         let columns = || self.columns.iter().take(known.count as usize);
         let labels = columns().flat_map(|it| &it.labels).filter(|it| it.0 <= known.last_label);
@@ -175,14 +157,13 @@ impl Definition {
             file: self.file,
             key: self.key.as_deref().map_or(0, fingerprint),
             labels: digest(labels.map(|(_, label)| label)),
-            parts: self.parts.iter().filter(|it| **it <= known.last_part).count() as u32,
             ..known
         }
     }
 
     pub(super) fn migration_since(&self, known: Shape) -> Option<Migration> {
         let now = self.shape_within(known);
-        let is_from_catalog = known.parts > 0;
+        let is_from_catalog = known.numbers != 0;
         let is_rewritten = is_from_catalog && now.file != known.file;
         let details_differ = now.numbers != known.numbers
             || now.labels != known.labels
@@ -200,9 +181,5 @@ impl Definition {
             .skip(known.count as usize)
             .any(has_values)
             .then_some(Migration::Extended)
-    }
-
-    pub(super) fn has_lost_partition_since(&self, known: Shape) -> bool {
-        known.parts > 1 && self.shape_within(known).parts < known.parts
     }
 }

@@ -214,6 +214,7 @@ impl Snapshot {
         tracing::info!(table = listed.quoted, "reading a table's snapshot");
         if is_whole {
             task.state.set_shape(listed.oid, listed.definition.shape());
+            task.state.partitions.restart(listed);
             let topics = &mut task.state.topics;
             if topics.start_generation(listed.label(), listed.oid, self.events.now_ms)
                 && self.events.announces_generations()

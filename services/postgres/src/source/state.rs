@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::hidden::Hidden;
 use super::history::History;
+use super::partitions::Partitions;
 use super::publication::Listed;
 use super::route::{Part, Route};
 use super::shape::{Definition, Migration, Shape};
@@ -75,6 +76,7 @@ pub(super) struct State {
     pub(super) position: Position,
     pub(super) hidden: Hidden,
     pub(super) topics: Topics,
+    pub(super) partitions: Partitions,
     shapes: BTreeMap<u32, Shape>,
     tables: BTreeMap<u32, Coverage>,
     routes: BTreeMap<u32, Route>,
@@ -129,6 +131,7 @@ impl State {
             shapes: BTreeMap::deserialize(list("shapes")).map_err(unreadable)?,
             routes: BTreeMap::deserialize(list("routes")).map_err(unreadable)?,
             hidden: Hidden::deserialize(list("hidden")).map_err(unreadable)?,
+            partitions: Partitions::deserialize(list("partitions")).map_err(unreadable)?,
             tables_changed: false,
             saved: position.clone(),
             prefix: prefix.to_owned(),
@@ -143,6 +146,8 @@ impl State {
         self.tables.clear();
         self.routes.clear();
         self.shapes.clear();
+        self.partitions = Partitions::default();
+        self.partitions.has_changed = true;
         self.checkpoints.clear();
         self.topics.has_changed = true;
         (self.position, self.committed_lsn, self.tables_changed) = (position, 0, true);
@@ -190,10 +195,7 @@ impl State {
         let has_returned = |part: &Part| {
             self.routes.get(&part.oid).is_some_and(|known| !part.route.has_links_of(*known))
         };
-        let has_shrunk = |known: &Shape| table.definition.has_lost_partition_since(*known);
-        if table.parts.iter().any(has_returned)
-            || self.shapes.get(&table.oid).is_some_and(has_shrunk)
-        {
+        if self.partitions.review(table) || table.parts.iter().any(has_returned) {
             self.topics.note_gap(table.label());
         }
         if ignores_migrations || self.migration(table.oid, &table.definition).is_none() {
@@ -242,6 +244,7 @@ impl State {
     pub(super) fn forget(&mut self, table: u32) {
         self.tables_changed |= self.tables.remove(&table).is_some();
         self.shapes.remove(&table);
+        self.partitions.forget(table);
     }
 
     /// Gives up resuming a table's snapshot. Its rows are all sent again.
@@ -264,6 +267,9 @@ impl State {
         }
         if std::mem::take(&mut self.hidden.has_changed) {
             context.set_offset(&list_key(&self.prefix, "hidden"), json!(self.hidden));
+        }
+        if std::mem::take(&mut self.partitions.has_changed) {
+            context.set_offset(&list_key(&self.prefix, "partitions"), json!(self.partitions));
         }
         if self.saved != self.position {
             self.saved.clone_from(&self.position);

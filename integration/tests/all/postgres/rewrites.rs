@@ -1,0 +1,41 @@
+//! Statements that replace a table's files, with or without changing its rows.
+
+use serde_json::json;
+
+use super::rig::Rig;
+
+#[test]
+fn the_status_names_exactly_the_tables_that_changed_without_events() {
+    let Some(rig) = Rig::start() else { return };
+    let partitioned = "CREATE TABLE @_0 (id int PRIMARY KEY, note text);
+        CREATE TABLE @ (LIKE @_0 INCLUDING ALL) PARTITION BY LIST (id);
+        CREATE TABLE @_1 PARTITION OF @ FOR VALUES IN (1); INSERT INTO @ VALUES (1)";
+    let grow = "CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (2)";
+    let cases = [
+        ("truncated", partitioned, "TRUNCATE @_1", true),
+        (
+            "swapped",
+            partitioned,
+            "DROP TABLE @_1; ALTER TABLE @ ATTACH PARTITION @_0 DEFAULT",
+            true,
+        ),
+        ("young", partitioned, &format!("{grow}; TRUNCATE @_2"), true),
+        ("grown", partitioned, grow, false),
+        ("emptied", partitioned, "TRUNCATE @", false),
+        // Only the stream knows this partition, so its warning comes last.
+        ("brief", partitioned, &format!("{grow}; DROP TABLE @_2"), true),
+    ];
+    for (name, create, ..) in cases {
+        rig.db.sql(&create.replace('@', name));
+    }
+    rig.capture(&json!({ "publish.via.partition.root": true, "ottla.migration.mode": "warn" }));
+    rig.assert_events("young", "r1");
+    for (name, _, statement, _) in cases {
+        rig.db.sql(&statement.replace('@', name));
+    }
+    rig.assert_status("public.brief ");
+    let status = rig.rest.task("source").to_string();
+    for (name, .., is_named) in cases {
+        assert_eq!(status.contains(&format!("public.{name} ")), is_named, "{name}: {status}");
+    }
+}
