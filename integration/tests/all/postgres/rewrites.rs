@@ -11,7 +11,15 @@ fn the_status_names_exactly_the_tables_that_changed_without_events() {
         CREATE TABLE @ (LIKE @_0 INCLUDING ALL) PARTITION BY LIST (id);
         CREATE TABLE @_1 PARTITION OF @ FOR VALUES IN (1); INSERT INTO @ VALUES (1)";
     let grow = "CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (2)";
+    let narrow = "CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ VALUES (1);
+        ALTER TABLE @ ADD n int DEFAULT 1";
+    let wide = &*format!("{narrow}, ADD note text; ALTER TABLE @ ALTER n DROP DEFAULT");
+    let convert = "ALTER TABLE @ ALTER n TYPE int USING n * 2";
     let cases = [
+        ("vacuumed", narrow, "VACUUM FULL @", false),
+        ("clustered", wide, "CLUSTER @ USING @_pkey", false),
+        ("narrow", narrow, convert, true),
+        ("wide", wide, convert, true),
         ("truncated", partitioned, "TRUNCATE @_1", true),
         (
             "swapped",

@@ -28,13 +28,17 @@ const DEFINITIONS: &str = "
         LEFT JOIN pg_publication_rel ON (prpubid, prrelid) = (p.oid, c.oid)
         WHERE c.oid = ANY ($2::oid[]))
     SELECT t.oid, json_build_array(
-        coalesce(json_agg(json_build_array(attname, atttypid::int8, attnum, a.xmin::text::int8,
+        coalesce(json_agg(json_build_array(attname, atttypid::int8, attnum,
+            coalesce((SELECT d.oid::int8 FROM pg_attrdef d
+                WHERE (adrelid, adnum) = (a.attrelid, a.attnum)), a.xmin::text::int8),
             atthasmissing OR cardinality(parts) > 1 AND EXISTS (SELECT FROM pg_attribute m
                 WHERE m.attrelid = ANY (parts) AND m.attname = a.attname AND m.atthasmissing),
             atthasdef OR attidentity <> '', coalesce(labels, '[]')) ORDER BY attnum)
             FILTER (WHERE attgenerated::text IN ('', sent)), '[]'),
         coalesce(json_agg(attname) FILTER (WHERE attgenerated::text NOT IN ('', sent)), '[]'),
         coalesce((SELECT (array_agg(relfilenode::int8 ORDER BY oid))[1] FROM pg_class
+            WHERE oid = ANY (parts) AND relkind = 'r'), 0),
+        coalesce((SELECT (array_agg(reltoastrelid::int8 ORDER BY oid))[1] FROM pg_class
             WHERE oid = ANY (parts) AND relkind = 'r'), 0),
         (SELECT min(indkey::text) FROM pg_index WHERE indrelid = t.oid AND indisprimary))
     FROM tables t JOIN pg_attribute a ON attrelid = t.oid AND attnum > 0 AND NOT attisdropped
@@ -46,7 +50,8 @@ struct Column {
     name: String,
     type_id: u32,
     number: u32,
-    /// The transaction that last altered it.
+    /// What a conversion replaces: the OID of its default, or else the transaction that last
+    /// altered it. The latter also changes when `VACUUM FULL` clears its missing value.
     version: u32,
     /// Whether the rows that are older than the column have got a constant.
     has_missing_value: bool,
@@ -63,6 +68,8 @@ pub(super) struct Definition {
     pub(super) unsent: Vec<String>,
     /// The data file of the table or of its oldest partition.
     file: u32,
+    /// The TOAST table of the same; 0 if there is none.
+    toast: u32,
     /// The numbers of the primary key's columns.
     key: Option<String>,
 }
@@ -82,7 +89,7 @@ pub(super) async fn definitions(
 
 /// It is stored as an array, because the shapes of all tables share one record.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "[u32; 8]", into = "[u32; 8]")]
+#[serde(from = "[u32; 9]", into = "[u32; 9]")]
 pub(super) struct Shape {
     /// The number of columns. The fingerprints cover no later ones.
     count: u32,
@@ -91,23 +98,24 @@ pub(super) struct Shape {
     numbers: u32,
     versions: u32,
     file: u32,
+    toast: u32,
     key: u32,
     /// The fingerprint of the enums' labels up to the OID `last_label`.
     labels: u32,
     last_label: u32,
 }
 
-impl From<[u32; 8]> for Shape {
-    fn from(all: [u32; 8]) -> Self {
-        let [count, names, numbers, versions, file, key, labels, last_label] = all;
-        Self { count, names, numbers, versions, file, key, labels, last_label }
+impl From<[u32; 9]> for Shape {
+    fn from(all: [u32; 9]) -> Self {
+        let [count, names, numbers, versions, file, toast, key, labels, last_label] = all;
+        Self { count, names, numbers, versions, file, toast, key, labels, last_label }
     }
 }
 
-impl From<Shape> for [u32; 8] {
+impl From<Shape> for [u32; 9] {
     fn from(shape: Shape) -> Self {
-        let Shape { count, names, numbers, versions, file, key, labels, last_label } = shape;
-        [count, names, numbers, versions, file, key, labels, last_label]
+        let Shape { count, names, numbers, versions, file, toast, key, labels, last_label } = shape;
+        [count, names, numbers, versions, file, toast, key, labels, last_label]
     }
 }
 
@@ -155,6 +163,7 @@ impl Definition {
             numbers: digest(columns().map(|it| it.number)),
             versions: digest(columns().map(|it| it.version)),
             file: self.file,
+            toast: self.toast,
             key: self.key.as_deref().map_or(0, fingerprint),
             labels: digest(labels.map(|(_, label)| label)),
             ..known
@@ -165,11 +174,13 @@ impl Definition {
         let now = self.shape_within(known);
         let is_from_catalog = known.numbers != 0;
         let is_rewritten = is_from_catalog && now.file != known.file;
+        // `TRUNCATE`, `VACUUM FULL` and `CLUSTER` keep the TOAST table, unlike `ALTER TABLE`.
+        let has_same_toast = now.toast != 0 && now.toast == known.toast;
         let details_differ = now.numbers != known.numbers
             || now.labels != known.labels
             || (now.key != known.key && self.key.is_some())
-            // `ALTER COLUMN … USING` can keep the type. `VACUUM FULL` alters no column.
-            || (is_rewritten && now.versions != known.versions);
+            // `ALTER COLUMN … USING` can keep the type.
+            || (is_rewritten && !has_same_toast && now.versions != known.versions);
         if now.names != known.names || (is_from_catalog && details_differ) {
             return Some(Migration::Altered);
         }
