@@ -273,9 +273,27 @@ mod tests {
         for nullables in [Nullables::Optional, Nullables::Wrapper] {
             for data in [&row, &Data::from("text")] {
                 let file =
-                    protobuf_schema::write(data.schema.as_ref().unwrap(), nullables).unwrap();
+                    protobuf_schema::write(data.schema.as_ref().unwrap(), nullables, &[]).unwrap();
                 assert_eq!(round_trip(&compile(file), data).as_ref(), Ok(data));
             }
+        }
+    }
+
+    #[test]
+    fn fields_keep_their_numbers_and_new_ones_reuse_none() {
+        let mut earlier = Vec::new();
+        for (columns, expected) in
+            [("a b c", "a1 b2 c3"), ("b", "b2"), ("d b", "b2 d4"), ("a b c", "a1 b2 c3")]
+        {
+            let fields = columns.split(' ').map(|it| Field::new(it, Schema::new(Type::String)));
+            let row = Schema::new(Type::Struct(fields.collect()));
+            let event = Schema::new(Type::Struct(vec![Field::new("after", row)]));
+            let kind =
+                compile(protobuf_schema::write(&event, Nullables::Optional, &earlier).unwrap());
+            let row = kind.child_messages().next().unwrap();
+            let numbered = row.fields().map(|it| format!("{}{}", it.name(), it.number()));
+            assert_eq!(Vec::from_iter(numbered).join(" "), expected);
+            earlier.insert(0, kind);
         }
     }
 

@@ -72,8 +72,12 @@ pub(super) fn message_name(schema: &Schema) -> String {
     full_identifier(wrapper.or(schema.name()).unwrap_or(DEFAULT_NAME))
 }
 
-/// Writes the `.proto` file for a key or value.
-pub(super) fn write(schema: &Schema, nullables: Nullables) -> Result<String> {
+/// Writes the `.proto` file for a key or value. `earlier` has its subject's versions, newest first.
+pub(super) fn write(
+    schema: &Schema,
+    nullables: Nullables,
+    earlier: &[MessageDescriptor],
+) -> Result<String> {
     let fields = match schema.kind() {
         Type::Struct(fields) => fields.clone(),
         Type::Array(_) | Type::Map(..) => {
@@ -84,7 +88,7 @@ pub(super) fn write(schema: &Schema, nullables: Nullables) -> Result<String> {
     let full_name = message_name(schema);
     let (package, name) = full_name.rsplit_once('.').unwrap_or(("", &full_name));
     let mut writer = Writer { nullables, imports: BTreeSet::new() };
-    let message = writer.message(name, &fields)?;
+    let message = writer.message(name, &fields, earlier)?;
     let mut lines = vec!["syntax = \"proto3\";".to_owned()];
     lines.extend((!package.is_empty()).then(|| format!("package {package};")));
     lines.extend(writer.imports.iter().map(|file| format!("import \"{file}\";")));
@@ -109,24 +113,52 @@ fn define(scope: &mut Scope, mut name: String, fields: &[Field]) -> String {
     name
 }
 
+/// Generated code reads a field by its number. So a field keeps the number that it last had, and
+/// a new one gets a number that no `earlier` version has used.
+fn field_numbers(fields: &[Field], earlier: &[MessageDescriptor]) -> Vec<u32> {
+    let mut used = BTreeSet::new();
+    let mut known = BTreeMap::new();
+    for field in earlier.iter().flat_map(|it| it.fields()) {
+        if used.insert(field.number()) {
+            known.entry(field.name().to_owned()).or_insert(field.number());
+        }
+    }
+    let mut last = used.last().copied().unwrap_or(0);
+    let number = |field: &Field| {
+        known.get(&identifier(&field.name)).copied().unwrap_or_else(|| {
+            last += 1;
+            last
+        })
+    };
+    fields.iter().map(number).collect()
+}
+
 impl Writer {
     /// Returns the lines of a message.
-    fn message(&mut self, name: &str, fields: &[Field]) -> Result<Vec<String>> {
+    fn message(
+        &mut self,
+        name: &str,
+        fields: &[Field],
+        earlier: &[MessageDescriptor],
+    ) -> Result<Vec<String>> {
         let mut scope: Scope = fields.iter().map(|it| (identifier(&it.name), None)).collect();
         let mut lines = vec![format!("message {name} {{")];
-        for (index, field) in fields.iter().enumerate() {
-            lines.push(self.field(field, index + 1, &mut scope)?);
+        for (field, number) in fields.iter().zip(field_numbers(fields, earlier)) {
+            lines.push(self.field(field, number, &mut scope)?);
         }
         for (name, fields) in scope {
             if let Some(fields) = fields {
-                lines.extend(self.message(&name, &fields)?.iter().map(|line| format!("  {line}")));
+                let nested = earlier.iter().flat_map(|it| it.child_messages());
+                let nested = Vec::from_iter(nested.filter(|it| it.name() == name));
+                let message = self.message(&name, &fields, &nested)?;
+                lines.extend(message.iter().map(|line| format!("  {line}")));
             }
         }
         lines.push("}".to_owned());
         Ok(lines)
     }
 
-    fn field(&mut self, field: &Field, number: usize, scope: &mut Scope) -> Result<String> {
+    fn field(&mut self, field: &Field, number: u32, scope: &mut Scope) -> Result<String> {
         let name = identifier(&field.name);
         let (mut label, schema) = match field.schema.kind() {
             Type::Array(item) => ("repeated ", item),

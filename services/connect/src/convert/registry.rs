@@ -33,6 +33,8 @@ const SETTINGS: &[Setting] = &[
     Setting::string("decimal.format", "").one_of(&["BASE64", "NUMERIC"]),
 ];
 const MAX_READERS: usize = 4096;
+/// How many of a subject's latest versions decide the numbers of Protobuf fields.
+const MAX_VERSIONS: usize = 200;
 
 type Registered = Arc<ottla_registry::Schema>;
 
@@ -219,9 +221,24 @@ impl RegistryConverter {
         Ok(())
     }
 
-    fn derive(&self, schema: &Schema) -> Result<Definition> {
+    /// The Protobuf messages of the subject's versions, newest first.
+    async fn earlier_messages(&self, subject: &str) -> Result<Vec<MessageDescriptor>> {
+        let versions = match self.registry.versions(subject).await {
+            Err(error) if error.code == 40401 => Vec::new(),
+            versions => versions.map_err(of_registry)?,
+        };
+        let mut messages = Vec::new();
+        for version in versions.into_iter().rev().take(MAX_VERSIONS) {
+            let found = self.registry.version(subject, Some(version)).await.map_err(of_registry)?;
+            let schema = self.registry.schema(found.id).await.map_err(of_registry)?;
+            messages.extend(schema.protobuf_type().ok());
+        }
+        Ok(messages)
+    }
+
+    fn derive(&self, schema: &Schema, earlier: &[MessageDescriptor]) -> Result<Definition> {
         let text = match self.format {
-            Format::Protobuf => protobuf_schema::write(schema, self.settings.nullables)?,
+            Format::Protobuf => protobuf_schema::write(schema, self.settings.nullables, earlier)?,
             Format::Json => self.settings.json.required(schema).to_string(),
             _ => avro_schema::Writer::default().required(schema).to_string(),
         };
@@ -230,20 +247,24 @@ impl RegistryConverter {
 
     async fn look_up(&self, subject: &str, schema: &Schema) -> Result<Target> {
         let Self { settings, registry, .. } = self;
+        let is_given = matches!(settings.choice, Choice::Latest | Choice::Id(_));
+        let earlier = match self.format {
+            Format::Protobuf if !is_given => self.earlier_messages(subject).await?,
+            _ => Vec::new(),
+        };
+        let derive = || self.derive(schema, &earlier);
         let id = match settings.choice {
-            Choice::Register => registry.register(subject, &self.derive(schema)?).await,
-            Choice::LookUp => registry.lookup(subject, &self.derive(schema)?).await.map(|it| it.id),
+            Choice::Register => registry.register(subject, &derive()?).await,
+            Choice::LookUp => registry.lookup(subject, &derive()?).await.map(|it| it.id),
             Choice::Latest => registry.version(subject, None).await.map(|it| it.id),
             Choice::Id(id) => Ok(id),
         };
         let id = id.map_err(of_registry)?;
-        let is_given = matches!(settings.choice, Choice::Latest | Choice::Id(_));
         let registered = async {
             if is_given {
                 return registry.schema(id).await.map_err(of_registry);
             }
-            // Fetching the schema would need the right to read the topic.
-            let parsed = ottla_registry::Schema::parse(self.derive(schema)?, &[]);
+            let parsed = ottla_registry::Schema::parse(derive()?, &[]);
             parsed.map(Arc::new).map_err(Error::bad_record)
         };
         let encoding = match self.format {
