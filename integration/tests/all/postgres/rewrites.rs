@@ -29,6 +29,7 @@ fn the_status_names_exactly_the_tables_that_changed_without_events() {
         ),
         ("young", partitioned, &format!("{grow}; TRUNCATE @_2"), true),
         ("grown", partitioned, grow, false),
+        ("attached", partitioned, "ALTER TABLE @ ATTACH PARTITION @_0 DEFAULT", false),
         ("emptied", partitioned, "TRUNCATE @", false),
         // Only the stream knows this partition, so its warning comes last.
         ("brief", partitioned, &format!("{grow}; DROP TABLE @_2"), true),

@@ -67,6 +67,13 @@ impl Partitions {
         Ok(())
     }
 
+    /// The partitions that have joined the table since its last review.
+    pub(super) fn added(&self, table: &Listed) -> Vec<u32> {
+        let Some(files) = self.files.get(&table.oid) else { return Vec::new() };
+        let oids = partitions(table).map(|it| it.oid);
+        oids.filter(|oid| files.get(oid).is_none_or(Option::is_none)).collect()
+    }
+
     /// Notes new partitions, and says whether a known one has left the table.
     pub(super) fn review(&mut self, table: &Listed) -> bool {
         let Some(files) = self.files.get_mut(&table.oid) else {

@@ -192,6 +192,10 @@ impl State {
 
     /// Notes the deletes that the stream cannot have carried, and accepts a harmless new shape.
     pub(super) fn compare(&mut self, table: &Listed, ignores_migrations: bool) {
+        // The earlier route of an attached table led to another topic.
+        for partition in self.partitions.added(table) {
+            self.tables_changed |= self.routes.remove(&partition).is_some();
+        }
         let has_returned = |part: &Part| {
             self.routes.get(&part.oid).is_some_and(|known| !part.route.has_links_of(*known))
         };
