@@ -28,8 +28,8 @@ fn three_clients_pass_every_scenario() {
     let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
     let broker = Broker::start(SETTINGS);
     let skipped = match broker {
-        Broker::Ottla(_) => "TestCluster|TestCrashes",
-        Broker::Kafka(_) => "TestCluster|TestCrashes|TestOttla",
+        Broker::Ottla(_) => "TestCluster",
+        Broker::Kafka(_) => "TestCluster|TestOttla",
     };
     scenarios.args(["-test.parallel=12", "-test.timeout=15m", "-test.skip", skipped]);
     run(scenarios.arg(broker.bootstrap()), |action, _| panic!("unexpected: {action}"));
@@ -52,10 +52,12 @@ fn groups_and_queues_survive_slow_commits_and_kills() {
 }
 
 #[test]
+#[ignore = "takes minutes; the scenarios on one broker include a small run"]
 fn only_the_jobs_that_crash_their_workers_become_dead_letters() {
     let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
     let cluster = three_nodes();
-    scenarios.args(["-test.v", "-test.run=TestCrashes", "-patience=6m", "-test.timeout=15m"]);
+    scenarios.args(["-test.v", "-test.run=CrashingJobs", "-jobs=2000"]);
+    scenarios.args(["-patience=10m", "-test.timeout=15m"]);
     run(scenarios.arg(cluster.bootstrap()), |action, _| panic!("unexpected: {action}"));
 }
 

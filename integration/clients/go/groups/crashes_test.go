@@ -1,15 +1,13 @@
 package groups
 
 import (
-	"cmp"
-	"os"
+	"flag"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 )
 
-var jobCount = must(strconv.Atoi(cmp.Or(os.Getenv("OTTLA_TEST_JOBS"), "200")))
+var jobCount = flag.Int("jobs", 200, "how many jobs TestOttlaBlamesOnlyCrashingJobs produces")
 
 // crashesWorker is true for one job in 200, in one partition after another.
 func crashesWorker(id int) bool { return id%200 == 77 }
@@ -20,12 +18,12 @@ func hasCrashingJob(polled []delivery) bool {
 
 // Each library has a worker that hangs, one that keeps closing, and one that restarts after a crash.
 // An error that a client reports fails the test.
-func TestCrashesBlameOnlyTheirJobs(t *testing.T) {
-	s := named(t, "crashes")
+func TestOttlaBlamesOnlyCrashingJobs(t *testing.T) {
+	s := newScenario(t)
 	topic, config := s.deadLetters()
 	s.createQueue(3, config.with(
 		"share.record.lock.duration.ms", "15000", "ottla.share.backoff.ms", "100"), nil)
-	for s.produced < max(jobCount/2, 200) {
+	for s.produced < max(*jobCount/2, 200) {
 		s.produce(s.records(50))
 	}
 	for _, l := range libraries {
@@ -35,7 +33,7 @@ func TestCrashesBlameOnlyTheirJobs(t *testing.T) {
 	for _, l := range libraries {
 		stops = append(stops, s.keepCrashing(l), s.keepClosing(l))
 	}
-	for ; s.produced < jobCount; time.Sleep(500 * time.Millisecond) {
+	for ; s.produced < *jobCount; time.Sleep(500 * time.Millisecond) {
 		s.produce(s.records(50))
 	}
 	s.awaitLag(0)
