@@ -105,7 +105,7 @@ fn copy_through_everything(start: fn() -> Option<Database>, migrations_at_once: 
     rig.db.sql(
         "ALTER TABLE types ADD grid int[] DEFAULT '{{1,2},{3,4}}', ADD moods mood[] DEFAULT '{ok}',
          ADD zoned timetz DEFAULT '10:00+05:30', ADD flags varbit(9) DEFAULT '0010',
-         ADD area polygon DEFAULT '((0,0),(1,1),(2,0))'",
+         ADD query tsquery DEFAULT 'a & b', ADD area polygon DEFAULT '((0,0),(1,1),(2,0))'",
     );
     let [from, to] =
         [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));

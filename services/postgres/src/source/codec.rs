@@ -113,9 +113,10 @@ impl Codec {
     }
 
     /// Whether Debezium's form can lose a part of a value: dimensions, a zone or leading zeros.
-    /// The sink cannot turn the WKB of a built-in shape back.
-    pub(super) fn is_lossy(kind: &ColumnType) -> bool {
+    /// The sink cannot turn the WKB of a built-in shape back, or tell an unknown type from bytes.
+    pub(super) fn is_lossy(kind: &ColumnType, config: &Config) -> bool {
         kind.array_delimiter.is_some()
+            || Self::scalar(kind, config).is_none()
             || ["timetz", "varbit"].contains(&&*kind.name)
             || geometry::TYPES.contains(&&*kind.name)
     }

@@ -80,7 +80,7 @@ impl Column {
         let as_text = || (Codec::Text, Schema::new(Type::String));
         // Masks work on an array's items, and would damage its text.
         let keeps_text = settings.config.boolean(LOSSLESS_TYPES)
-            && Codec::is_lossy(kind)
+            && Codec::is_lossy(kind, &settings.config)
             && !settings.masks.iter().any(|it| it.1.matches(path));
         let (codec, mut schema) = match keeps_text {
             true => as_text(),

@@ -84,7 +84,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::list(SIGNAL_CHANNELS, "Where signals come from: source, kafka").default("source"),
     Setting::string(SIGNAL_TABLE, "The SCHEMA.TABLE whose inserts are signals"),
     Setting::string("signal.kafka.topic", "The topic of signals; PREFIX-signal if unset"),
-    Setting::boolean(LOSSLESS_TYPES, "Sends arrays, timetz, varbit and shapes as their text")
+    Setting::boolean(LOSSLESS_TYPES, "Sends text where Debezium's form would lose detail")
         .default("false"),
     choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
     choice(
