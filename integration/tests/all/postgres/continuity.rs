@@ -17,7 +17,7 @@ fn a_restore_is_noticed_after_the_log_has_grown_again() {
     assert!(Command::new("cp").arg("-a").args([&data, &backup]).status().unwrap().success());
     rig.db.restart();
     rig.db.sql("INSERT INTO t VALUES (2)");
-    rig.assert_events("t", "r1 c2");
+    rig.assert_events("t", "tnull r1 c2");
     rig.stop_capture();
     rig.db.kill();
     fs::remove_dir_all(&data).unwrap();
@@ -28,7 +28,7 @@ fn a_restore_is_noticed_after_the_log_has_grown_again() {
     rig.control("source", "resume");
     rig.assert_status("has lost transactions");
     rig.rest.call("PATCH", "/connectors/source/config", &json!({ "snapshot.mode": "when_needed" }));
-    rig.assert_events("t", "r1 c2 tnull r1 r3");
+    rig.assert_events("t", "tnull r1 c2 tnull r1 r3");
 }
 
 #[test]

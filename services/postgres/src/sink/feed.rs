@@ -222,8 +222,8 @@ impl Feed {
             return self.save(context).await;
         }
         let mut obstacle = self.obstacle(context.settings);
-        if self.is_new && !stamp.is_snapshot {
-            obstacle = obstacle.or(Some("the sink has not seen the snapshot's start"));
+        if self.is_new {
+            obstacle = obstacle.or(Some("it had rows before the sink's first record"));
         } else if !context.db.query(REFERENCES, &[&table.oid.to_string()]).await?.is_empty() {
             obstacle = Some("a foreign key refers to it");
         }
@@ -233,7 +233,7 @@ impl Feed {
             return Ok(context.db.run(&format!("TRUNCATE {name}")).await.map(drop)?);
         };
         self.state.warning = Some(format!(
-            "{name} may have extra rows: it was not emptied for a repeated snapshot, because \
+            "{name} may have extra rows: it was not emptied for a snapshot, because \
              {obstacle}; `ottla connect verify` finds them"
         ));
         self.save(context).await

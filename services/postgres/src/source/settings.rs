@@ -76,7 +76,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     Setting::string("snapshot.include.collection.list", "Tables whose existing rows are read"),
     choice(MIGRATIONS, "What follows DDL that changes rows", &["warn", "snapshot", "ignore"]),
-    Setting::boolean(SNAPSHOT_TRUNCATE, "A truncate starts a repeated snapshot").default("false"),
+    Setting::boolean(SNAPSHOT_TRUNCATE, "A truncate starts each snapshot").default("false"),
     Setting::int(CHUNK_SIZE, "The rows of a later snapshot between two turns of the stream")
         .range(1, 1 << 40)
         .default("100000"),

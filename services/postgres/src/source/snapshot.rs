@@ -216,6 +216,10 @@ impl Snapshot {
             task.state.set_shape(listed.oid, listed.definition.shape());
             task.state.partitions.restart(listed);
             let topics = &mut task.state.topics;
+            if self.events.announces_generations() {
+                // The topic may have rows from before a purge or a reset of the offsets.
+                topics.note_record(listed.label(), listed.oid);
+            }
             if topics.start_generation(listed.label(), listed.oid, self.events.now_ms)
                 && self.events.announces_generations()
             {
