@@ -62,8 +62,10 @@ pub(super) async fn export(
     if !caller.options().export {
         return Err(ApiError::forbidden("export is turned off (ottla.http.export.enable)"));
     }
-    let scan = Scan::start(&caller, &topic, &selection, filter, Order::Oldest).await?;
+    let mut scan = Scan::start(&caller, &topic, &selection, filter, Order::Oldest).await?;
     scan.source.require_online()?;
+    // An export keeps its memory for long, and cannot be retried once it has begun.
+    scan.page_bytes = 512 << 10;
     audit(&request);
     let (format, limit) = (options.format, selection.limit.unwrap_or(usize::MAX));
     let export = Export { caller, scan, format, left: limit, page: VecDeque::new() };

@@ -267,6 +267,8 @@ pub(crate) struct Scan {
     caller: Caller,
     pub(crate) source: Source,
     pub(crate) filter: Arc<Filter>,
+    /// The size at which a page ends early.
+    pub(super) page_bytes: usize,
     /// Locked by one thread at a time, because a scan waits for its worker.
     work: Arc<parking_lot::Mutex<Work>>,
     /// For `latest`: what each lane must read for its keys before it searches.
@@ -316,7 +318,7 @@ impl Scan {
             scanned: Scanned::default(),
         };
         let (caller, work) = (caller.clone(), Arc::new(work.into()));
-        Ok(Self { caller, source, filter, work, later, _permit: permit })
+        Ok(Self { caller, source, filter, page_bytes: PAGE_BYTES, work, later, _permit: permit })
     }
 
     /// Returns up to `limit` further matches. After `deadline`, it reads no more and returns what
@@ -336,7 +338,7 @@ impl Scan {
         // Every call makes progress, however short its time.
         let (mut page, mut bytes, mut has_advanced) = (Vec::new(), 0, false);
         while page.len() < limit
-            && bytes < PAGE_BYTES
+            && bytes < self.page_bytes
             && let Some((_, index)) = queue.pop()
         {
             let next = self.work.lock().lanes[index].pop();
