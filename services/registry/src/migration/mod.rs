@@ -13,6 +13,9 @@ use crate::api::{self, Call, Endpoint};
 use crate::error::{RegistryError, Result, error};
 use crate::{Registry, subject};
 
+/// Apicurio's default limit on the list of subjects, which it applies without notice.
+const APICURIO_MAX_SUBJECTS: usize = 1000;
+
 /// The result of [`migrate`].
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -83,6 +86,12 @@ pub async fn migrate(source: &Registry, destination: &Registry, dry_run: bool) -
         problems: conflicts(&wanted, &found),
         ..Report::default()
     };
+    if subjects.len() == APICURIO_MAX_SUBJECTS {
+        report.warnings.push(format!(
+            "the source lists exactly {APICURIO_MAX_SUBJECTS} subjects and may have more: if it is \
+             Apicurio, raise its ccompat.max-subjects and import again"
+        ));
+    }
     if !report.problems.is_empty() {
         return Ok(report);
     }
