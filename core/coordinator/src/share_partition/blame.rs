@@ -20,6 +20,9 @@ const LOSSES_TO_ISOLATE: u8 = 2;
 /// also closes its consumer cleanly, a crash may come before the client's next fetch, and a member
 /// that renews other locks may never hold the record alone.
 const MAX_DOUBTS: u8 = 10;
+/// The same for closes with the record alone in a prefetch buffer. Only a job that fails at once
+/// can close its consumer before the next fetch.
+const MAX_BUFFERED_CLOSES: u8 = 30;
 
 /// The length of a slot, and of the part in which records are delivered. The rest outlasts a
 /// default fetch, which a member may have sent before it got another broker's suspect.
@@ -111,7 +114,13 @@ impl SharePartition {
     }
 
     pub(super) fn on_closed(&mut self, now: Tick, holder: Holder, mut span: Span) {
-        if span.history.closes >= MAX_DOUBTS {
+        // A closing client waits for its last fetch, so even a recent response may be unread.
+        let is_buffered = {
+            let activity = self.holdings[&holder].0.activity();
+            activity.locks.acquired == 1 && activity.has_not_prefetched()
+        };
+        let free_closes = if is_buffered { MAX_BUFFERED_CLOSES } else { MAX_DOUBTS };
+        if span.history.closes >= free_closes {
             return self.on_lock_lost(now, holder, span);
         }
         span.history.closes += 1;

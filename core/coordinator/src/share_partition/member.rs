@@ -83,12 +83,16 @@ impl Activity {
         (suspects.strong_count() > 0).then_some(*until_ms)
     }
 
+    /// Whether a prefetching client has not yet shown that its application has the last response.
+    pub(super) fn has_not_prefetched(&self) -> bool {
+        self.style == FetchStyle::Prefetching && !self.locks.has_fetched
+    }
+
     /// Whether the last response is probably still in the client's buffer, or a quota holds up its
     /// acknowledgement.
     pub(super) fn cannot_acknowledge(&self, now_ms: u64) -> bool {
-        let is_buffered = self.style == FetchStyle::Prefetching
-            && !self.locks.has_fetched
-            && now_ms >= self.locks.acquired_at_ms + PREFETCH_MS;
+        let is_buffered =
+            self.has_not_prefetched() && now_ms >= self.locks.acquired_at_ms + PREFETCH_MS;
         is_buffered || now_ms < self.throttled_until_ms
     }
 }

@@ -127,3 +127,13 @@ fn a_record_that_always_hangs_beside_a_renewed_one_is_given_up() {
     }
     assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset.0).eq([1]));
 }
+
+#[test]
+fn a_record_that_reaches_a_closing_prefetcher_is_not_blamed() {
+    let mut queue = Queue::new(RULES, 1);
+    for _ in 0..30 {
+        queue.members[1].on_fetch(0, FetchStyle::Prefetching, 0);
+        assert_eq!(queue.fetch(1, ALL), [(0, 0, 1)]);
+        queue.machine.release(queue.now, Holder(1), SessionEnd::Closed);
+    }
+}
