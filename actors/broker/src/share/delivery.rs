@@ -14,6 +14,8 @@ use super::{Claim, Env, Event, Inspect, Outcomes, Queue, RETRY_MS, WARNING_INTER
 const CHUNK_MS: u64 = 1_000;
 /// The most reads for which a fetch that already has records waits.
 const MAX_READS: u32 = 16;
+const STALLED: &str = "too many records wait for their time, key or dead letter, in this queue or \
+                       for ottla.share.memory.bytes: later ones are held up";
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -84,6 +86,9 @@ impl Queue {
                 _ if !claim.is_open() => true,
                 (None, _) if claim.has_records() => true,
                 (None, _) => {
+                    if machine.is_stalled(limit) {
+                        reader.warn(env, now, format_args!("{STALLED}"));
+                    }
                     reader.watch(env, limit);
                     break;
                 }
@@ -135,13 +140,6 @@ impl Queue {
         reader.chunk = Some((chunk, now.monotonic_ms + CHUNK_MS));
         self.account_memory(env);
         self.machine.on_scan(now, &scan);
-        if self.machine.is_full() {
-            let what = format_args!(
-                "too many records wait for their time, key or dead letter, in this queue or for \
-                 ottla.share.memory.bytes: later ones are held up"
-            );
-            self.reader.warn(env, now, what);
-        }
     }
 
     /// Shortens the fetches of members whose locks hold up other records, and returns when the next

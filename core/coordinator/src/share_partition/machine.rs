@@ -251,6 +251,7 @@ impl SharePartition {
             depth: (high_watermark.0 - self.scanned - finished).max(0) + self.delayed.len() as i64,
             in_flight: self.spans.index().acquired,
             delayed: self.delayed.count_after(now.wall_ms) as i64,
+            is_stalled: self.is_stalled(high_watermark),
             ..QueueStatistics::default()
         };
         for range in &self.stored {

@@ -111,6 +111,12 @@ impl SharePartition {
             || self.scanned_bytes() >= self.rules.max_bytes
     }
 
+    /// Whether no record is available although the scan has stopped short of `limit`.
+    #[must_use]
+    pub fn is_stalled(&self, limit: Offset) -> bool {
+        self.scanned < limit.0 && self.spans.index().available.is_empty() && self.is_full()
+    }
+
     /// Takes in the result of a read that [`Self::wanted`] asked for.
     pub fn on_scan(&mut self, now: Tick, scan: &Scan) {
         assert!(scan.offsets.start <= self.scanned, "the scan has skipped offsets");

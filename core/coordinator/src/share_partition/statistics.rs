@@ -25,6 +25,8 @@ pub struct QueueStatistics {
     pub exits: Exits,
     /// The Unix time in milliseconds at which this leader last dropped a record, or 0.
     pub dropped_at_ms: i64,
+    /// Whether a limit on waiting records keeps later ones from idle members.
+    pub is_stalled: bool,
 }
 
 impl QueueStatistics {
@@ -44,6 +46,7 @@ impl QueueStatistics {
         {
             bytes.put_i64(number);
         }
+        bytes.put_u8(self.is_stalled.into());
         bytes.into()
     }
 
@@ -70,6 +73,7 @@ impl QueueStatistics {
         statistics.exits.accepted = number();
         statistics.exits.dead_lettered.fill_with(&mut number);
         statistics.exits.dropped.fill_with(number);
+        statistics.is_stalled = bytes.try_get_u8().is_ok_and(|flag| flag != 0);
         Some(statistics)
     }
 }

@@ -1,4 +1,4 @@
-//! Reports the records that share groups have dropped, and checks their dead letters.
+//! Reports share groups that have stalled or dropped records, and checks their dead letters.
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
@@ -19,6 +19,7 @@ const RECENT_MS: i64 = 3_600_000;
 
 pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section) {
     for (id, group) in &sample.groups {
+        report_stalls(id, group, section);
         report_drops(id, group, section);
     }
     for (id, queue) in &sample.queues {
@@ -37,6 +38,21 @@ pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section)
             section.add(Severity::Note, id, what, advice);
         }
     }
+}
+
+fn report_stalls(id: &str, group: &GroupSample, section: &mut Section) {
+    let all = group.shared.values().filter_map(|it| it.statistics.as_ref());
+    let count = all.filter(|it| it.is_stalled).count();
+    if count == 0 {
+        return;
+    }
+    let what = format!(
+        "later records are held up in {}: too many wait for their time, key or dead letter",
+        counted(count, "partition")
+    );
+    let advice = "look for a key whose job keeps failing, or raise ottla.share.memory.bytes, which \
+                  all queues share, or ottla.share.partition.max.delayed.records";
+    section.add(Severity::Warning, id, what, advice);
 }
 
 fn report_drops(id: &str, group: &GroupSample, section: &mut Section) {

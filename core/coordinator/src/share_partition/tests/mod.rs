@@ -207,7 +207,10 @@ fn the_scan_pauses_at_the_limit_of_delayed_records() {
     queue.log[..16].fill(Record { due_ms: 50, ..Record::default() });
     assert!(queue.fetch(1, ALL).is_empty() && queue.machine.is_full());
     let statistics = queue.machine.statistics(queue.now, queue.end());
-    assert_eq!(statistics, QueueStatistics { depth: 17, delayed: 16, ..Default::default() });
+    let expected =
+        QueueStatistics { depth: 17, delayed: 16, is_stalled: true, ..Default::default() };
+    assert_eq!(statistics, expected);
+    assert!(!queue.machine.is_stalled(Offset(16)), "no later record waits");
     assert_eq!(QueueStatistics::decode(&statistics.encode()), Some(statistics));
     queue.wait(49);
     assert_eq!(queue.fetch(1, ALL), [(0, 15, 1), (16, 16, 1)]);
