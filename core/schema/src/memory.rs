@@ -13,8 +13,10 @@ pub(crate) const MAX_PARSED_BYTES: usize = 128 << 20;
 pub(crate) const OBJECT_BYTES: usize = 640;
 /// An element or a field name, with the spare capacity of its container.
 pub(crate) const ELEMENT_BYTES: usize = 64;
-/// How much larger a descriptor is than its `.proto` text.
-const PROTO_EXPANSION: usize = 14;
+/// The descriptor of a message, a field or an enum value.
+const DECLARATION_BYTES: usize = 1024;
+/// The length of one in a `FileDescriptorProto` in base64.
+const ENCODED_DECLARATION_BYTES: usize = 16;
 /// A parsed schema holds its document in about this many forms.
 const SCHEMA_COPIES: usize = 3;
 /// An input of this size is within the limit whatever it holds, and is not examined.
@@ -66,11 +68,23 @@ pub(crate) fn full_name_bytes(schema: &Value, scope: usize) -> usize {
 pub(crate) fn check_schema(definition: &Definition, imports: &[Import]) -> Result<()> {
     let texts = imports.iter().map(|import| &import.text).chain([&definition.text]);
     let memory: usize = match definition.format {
-        Format::Protobuf => texts.map(|text| text.len() * PROTO_EXPANSION).sum(),
+        Format::Protobuf => texts.map(|text| proto_memory(text)).sum(),
         _ => texts.map(|text| json_memory(text.as_bytes())).sum(),
     };
-    check_memory(memory)?;
+    // Without a memory limit, the limit on the size of its imports is enough for Protobuf.
+    if definition.format != Format::Protobuf || budget::is_lowered() {
+        check_memory(memory)?;
+    }
     budget::reserve(SCHEMA_COPIES * memory)
+}
+
+/// Estimates the bytes of the descriptors of a Protobuf file, which is text or base64.
+fn proto_memory(text: &str) -> usize {
+    let declarations = match text.matches([';', '{']).count() {
+        0 => text.len() / ENCODED_DECLARATION_BYTES,
+        count => count,
+    };
+    text.len() + declarations * DECLARATION_BYTES
 }
 
 /// Checks the total length of a schema's full names, of which the parsers keep several copies.
