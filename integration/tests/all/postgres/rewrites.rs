@@ -27,7 +27,7 @@ fn the_status_names_exactly_the_tables_that_changed_without_events() {
             "DROP TABLE @_1; ALTER TABLE @ ATTACH PARTITION @_0 DEFAULT",
             true,
         ),
-        ("young", partitioned, &format!("{grow}; TRUNCATE @_2"), true),
+        ("young", partitioned, &format!("BEGIN; {grow}; COMMIT; TRUNCATE @_2"), true),
         ("grown", partitioned, grow, false),
         ("attached", partitioned, "ALTER TABLE @ ATTACH PARTITION @_0 DEFAULT", false),
         ("emptied", partitioned, "TRUNCATE @", false),
