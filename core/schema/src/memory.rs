@@ -14,7 +14,7 @@ pub(crate) const OBJECT_BYTES: usize = 640;
 /// An element or a field name, with the spare capacity of its container.
 pub(crate) const ELEMENT_BYTES: usize = 64;
 /// The descriptor of a message, a field or an enum value.
-const DECLARATION_BYTES: usize = 1024;
+const DECLARATION_BYTES: usize = 2048;
 /// The length of one in a `FileDescriptorProto` in base64.
 const ENCODED_DECLARATION_BYTES: usize = 16;
 /// A parsed schema holds its document in about this many forms.
