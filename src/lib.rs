@@ -56,7 +56,7 @@ struct Readme;
 
 /// Compiles the code of the manual's client page.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/client.md")]
+#[doc = include_str!("../docs/reference/client.md")]
 struct ClientManual;
 
 pub use engine::{

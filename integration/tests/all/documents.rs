@@ -89,7 +89,7 @@ fn the_book_has_every_page() {
 fn the_page_of_settings_is_the_programs() {
     let words = ["--output", "markdown"].map(str::to_owned);
     let page = ottla("config", &words, "").out;
-    let path = "docs/settings.md";
+    let path = "docs/reference/settings.md";
     let there = std::fs::read_to_string(root().join(path)).expect(path);
     assert!(page == there, "{path} is old: ottla config --output markdown > {path}");
 }

@@ -1,5 +1,5 @@
 //! Checks of the source itself: line width, module doc comments, banned calls, and the list of
-//! actor messages in `docs/messages.md`.
+//! actor messages in `docs/internals/messages.md`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -161,7 +161,8 @@ fn only_the_runtime_spawns_past_the_core_it_is_on() {
 
 #[test]
 fn the_message_map_names_every_handler() {
-    let map = std::fs::read_to_string(root().join("docs/messages.md")).expect("the message map");
+    let page = "docs/internals/messages.md";
+    let map = std::fs::read_to_string(root().join(page)).expect("the message map");
     let mut missing = BTreeSet::new();
     for (path, text) in rust_sources() {
         if !has_actors(&path) || path.contains("test") {
@@ -175,8 +176,7 @@ fn the_message_map_names_every_handler() {
             let actor = actor.trim_end_matches([' ', '{']);
             let row = map.lines().any(|l| l.contains(&format!("`{message}`")) && l.contains(actor));
             if !row {
-                missing
-                    .insert(format!("docs/messages.md: no row for `{message}` → {actor} ({path})"));
+                missing.insert(format!("{page}: no row for `{message}` → {actor} ({path})"));
             }
         }
     }

@@ -11,8 +11,8 @@ use ottla_config::{
 const HEAD: &str = "\
 # All settings
 
-What you can set for a broker and for a topic, with the defaults. [Configure](configure.md) shows \
-where to set it.
+What you can set for a broker and for a topic, with the defaults. [Configure](../configure.md) \
+shows where to set it.
 
 A star (\\*) marks what can be changed while the broker runs, with `ottla configs --alter`. The \
 other settings need a restart.

@@ -1,7 +1,8 @@
 //! Decides what a start may trust. Nothing here reads or writes a file.
 //!
 //! [`Trust::of`] judges a log directory before its logs are recovered. [`Trust::replica_condition`]
-//! adds what only that recovery and the cluster's metadata can show. `docs/data.md` has the table.
+//! adds what only that recovery and the cluster's metadata can show. The table is in
+//! `docs/reference/data.md`.
 
 use ottla_metadata::LogCondition;
 use ottla_wire::base::Bug;
