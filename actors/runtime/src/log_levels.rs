@@ -10,7 +10,7 @@ pub const ROOT_LOGGER: &str = "root";
 
 /// The loggers that can have their own level, one per part. They are written with dots because
 /// Kafka's tools do not accept colons in names.
-pub const LOGGERS: [&str; 36] = [
+pub const LOGGERS: [&str; 37] = [
     "openraft",
     "ottla",
     "ottla.audit",
@@ -19,6 +19,7 @@ pub const LOGGERS: [&str; 36] = [
     "ottla.cleaner",
     "ottla.cli",
     "ottla.client",
+    "ottla.connect",
     "ottla.controller",
     "ottla.coordinator",
     "ottla.group",

@@ -106,6 +106,13 @@ mod tests {
     }
 
     #[test]
+    fn every_logger_can_be_set_at_run_time() {
+        for (logger, _) in LOGGERS.iter().filter(|(logger, _)| logger.starts_with("ottla::")) {
+            assert!(DOCUMENTED.contains(&logger.replace("::", ".").as_str()), "{logger}");
+        }
+    }
+
+    #[test]
     fn no_documented_logger_is_left_unresolved() {
         for logger in DOCUMENTED {
             let modules = resolve(&logger.replace('.', "::"));
