@@ -309,7 +309,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
         assert!(asked.len() > 30, "{asked:?}");
         assert_eq!(asked.difference(&there).collect::<Vec<_>>(), Vec::<&&str>::new());
 
-        let manual = include_str!("../../docs/monitoring.md");
+        let manual = include_str!("../../docs/reference/metrics.md");
         let rows: String = manual.lines().filter(|line| line.starts_with("| `")).collect();
         assert_eq!(names(&rows), there);
         engine.stop().await;

@@ -1,4 +1,4 @@
-//! The procedures of the runbooks, followed with the real binary: decommissioning, balancing,
+//! The procedures of the manual, followed with the real binary: decommissioning, balancing,
 //! rolling restarts over ssh, and recovery from a lost quorum.
 
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 //!
 //! [`Trust::of`] judges a log directory before its logs are recovered. [`Trust::replica_condition`]
 //! adds what only that recovery and the cluster's metadata can show. The table is in
-//! `docs/reference/data.md`.
+//! `docs/internals/recovery.md`.
 
 use ottla_metadata::LogCondition;
 use ottla_wire::base::Bug;
