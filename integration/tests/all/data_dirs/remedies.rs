@@ -242,7 +242,9 @@ fn an_unusable_directory_with_the_metadata_is_fixed_or_removed_as_advised() {
     let break_directory = || {
         data.rename("a", "away");
         fs::write(data.path("a"), "").expect("a file in its place");
-        data.assert_advises("b,a", "", "fix that, or remove the directory from log.dirs");
+        for names in ["a,b", "b,a"] {
+            data.assert_advises(names, "", "fix that, or remove the directory from log.dirs");
+        }
     };
     break_directory();
     fs::remove_file(data.path("a")).expect("removed");

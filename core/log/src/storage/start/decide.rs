@@ -13,7 +13,7 @@ use super::{
 use crate::storage::{DirOrigin, MetadataFault, MetadataScan};
 
 /// Chooses the directory for the metadata log: the configured one, else the one that has it, else
-/// the first. `has_metadata` inspects a directory that is not in `log.dirs`.
+/// the first usable one. `has_metadata` inspects a directory that is not in `log.dirs`.
 ///
 /// # Errors
 /// Fails if there are several metadata logs, if the configured directory has none while another has
@@ -46,7 +46,10 @@ pub(crate) fn choose_metadata_dir(
             })
         }
         (None, [only]) => Ok(only.path.clone()),
-        (None, []) => Ok(dirs.first().map(|dir| dir.path.clone()).unwrap_or_default()),
+        (None, []) => {
+            let usable = dirs.iter().find(|dir| dir.unusable.is_none());
+            Ok(usable.or(dirs.first()).map(|dir| dir.path.clone()).unwrap_or_default())
+        }
         (None, several) => Err(StartupConflict::TwoMetadata {
             found: several.iter().map(|dir| (dir.path.clone(), 0)).collect(),
         }),
