@@ -1,6 +1,6 @@
 //! Small text files that are read and replaced as a whole.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use ottla_wire::base::TopicId;
@@ -139,11 +139,16 @@ pub fn read_partition_metadata(
     Ok(id)
 }
 
+/// Whether a directory has a segment file, counting those whose batches may return to the log.
+pub(in crate::storage) fn has_segments(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    let files = disk.list(dir)?;
+    let mut kinds = files.iter().map(|file| names::classify(&file.name));
+    Ok(kinds.any(|kind| matches!(kind, FileKind::Log(_) | FileKind::Pending(_))))
+}
+
 /// Whether a directory is certainly no log, although it is named like a partition, as
 /// `backup-2024` is. The broker neither opens nor removes such a directory.
 pub(super) fn is_foreign_dir(disk: &dyn Disk, dir: &Path) -> bool {
-    let Ok(files) = disk.list(dir) else { return false };
-    let mut kinds = files.iter().map(|file| names::classify(&file.name));
-    !kinds.any(|kind| matches!(kind, FileKind::Log(_) | FileKind::Pending(_)))
+    matches!(has_segments(disk, dir), Ok(false))
         && matches!(read_partition_metadata(disk, dir), Ok(None))
 }

@@ -11,7 +11,7 @@ use super::{
     choose_metadata_dir, read_dir_locations,
 };
 use crate::partition::decode_snapshot;
-use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint, read_move_target};
+use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, has_segments, read_checkpoint, read_move_target};
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::{
@@ -198,7 +198,9 @@ fn drop_foreign_dirs(disk: &dyn Disk, seen: &mut Inventory) {
     for dir in &mut seen.dirs {
         let path = &dir.path;
         dir.partitions.retain(|partition, id| {
-            id.is_some() || known(partition) || holds_log(disk, &path.join(partition.dir_name()))
+            id.is_some()
+                || known(partition)
+                || has_segments(disk, &path.join(partition.dir_name())).unwrap_or(false)
         });
     }
 }
@@ -227,11 +229,6 @@ fn drop_moved_logs(disk: &dyn Disk, seen: &mut Inventory) {
         let dir = seen.dirs.iter_mut().find(|dir| dir.path == path);
         dir.and_then(|dir| dir.partitions.remove(&partition));
     }
-}
-
-pub(super) fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
-    let files = disk.list(dir).unwrap_or_default();
-    files.iter().any(|file| matches!(names::classify(&file.name), FileKind::Log(_)))
 }
 
 impl FoundLog {

@@ -11,8 +11,9 @@ use std::path::Path;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
-use super::inspect::{holds_log, inspect_metadata};
+use super::inspect::inspect_metadata;
 use super::{FoundLog, UnknownLogsPolicy};
+use crate::storage::dir::has_segments;
 use crate::storage::names::{self, DirKind};
 use crate::storage::{Disk, LogDir, StorageError, read_partition_metadata};
 
@@ -94,7 +95,7 @@ pub fn unused_logs(
         let home = path.join(&entry.name);
         let topic_id = read_partition_metadata(disk, &home)?;
         // Other directories can be named like a partition, such as `backup-2024`.
-        if topic_id.is_some() || holds_log(disk, &home) {
+        if topic_id.is_some() || has_segments(disk, &home).unwrap_or(false) {
             logs.push(FoundLog { dir: path.to_owned(), partition, topic_id });
         }
     }
