@@ -29,9 +29,11 @@ pub struct LogBound {
 
 impl LogBound {
     /// Whether `log` has the committed records below the bound. Its length alone does not tell,
-    /// because it may have diverged.
+    /// because it may have diverged: after an unclean election, even below its high watermark.
     fn is_reached_by(&self, log: &LogExtent) -> bool {
-        self.end <= log.high_watermark.max(log.start)
+        let has_reached_epoch = log.last_epoch().unwrap_or(LeaderEpoch::NONE) >= self.last_epoch;
+        self.end <= log.start
+            || has_reached_epoch && self.end <= log.high_watermark
             || log.ranges().any(|it| it.epoch == self.last_epoch && self.end <= it.end)
     }
 }
@@ -116,11 +118,26 @@ impl PartitionRef<'_> {
         self.log_bounds.iter().find(|it| it.replica == replica && it.broker_epoch == broker.epoch)
     }
 
-    /// Whether an available replica has reported every committed record that `absent` can have.
+    /// Whether an available replica has reported every committed record that `absent` can have,
+    /// and an election without `absent` would keep them.
     pub(super) fn has_nothing_more(&self, absent: BrokerId) -> bool {
         let Some(bound) = self.log_bound(absent) else { return false };
-        let available = self.replicas.iter().filter(|id| self.is_available(**id));
-        available.filter_map(|id| self.report_of(*id)).any(|log| bound.is_reached_by(log))
+        let available: Vec<_> =
+            self.replicas.iter().copied().filter(|id| self.is_available(*id)).collect();
+        let best = self.most_recent(&available);
+        let is_kept =
+            |log: &LogExtent| best.iter().any(|id| !self.would_overwrite(*id, log, bound));
+        let mut logs = available.iter().filter_map(|id| self.report_of(*id));
+        logs.any(|log| bound.is_reached_by(log) && is_kept(log))
             && !Bug::WaitsForStaleReplica.is_planted()
+    }
+
+    /// Whether `candidate` would replace records of `log` below `bound` with uncommitted ones,
+    /// which a report of the fenced replica could prevent because that was in the ISR later.
+    fn would_overwrite(&self, candidate: BrokerId, log: &LogExtent, bound: &LogBound) -> bool {
+        let own = self.report_of(candidate).map(LogExtent::with_pending);
+        let divergence = own.and_then(|own| own.uncommitted_divergence(log));
+        divergence.is_some_and(|offset| offset < bound.end)
+            && self.evidence(candidate) < self.evidence(bound.replica)
     }
 }

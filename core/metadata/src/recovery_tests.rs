@@ -454,6 +454,51 @@ fn a_dead_replica_is_awaited_only_if_no_log_reaches_its_bound() {
     }
 }
 
+/// Broker 2 led epoch 1 and left the ISR. The others then committed offsets 100 to 109 of epoch 0.
+#[test]
+fn a_dead_replica_is_awaited_if_the_log_that_reaches_its_bound_would_be_overwritten() {
+    let committed = LogExtent { high_watermark: Offset(100), ..extent(0, 0, 110) };
+    let mut diverged = committed.clone();
+    diverged.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
+    for condition in [LogCondition::Incomplete, LogCondition::Restored] {
+        let mut cluster = Cluster::new(1);
+        cluster.fence(&[2, 3]);
+        cluster.record_bounds(110);
+        let before = cluster.clone();
+        cluster.restart(1, condition, &before);
+        cluster.restart(2, LogCondition::Intact, &before);
+        cluster.report_log(1, committed.clone());
+        cluster.report_log(2, diverged.clone());
+        if condition == LogCondition::Restored {
+            assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+            cluster.restart(3, LogCondition::Intact, &before);
+            cluster.report_log(3, committed.clone());
+        }
+        assert_eq!(cluster.leader(), 1, "{condition:?}");
+    }
+}
+
+/// Broker 2 has the longer log of epoch 0 that an unclean election has given up.
+#[test]
+fn a_high_watermark_of_an_earlier_epoch_reaches_no_bound() {
+    let mut cluster = Cluster::new(1);
+    cluster.fence(&[2, 3]);
+    let mut reports = cluster.bound_reports(100);
+    for report in &mut reports {
+        report.log = extent(0, 1, 100);
+    }
+    cluster.decide(record_log_bounds(&cluster.0, &reports));
+    let before = cluster.clone();
+    cluster.restart(1, LogCondition::Lost, &before);
+    cluster.restart(2, LogCondition::Intact, &before);
+    cluster.report(1, -1, 0);
+    cluster.report(2, 0, 200);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+    cluster.restart(3, LogCondition::Intact, &before);
+    cluster.report(3, 1, 100);
+    assert_eq!(cluster.leader(), 3);
+}
+
 #[test]
 fn the_partition_is_not_left_to_a_dead_elr_member_that_has_nothing_more() {
     let mut cluster = Cluster::new(2);
