@@ -447,6 +447,11 @@ fn commands_name_dead_brokers_and_a_lost_quorum() {
     wait_for_line("a majority of the voters is unreachable", || command_output(status, &left));
     wait_for_line("quorum lost: a majority of the voters", || command_output("doctor", &left));
     wait_for_line("no quorum", || command_output("top --once", &left));
+
+    let unregister = || command_output(&format!("cluster unregister --id {first} --force"), &left);
+    wait_for_line("has no leader: start the voters that are down, and retry", unregister);
+    cluster.node(first % 3 + 1).start_again();
+    wait_for_line("no longer registered", unregister);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests a cluster of three in which a disk hangs or an actor panics.
+//! Tests a cluster of three in which a disk hangs, an actor panics or a change is interrupted.
 
 use std::path::Path;
 
@@ -175,6 +175,39 @@ async fn the_actors_of_cluster_membership_are_restarted() {
     until("the lease is valid", || first.node.controller.cluster().unwrap().has_lease()).await;
     assert_eq!(first.node.supervisor.fatal_error().reason(), None);
     for broker in [third, second, first] {
+        broker.kill().await;
+    }
+}
+
+#[actix::test]
+async fn a_voter_that_an_interrupted_unregistration_has_left_is_removed_as_advised() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = join(1, dir.path(), Arc::new(ScratchDisk), None).await;
+    let second = join(2, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
+    let third = join(3, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
+    until("all nodes are voters", || first.voters().len() == 3).await;
+    third.kill().await;
+    let is_fenced = || first.node.image.load().broker(BrokerId(3)).is_some_and(|it| it.fenced);
+    until("the third node is fenced", is_fenced).await;
+    // This is the first of the request's two steps.
+    first.node.controller.unregister_broker(BrokerId(3), LIMIT).await.unwrap();
+
+    let address = first.listeners()[0].bound.to_string();
+    let admin = Admin::start(ClientConfig::new(&address)).unwrap();
+    // Both requests are refused while a running voter is slow.
+    let follow_advice = async {
+        while first.voters().len() == 3 {
+            let refusal = admin.unregister_broker(3).await.unwrap().unwrap_err();
+            if refusal.message.is_some_and(|it| it.contains("remove-controller --controller-id 3"))
+            {
+                drop(admin.remove_voter(3, uuid::Uuid::nil()).await.unwrap());
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, follow_advice).await.expect("the advice is given, and removes the voter");
+    assert_eq!(first.voters(), [BrokerId(1), BrokerId(2)]);
+    for broker in [second, first] {
         broker.kill().await;
     }
 }

@@ -35,14 +35,21 @@ async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
     let controller = &request.node.controller;
     let removal = RoleChange { node, role: QuorumRole::NonMember };
     check_quorum(request, removal).await?;
-    controller.unregister_broker(node, request_timeout(DEFAULT_TIMEOUT_MS)).await?;
-    let Some(cluster) = controller.cluster() else { return Ok(()) };
+    let unregistered =
+        controller.unregister_broker(node, request_timeout(DEFAULT_TIMEOUT_MS)).await;
+    let Some(cluster) = controller.cluster() else { return unregistered };
     let is_voter = cluster.voters().contains(&node);
-    match change_role(request, removal, DEFAULT_TIMEOUT_MS).await {
+    let removed = match unregistered {
+        Ok(()) => change_role(request, removal, DEFAULT_TIMEOUT_MS).await,
+        // An earlier request may have lost the quorum between its two steps.
+        Err(error) if is_voter && error.code == ResponseError::BrokerIdNotRegistered => Err(error),
+        Err(error) => return Err(error),
+    };
+    match removed {
         Err(error) if is_voter && error.code != ResponseError::VoterNotFound => {
             let text = format!(
-                "node {node} is unregistered but still a voter ({error}): run `ottla \
-                 metadata-quorum remove-controller --controller-id {node}`"
+                "node {node} is unregistered but still a voter ({error}): with a majority of the \
+                 voters up, run `ottla metadata-quorum remove-controller --controller-id {node}`"
             );
             Err(ApiError::new(error.code, text))
         }
