@@ -141,7 +141,9 @@ impl Inbound {
             return Ok(());
         };
         let discard = match self.log.is_in_snapshot(committed) {
-            true => "start this node with empty log directories".to_owned(),
+            true => "start this node with empty log directories, which also gives up the records \
+                     that only this node has"
+                .to_owned(),
             false => format!("delete the file {} in it and start this node", checkpoint::FILE),
         };
         self.lock.fail(format!(

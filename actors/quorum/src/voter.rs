@@ -230,8 +230,8 @@ impl Voter {
         if self.unconfirmed_term.swap(term_of(vote), Ordering::Relaxed) != term_of(vote) {
             tracing::warn!(
                 "this node has no metadata, and does not follow a quorum leader that lacks a \
-                 majority: start the voters that are down, or list all voters in \
-                 controller.quorum.voters"
+                 majority: start the voters that are down; if that is not enough, list all voters \
+                 in controller.quorum.voters"
             );
         }
         Err(io::ErrorKind::NotConnected.into())

@@ -22,7 +22,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
 }
 
-fn quorum_leader(cluster: &OttlaCluster) -> u64 {
+pub(crate) fn quorum_leader(cluster: &OttlaCluster) -> u64 {
     wait_for("a leader", Duration::from_secs(60), || {
         let table = command_output("metadata-quorum describe --status", &cluster.bootstrap());
         table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok())

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use ottla_integration::{ChildProcess, OttlaCluster, OttlaOptions, binary};
 
+use crate::backups::quorum_leader;
 use crate::cluster_faults::{cluster_id, command_output, wait_for_line};
 
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
@@ -25,6 +26,29 @@ fn an_emptied_first_address_waits_for_its_silent_peers() {
     cluster.start_again(&[2, 3]);
     wait_for_line(" serves ", || first.output());
     assert_eq!(cluster_id(&dir.path().join("data")), id);
+}
+
+#[test]
+fn an_emptied_voter_that_the_majority_needs_joins_with_the_advised_voter_list() {
+    let mut cluster = OttlaCluster::start_by_addresses(2, &OttlaOptions::default());
+    let bootstrap = cluster.bootstrap();
+    wait_for_line("1 followers", || followers(&bootstrap));
+    command_output("topics create kept", &bootstrap);
+    let leader = quorum_leader(&cluster);
+    let emptied = leader % 2 + 1;
+    cluster.node(emptied).kill();
+    wait_for_line("no quorum", || command_output("top --once", &cluster.node(leader).bootstrap()));
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = cluster.node(emptied).options().clone().data_dir(dir.path().join("data"));
+    let waiting = options.spawn(dir.path());
+    wait_for_line("if that is not enough, list all voters", || waiting.output());
+    drop(waiting);
+    let (first, second) =
+        options.get(SERVERS).and_then(|it| it.split_once(',')).expect("two addresses");
+    let voters = format!("1@{first},2@{second}");
+    let joined = options.set("controller.quorum.voters", voters).start();
+    assert_eq!(command_output("topics", &joined.bootstrap()), "kept\n");
 }
 
 /// The number of followers in the metadata quorum.

@@ -267,6 +267,36 @@ fn a_node_that_stopped_for_lost_entries_follows_once_its_checkpoint_is_deleted()
 }
 
 #[test]
+fn a_node_with_lost_entries_in_its_snapshot_follows_once_its_disk_is_emptied() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        let [third, restored, lagging] = cluster.roles();
+        cluster.kill(lagging, Survival::Written).await;
+        let copy = cluster.disks[&restored].copy(Survival::Written);
+        cluster.commit("lost").await;
+        cluster.running(third).node.raft.trigger().snapshot().await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        cluster.kill(restored, Survival::Written).await;
+        cluster.kill(third, Survival::Written).await;
+        cluster.disks.insert(restored, copy);
+        cluster.open(restored).await;
+        cluster.open(lagging).await;
+        cluster.commit("rival").await;
+        cluster.open(third).await;
+        let error = cluster.running(third).catch_up().await.expect_err("the node stops");
+        assert!(error.to_string().contains("with empty log directories"), "{error}");
+
+        cluster.kill(third, Survival::Written).await;
+        cluster.disks.insert(third, CrashDisk::new());
+        cluster.open_as(third, Quorum::existing).await;
+        let image = cluster.same_image().await;
+        assert!(image.topic("rival").is_some() && image.topic("lost").is_none());
+    });
+}
+
+#[test]
 fn an_emptied_voter_without_a_voter_list_elects_nobody_before_it_has_caught_up() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
