@@ -21,6 +21,7 @@ pub struct KafkaProcess {
     child: ChildProcess,
     java: Java,
     port: u16,
+    controller: u16,
     dir: TempDir,
 }
 
@@ -29,15 +30,33 @@ impl KafkaProcess {
     /// defaults.
     #[track_caller]
     pub fn start(java: &Java, properties: &[(&str, &str)]) -> Self {
+        Self::start_on(java, free_ports(1)[0], free_ports(1)[0], properties)
+    }
+
+    /// Starts another broker of this one's cluster, without the controller role.
+    #[track_caller]
+    pub fn add_broker(&self, id: i32) -> Self {
+        let port = free_ports(1)[0];
+        let id = id.to_string();
+        let listeners = format!("PLAINTEXT://127.0.0.1:{port}");
+        let properties = [
+            ("process.roles", "broker"),
+            ("node.id", id.as_str()),
+            ("listeners", listeners.as_str()),
+        ];
+        Self::start_on(&self.java, port, self.controller, &properties)
+    }
+
+    #[track_caller]
+    fn start_on(java: &Java, port: u16, controller: u16, properties: &[(&str, &str)]) -> Self {
         let dir =
             tempfile::Builder::new().prefix("kafka-").tempdir().expect("a temporary directory");
-        let (port, controller) = (free_ports(1)[0], free_ports(1)[0]);
         let file = dir.path().join("server.properties");
         let text = server_properties(dir.path(), port, controller, properties);
         fs::write(&file, text).expect("the temporary directory takes a file");
         format(java, &file);
         let child = launch(java, dir.path(), port);
-        Self { child, java: java.clone(), port, dir }
+        Self { child, java: java.clone(), port, controller, dir }
     }
 
     /// Shuts Kafka down cleanly and restarts it with the same data and port.

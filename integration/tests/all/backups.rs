@@ -12,7 +12,7 @@ use crate::cluster::{LINES, assert_has, replicated, send};
 use crate::cluster_faults::{
     TOPIC, cluster_id, cluster_with_records, command_output, wait_for_line,
 };
-use crate::compaction::run;
+use crate::compaction::{produce, run};
 
 /// Replaces the directory `to` with a copy of `from`.
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -162,13 +162,23 @@ fn a_node_that_lost_its_metadata_imports_no_deleted_topic() {
         let file = data.join(format!("{topic}-1/partition.metadata"));
         wait_for("the replica", Duration::from_secs(60), || file.exists().then_some(()));
     }
+    run(&bootstrap, "topics --create --topic only --replica-assignment 3");
+    produce(&bootstrap, "only", "none", &["key:value".to_owned()]);
     cluster.node(3).stop();
     run(&bootstrap, "topics --delete --topic deleted");
     run(&bootstrap, "topics --delete --topic replaced");
     run(&bootstrap, "topics --create --topic replaced --replica-assignment 1:2");
     std::fs::remove_dir_all(data.join("__cluster_metadata-0")).expect("removed");
+
+    (1..=2).for_each(|id| cluster.node(id).kill());
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut refused = cluster.node(3).options().clone().data_dir(&data).spawn(dir.path());
+    assert!(!refused.wait_for_exit(Duration::from_secs(60)).success());
+    wait_for_line("Start the nodes that still have the metadata first", || refused.output());
+    cluster.start_again(&[1, 2]);
     cluster.node(3).start_again();
     wait_for_line("nothing is imported", || cluster.node(3).log());
+    assert_eq!(run(&bootstrap, "cat -C -t only -e -q"), "value\n");
     assert!(!run(&cluster.node(3).bootstrap(), "topics --list").contains("deleted"));
     assert_eq!(cluster.partitions("replaced").len(), 1);
     wait_for("the old logs to be moved away", Duration::from_secs(60), || {

@@ -18,12 +18,14 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_client::{NewRecord, ProducerConfig, TransactionConfig, TransactionalProducer};
 use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, poll_until, tools, wait_for};
-use ottla_wire::record::{BatchIter, RecordIter};
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
 use crate::backups::copy;
 use crate::cluster::{ottla, replicated, stall_tolerant};
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::released_data::unpack;
+use crate::repair::{RECORD, flip};
 
 const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -233,6 +235,44 @@ fn a_replica_that_is_down_for_long_does_not_miss_a_tombstone() {
     wait_for_stored(&data, "t", &lines("3 other:2"));
     wait_for_line("it is copied again", || cluster.node(3).log());
     cluster.wait_for_isr("t", 3);
+}
+
+#[test]
+fn replicas_whose_parts_do_not_fit_are_repaired_with_the_advised_topic_setting() {
+    let compacting = quick(stall_tolerant(OttlaOptions::default()));
+    let paused = compacting.clone().set("log.cleaner.threads", 0);
+    let mut cluster = OttlaCluster::start_each(&[paused, compacting]);
+    let bootstrap = cluster.node(1).bootstrap();
+    let alter = |settings: &str| {
+        run(&bootstrap, &format!("configs --alter --topic t --add-config {settings}"))
+    };
+    run(&bootstrap, "topics create t --replica-assignment 1:2 --config cleanup.policy=compact");
+    // The keys share a batch, so that its copies differ after compaction.
+    let mut batch = BatchBuilder::new();
+    for key in ["deleted", "kept"] {
+        batch.push(raw::now_ms(), Some(key.as_bytes()), Some(b"1"), &[]);
+    }
+    let batch = batch.build(Offset::ZERO, LeaderEpoch::NONE, Compression::None);
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    client.send_batch("t", 0, -1, batch).expect("sent");
+    assert_eq!(client.produced().expect("a response").error, 0);
+    for line in ["deleted:", "last:1"] {
+        produce(&bootstrap, "t", "none", &lines(line));
+    }
+    alter("max.compaction.lag.ms=200,delete.retention.ms=0");
+    wait_for_stored(&cluster.node(2).data_dir(), "t", &lines("1 kept:1,3 last:1"));
+
+    // Broker 1 loses the tombstone, and broker 2 the batch from which it has removed the value.
+    for (id, batch) in [(1, 1), (2, 0)] {
+        flip(&cluster.node(id).data_dir().join(format!("t-0/{:020}.log", 0)), batch, RECORD);
+    }
+    run(&bootstrap, "scrub --no-wait");
+    wait_for_line("with unclean.leader.election.enable on the topic", || cluster.node(1).log());
+    alter("unclean.leader.election.enable=true");
+    for id in 1..=2 {
+        wait_for_line("repaired the log from another replica", || cluster.node(id).log());
+    }
+    assert_eq!(consume(&bootstrap, "t"), lines("0 deleted:1,1 kept:1,3 last:1"));
 }
 
 /// The reader of kafka-go uses Fetch version 10, and panics on two empty batches in a row.

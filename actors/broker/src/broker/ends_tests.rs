@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request};
@@ -58,7 +58,7 @@ enum Remaining {
     All,
 }
 
-async fn start(dir: &TempDir) -> Broker {
+async fn open(dir: &TempDir) -> Broker {
     let pairs = [
         ("log.dirs", dir.path().to_str().unwrap()),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -68,7 +68,11 @@ async fn start(dir: &TempDir) -> Broker {
         ("offsets.topic.num.partitions", "1"),
     ];
     let settings = Arc::new(Settings::with(pairs).unwrap());
-    let broker = Broker::start(settings, Arc::new(RealDisk)).await.unwrap();
+    Broker::start(settings, Arc::new(RealDisk)).await.unwrap()
+}
+
+async fn start(dir: &TempDir) -> Broker {
+    let broker = open(dir).await;
     create(broker.node(), "t").await.unwrap();
     broker.node().controller.auto_create(vec![OFFSETS_TOPIC.into()]).await.unwrap();
     broker
@@ -228,5 +232,19 @@ async fn fail_permanently(actor: &str, left: Remaining, way: FaultKind) {
         left == Remaining::Nothing,
         "{name}"
     );
+    // The errors advise a restart or, for a partition, also the deletion of its topic.
+    if let (Remaining::AllBut(topic), FaultKind::Vanish) = (left, way) {
+        let names = vec![StrBytes::from_static_str(topic).into()];
+        let request = DeleteTopicsRequest::default().with_topic_names(names);
+        in_time("DeleteTopics", node.controller.delete_topics(request)).await.unwrap();
+        create(&node, topic).await.unwrap();
+        until_works(&broker, None, "the deletion").await;
+    }
+    drop(node);
     in_time("the stop", broker.stop()).await;
+    if left != Remaining::All {
+        let restarted = open(&dir).await;
+        until_works(&restarted, None, &format!("the restart for {name}")).await;
+        in_time("the second stop", restarted.stop()).await;
+    }
 }

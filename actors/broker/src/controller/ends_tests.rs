@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_log::storage::crash::{CrashDisk, ErrnoDisk, Fault};
+use ottla_log::storage::crash::{CrashDisk, ErrnoDisk, Fault, Survival};
 use ottla_log::storage::{Disk, DiskCall, DiskLayer, RealDisk, ScratchDisk};
 use ottla_metadata::{MetadataRecord, TopicRecord};
 use ottla_quorum::{Committed, ConsensusError, ProposeError};
@@ -180,6 +180,7 @@ async fn a_metadata_log_that_cannot_be_written_ends_the_broker() {
         disk.create_dir_all(path).unwrap();
         let guarded = Guarded::start(Arc::new(disk.clone()), path, 1_000);
         guarded.started.register().await;
+        assert_eq!(guarded.started.create("kept", 1).await, 0);
         disk.fault_at(disk.calls(), fault);
         let within = Duration::from_secs(30);
         let handle = guarded.started.handle.clone();
@@ -190,6 +191,12 @@ async fn a_metadata_log_that_cannot_be_written_ends_the_broker() {
         let refused = tokio::time::timeout(within, handle.allocate_producer_ids()).await;
         assert_eq!(refused.expect("answered"), Err(ControllerError::StorageFailed));
         guarded.crash().await;
+
+        // That error advises a restart.
+        let restarted = Guarded::start(Arc::new(disk.restart(Survival::Written)), path, 1_000);
+        restarted.started.register().await;
+        assert_eq!(restarted.started.create("later", 1).await, 0);
+        assert_eq!(restarted.stop().await.topic_count(), 2, "{fault:?}");
     }
 }
 

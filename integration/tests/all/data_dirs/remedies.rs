@@ -2,11 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use ottla_integration::binary;
 use ottla_integration::cluster::free_ports;
-use ottla_integration::tools::{Missing, or_skip};
+use ottla_integration::tools::{Java, Missing, or_skip};
+use ottla_integration::{KafkaProcess, binary};
 
 use super::*;
+use crate::cluster_faults::{command_output, wait_for_line};
+use crate::compaction::{produce, run};
 use crate::resource_limits::SmallDisk;
 
 const METADATA: &str = "a/__cluster_metadata-0";
@@ -234,6 +236,39 @@ fn logs_that_a_new_cluster_refuses_are_imported_by_a_single_broker_as_advised() 
     assert!(!refused.wait_for_exit(Duration::from_secs(60)).success());
     assert!(refused.output().contains("logs as a single broker"), "{}", refused.output());
     assert_eq!(data.counts("a,b", &[("ottla.unknown.logs", "import")]), INTACT);
+}
+
+#[test]
+#[ignore = "starts Kafka three times; run it after changing the import"]
+fn a_node_of_a_kafka_cluster_is_imported_after_the_advised_reassignment() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let mut first = KafkaProcess::start(java, &[]);
+    let mut second = first.add_broker(2);
+    let bootstrap = first.bootstrap();
+    wait_for_line("Created", || {
+        command_output("topics create t --replica-assignment 2", &bootstrap)
+    });
+    produce(&bootstrap, "t", "none", &["key:value".to_owned()]);
+    first.stop();
+    let import =
+        OttlaOptions::default().data_dir(first.data_dir()).set("ottla.unknown.logs", "import");
+    let beside = tempfile::tempdir().expect("a directory");
+    let mut refused = import.spawn(beside.path());
+    assert!(!refused.wait_for_exit(Duration::from_secs(60)).success());
+    wait_for_line("reassign all partitions to one broker", || refused.output());
+
+    first.restart();
+    let plan = beside.path().join("plan.json");
+    let json = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[1]}]}"#;
+    fs::write(&plan, json).expect("written");
+    let file = plan.display();
+    run(&bootstrap, &format!("reassign-partitions --execute --reassignment-json-file {file}"));
+    wait_for_line("Replicas: 1\t", || command_output("topics --describe --topic t", &bootstrap));
+    second.stop();
+    first.stop();
+    let broker = import.start();
+    let read = tool(&format!("cat -b {} -C -t t -e -q", broker.bootstrap()), "");
+    assert_eq!(read, (true, "value\n".to_owned()));
 }
 
 #[test]
