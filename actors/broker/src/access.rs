@@ -17,10 +17,10 @@ pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, record_dead_letter_owner};
 use kafka_protocol::error::ResponseError;
 pub(crate) use lockout::warn_of_gaps;
 use ottla_config::Settings;
-use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::{
     Authorizer, Denial, DenialLimiter, Operation, Resource, ResourceKind, Subject, Verdict,
 };
+use ottla_metadata::{MetadataImage, SCHEMAS, is_own_registry};
 use ottla_runtime::monotonic_ms;
 use parking_lot::Mutex;
 pub(crate) use token::{NodeToken, TokenDigest, has_broker_without_token};
@@ -65,7 +65,8 @@ impl AccessControl {
     #[must_use]
     pub fn decide<'a>(&self, image: &'a MetadataImage, attempt: Attempt<'_>) -> Verdict<'a> {
         let Attempt { subject, operation, resource } = attempt;
-        self.authorizer.decide_in(image, subject, operation, resource)
+        let is_own = || is_own_registry(&image.topic_config(SCHEMAS));
+        self.authorizer.decide_with_registry(image.acls(), subject, operation, resource, is_own)
     }
 
     /// Whether `subject` may write to some topic.

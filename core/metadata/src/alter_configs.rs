@@ -12,7 +12,7 @@ use super::decision::{Decision, DecisionContext, Draft};
 use super::elr::{MIN_ISR, clear_outdated_elrs, suspect_incomplete_replicas};
 use super::image::{ConfigResource, ResourceType};
 use super::level::MetadataLevel;
-use super::names::validate_topic_name;
+use super::names::{SCHEMAS, is_own_registry, validate_topic_name};
 use super::record::{ConfigRecord, MetadataRecord};
 
 /// The requested operation on one setting (KIP-339).
@@ -130,6 +130,13 @@ fn alter_one(
     check_min_isr(&resource, &after, &existing)?;
     if existing.get(CONNECT_SECRET).zip(after.get(CONNECT_SECRET)).is_some_and(|(a, b)| a != b) {
         return invalid(format!("{CONNECT_SECRET} protects stored passwords: delete it first"));
+    }
+    let is_registry = kind == ResourceType::Topic && resource.name == SCHEMAS;
+    let has_acls = context.image.acls().count() > 0;
+    if is_registry && has_acls && is_own_registry(&existing) && !is_own_registry(&after) {
+        let text = "changing flush.messages or max.message.bytes would let wildcard ACLs write \
+                    _schemas: keep both";
+        return Err(ApiError::new(ResponseError::PolicyViolation, text));
     }
     if kind == ResourceType::Topic && context.image.topic(&resource.name).is_none() {
         let text = format!("The topic '{}' does not exist.", resource.name);

@@ -89,8 +89,8 @@ pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
 pub use names::{
     CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
-    InvalidTopicName, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic,
-    validate_topic_name,
+    InvalidTopicName, SCHEMAS, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+    is_internal_topic, is_own_registry, validate_topic_name,
 };
 pub use nodes::{NodeDirectory, mark_controller_only_nodes};
 pub use pipeline::{Pipeline, PipelineOutput};

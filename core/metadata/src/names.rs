@@ -1,5 +1,6 @@
 //! Topic name validation, and the names of the internal topics.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use kafka_protocol::error::ResponseError;
@@ -18,13 +19,20 @@ pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The topic that holds the connectors of the brokers, and whose rights each has.
 pub const CONNECT_CONFIGS: &str = "__connect-configs";
 /// The topic that holds the schema registry.
-pub(crate) const SCHEMAS: &str = "_schemas";
+pub const SCHEMAS: &str = "_schemas";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// The topics that the registry and the connectors of the brokers create and use as clients.
 pub const SERVICE_TOPICS: [&str; 4] =
     [SCHEMAS, CONNECT_CONFIGS, "__connect-offsets", "__connect-status"];
+
+/// Whether [`SCHEMAS`] has the settings that the built-in registry gives it, and others do not.
+#[must_use]
+pub fn is_own_registry(settings: &BTreeMap<String, String>) -> bool {
+    let has = |key: &str, value: &str| settings.get(key).is_some_and(|it| it == value);
+    has("flush.messages", "1") && has("max.message.bytes", "8388608")
+}
 
 /// A topic that holds the state of a coordinator.
 #[derive(Clone, Copy, Debug)]

@@ -8,15 +8,10 @@ use ottla_wire::base::Principal;
 use super::binding::{Acl, Resource};
 use super::store::{Acls, Hosts, Rule, Rules};
 use super::terms::{Operation, PatternType, Permission, ResourceKind};
-use crate::MetadataImage;
 use crate::names::{CONNECT_CONFIGS, SCHEMAS};
 
 /// In an ACL, matches every principal.
 const EVERYBODY: &str = "User:*";
-
-/// The settings with which the built-in registry creates its topic, and other registries do not.
-const OWN_REGISTRY_SETTINGS: [(&str, &str); 2] =
-    [("flush.messages", "1"), ("max.message.bytes", "8388608")];
 
 /// Who asks for access.
 #[derive(Clone, Copy, Debug)]
@@ -92,15 +87,15 @@ impl Authorizer {
     /// built-in registry's topic, because that bypasses the rights on all subjects. The topic of an
     /// external registry has the ordinary rules.
     #[must_use]
-    pub fn decide_in<'a>(
+    pub fn decide_with_registry<'a>(
         &self,
-        image: &'a MetadataImage,
+        acls: &'a Acls,
         subject: Subject<'_>,
         operation: Operation,
         resource: Resource<'_>,
+        is_own_registry: impl FnOnce() -> bool,
     ) -> Verdict<'a> {
         use Operation::{Alter, AlterConfigs, Delete, Write};
-        let acls = image.acls();
         let verdict = self.decide(acls, subject, operation, resource);
         let changes_registry = resource.name == SCHEMAS
             && resource.kind == ResourceKind::Topic
@@ -108,14 +103,10 @@ impl Authorizer {
         if !changes_registry || !matches!(verdict, Verdict::ByAcl(_)) {
             return verdict;
         }
-        let settings = image.topic_config(SCHEMAS);
-        let is_own = OWN_REGISTRY_SETTINGS
-            .into_iter()
-            .all(|(key, value)| settings.get(key).is_some_and(|it| it == value));
         let is_administrator = [Alter, AlterConfigs]
             .into_iter()
             .any(|it| self.decide(acls, subject, it, Resource::CLUSTER).is_allowed());
-        self.evaluate(acls, subject, operation, resource, is_own && !is_administrator)
+        self.evaluate(acls, subject, operation, resource, !is_administrator && is_own_registry())
     }
 
     fn evaluate<'a>(

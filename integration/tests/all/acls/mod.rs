@@ -209,6 +209,20 @@ fn a_group_reveals_no_topic_that_the_caller_may_not_describe() {
 }
 
 #[test]
+fn a_change_of_settings_cannot_open_the_registry_to_wildcards() {
+    let (broker, _admin) = start();
+    let bootstrap = broker.bootstrap();
+    let run = |command: &str| command_output(command, &bootstrap);
+    let settings = "--config flush.messages=1 --config max.message.bytes=8388608";
+    run(&format!("topics --create --topic _schemas {settings}"));
+    run("acls --add --allow-principal User:alice --operation Write --topic *");
+    let refusal = run("configs --alter --topic _schemas --add-config max.message.bytes=9000000");
+    assert!(refusal.contains("would let wildcard ACLs write"), "{refusal}");
+    assert!(run("acls --explain alice Write orders").contains("ALLOWED"));
+    assert!(run("acls --explain alice Write _schemas").contains("DENIED"));
+}
+
+#[test]
 fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
     let (mut broker, mut admin) = start();
     assert_eq!(admin.create_topic("t", 1).unwrap(), 0);

@@ -2,10 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ottla_client::{Admin, admin};
 use ottla_inspect::acls::{self, ALLOW_IF_NO_ACL, SUPER_USERS, authorizer};
 use ottla_metadata::acl::{
-    Acls, Authorizer, Denial, Operation, PatternFilter, Resource, ResourceKind, Subject, Verdict,
+    AclFilter, Acls, Authorizer, Denial, Operation, PatternFilter, Resource, ResourceKind, Subject,
+    Verdict,
 };
+use ottla_metadata::{SCHEMAS, is_own_registry};
 use ottla_wire::base::Principal;
 use serde_json::{Value, json};
 
@@ -54,6 +57,11 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let admin = given.admin()?;
         let mut filters: Vec<_> = questions.iter().map(|it| it.target.filter()).collect();
         filters.dedup();
+        let names_registry = questions.iter().any(|it| it.target.name == SCHEMAS);
+        let is_own = names_registry && has_own_registry(&admin).await?;
+        if is_own {
+            filters.push(AclFilter { kind: Some(ResourceKind::Cluster), ..AclFilter::default() });
+        }
         let acls = acls::describe(&admin, &filters).await?;
         if host.is_none() && acls.iter().any(|acl| acl.host != "*") {
             eprintln!("WARN some ACLs apply only to certain hosts: pass --host to include them");
@@ -68,12 +76,20 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let answers = questions.iter().map(|Question { operation, target }| {
             let (operation, resource) =
                 (*operation, Resource { kind: target.kind, name: &target.name });
-            let verdict = authorizer.decide(&acls, subject, operation, resource);
+            let verdict =
+                authorizer.decide_with_registry(&acls, subject, operation, resource, || is_own);
             answer(&Denial { principal: &principal, operation, resource, verdict })
         });
         let (values, lines): (Vec<Value>, Vec<String>) = answers.unzip();
         given.report(&values.into(), &lines.join("\n"), out)
     })
+}
+
+async fn has_own_registry(admin: &Admin) -> Result<bool, Stop> {
+    let names = [SCHEMAS.to_owned()];
+    let described = admin.describe_configs(admin::ResourceKind::Topic, &names, false).await?;
+    let entries = described.into_iter().flatten().flatten();
+    Ok(is_own_registry(&entries.filter_map(|it| Some((it.name, it.value?))).collect()))
 }
 
 /// Formats a decision, whether or not it is a denial, as JSON and as text.
