@@ -36,7 +36,7 @@ pub use credentials::Credentials;
 pub use endpoint::{Acceptor, Connector};
 pub use error::{ConfigError, HandshakeError};
 pub use principal::PrincipalRules;
-pub use settings::{Inputs, TlsSettings};
+pub use settings::{Inputs, TlsSettings, read_ca_directory};
 pub use store::{Passwords, Store, StoreError};
 pub use stream::{TlsStream, WRITE_BYTES};
 

@@ -96,7 +96,12 @@ impl TlsSettings {
         let mut contents = BTreeMap::new();
         for name in PRIVATE_KEYS.into_iter().chain(CHAINS).chain(TRUST_STORES) {
             let Some(value) = self.get(name) else { continue };
-            let bytes = if is_file(name) { read_file(Path::new(value)) } else { Ok(value.into()) };
+            let path = Path::new(value);
+            let bytes = match name {
+                "ssl.ca.location" if path.is_dir() => read_ca_directory(path).map(Vec::from),
+                _ if is_file(name) => read_file(path),
+                _ => Ok(value.into()),
+            };
             let unreadable = |error| self.error(name, format!("cannot read {value}: {error}"));
             contents.insert(name, bytes.map_err(unreadable)?);
         }
@@ -145,6 +150,35 @@ pub struct Inputs {
 
 fn is_file(name: &str) -> bool {
     name.ends_with(".location")
+}
+
+/// Returns the PEM certificates of a directory. As in OpenSSL, only files that are named by a
+/// subject's hash are trusted, such as `5ad8a5d6.0`. Blocks.
+///
+/// # Errors
+/// There is no such file, or one cannot be read.
+pub fn read_ca_directory(directory: &Path) -> io::Result<String> {
+    let is_hashed = |name: &str| {
+        name.split_once('.').is_some_and(|(hash, index)| {
+            hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok() && index.parse::<u32>().is_ok()
+        })
+    };
+    let mut text = String::new();
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        // The link to a removed certificate may be left dangling.
+        if entry.file_name().to_str().is_some_and(is_hashed) && entry.path().exists() {
+            text += &String::from_utf8_lossy(&read_file(&entry.path())?);
+            text.push('\n');
+        }
+        if text.len() as u64 > MAX_FILE_BYTES {
+            return Err(io::Error::other("it is too large to be a store"));
+        }
+    }
+    if text.is_empty() {
+        return Err(io::Error::other("name a file, or run `openssl rehash` on this directory"));
+    }
+    Ok(text)
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -187,3 +187,17 @@ fn a_listener_for_clients_may_advertise_a_host_that_its_certificate_lacks() {
     );
     pki.as_user(&broker.bootstrap(), "topics --list", "");
 }
+
+#[test]
+fn a_directory_of_cas_is_trusted_once_it_is_hashed() {
+    let pki = Pki::new();
+    let broker = pki.node().start();
+    fs::create_dir(pki.path("cas")).unwrap();
+    fs::copy(pki.path("ca.crt"), pki.path("cas/ca.crt")).unwrap();
+    pki.write("client", "security.protocol=ssl\nssl.ca.location=cas\nssl.key.location=ann.pem\n");
+    let list =
+        format!("topics --list --bootstrap-server {} --command-config client", broker.bootstrap());
+    assert_fails(pki.ottla(&list, ""), &["ssl.ca.location", "openssl rehash"]);
+    pki.run(Command::new("openssl").args(["rehash", "cas"]), "").unwrap();
+    pki.ottla(&list, "").unwrap();
+}

@@ -200,6 +200,9 @@ impl Trust {
         let get = |key: &str| own.get(key).map(str::to_owned);
         let store_type = |name: &str| ("ssl.truststore.type", name.to_owned());
         let certificates = get("ssl.truststore.certificates").or_else(|| get("ssl.ca.pem"));
+        // Java cannot read a directory of CAs, so its certificates are copied.
+        let certificates = certificates
+            .or_else(|| ottla_tls::read_ca_directory(Path::new(own.get("ssl.ca.location")?)).ok());
         if let Some(pem) = certificates.clone() {
             let java = vec![store_type("PEM"), ("ssl.truststore.certificates", pem)];
             return Self { java, ca_path: Some(absolute(new_path)), certificates };
