@@ -19,6 +19,10 @@ fn a_certificate_logs_in_and_a_renewed_one_is_served() {
     };
     assert!(curl("", "/topics").contains("needs a login"));
     assert!(curl("--cert ann.pem", "/topics/t").contains("ann lacks Describe"));
+    let address = broker.http().url().replace("https://", "");
+    pki.write_client("ann", "ssl.keystore.location=ann.pem\n");
+    let list = format!("connect list --url {address} --command-config ann");
+    assert_fails(pki.ottla(&list, ""), &["ann lacks"]);
     let served = || curl("--write-out %{certs}", "/topics");
     let before = served();
     pki.issue_node("node.pem", 200);

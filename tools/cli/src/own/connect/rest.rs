@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_client::HttpEndpoint;
+use ottla_client::{HttpEndpoint, Properties};
 use ottla_tools::kit::contexts;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-const DEFAULT_URL: &str = "http://127.0.0.1:8081";
+const DEFAULT_ADDRESS: &str = "127.0.0.1:8081";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// Longer than a validation may wait for a database.
 const TIMEOUT: Duration = Duration::from_secs(130);
@@ -42,18 +42,28 @@ pub(super) fn path_of(connector: &str, route: &str) -> String {
     format!("/connectors/{}{route}", encoded(connector))
 }
 
-/// The local listener, unless other commands would talk to another machine.
-fn default_url() -> Result<String, String> {
-    let is_local =
-        |address: &str| ["localhost:", "127.0.0.1:"].iter().any(|it| address.starts_with(it));
-    match contexts::resolve(None)?.filter(|(_, it)| !is_local(&it.bootstrap_server)) {
-        Some((name, _)) => Err(format!("the context {name} has no HTTP address: pass --url")),
-        None => Ok(DEFAULT_URL.to_owned()),
+/// The properties file of the current context. Fails if that context is on another machine, for
+/// which the local listener must not be mistaken.
+fn local_context_file() -> Result<Option<String>, String> {
+    let Some((name, context)) = contexts::resolve(None)? else { return Ok(None) };
+    if !["localhost:", "127.0.0.1:"].iter().any(|it| context.bootstrap_server.starts_with(it)) {
+        return Err(format!("the context {name} has no HTTP address: pass --url"));
+    }
+    Ok(context.command_config)
+}
+
+/// Completes an address without a scheme: a client that uses TLS for Kafka does so for HTTP too.
+fn with_scheme(address: &str, file: &Properties) -> String {
+    let protocol = file.get("security.protocol").unwrap_or_default();
+    match protocol.trim().to_ascii_uppercase().as_str() {
+        _ if address.contains("://") => address.to_owned(),
+        "SSL" | "SASL_SSL" => format!("https://{address}"),
+        _ => format!("http://{address}"),
     }
 }
 
 /// `NAME:PASSWORD` from a client's properties, in Java's form or librdkafka's.
-fn sasl_login(file: &ottla_client::Properties) -> Option<String> {
+fn sasl_login(file: &Properties) -> Option<String> {
     let option = |name: &str| -> Option<String> {
         let Some(jaas) = file.get("sasl.jaas.config") else {
             return file.get(&format!("sasl.{name}")).map(str::to_owned);
@@ -67,12 +77,15 @@ fn sasl_login(file: &ottla_client::Properties) -> Option<String> {
 
 impl Rest {
     pub(super) fn new(options: &Options) -> Result<Self, String> {
-        let url =
-            options.url.clone().or(env::var("CONNECT_URL").ok()).map_or_else(default_url, Ok)?;
-        let url = if url.contains("://") { url } else { format!("http://{url}") };
-        let file =
-            options.command_config.as_deref().map(ottla_client::Properties::file).transpose();
+        let address = options.url.clone().or(env::var("CONNECT_URL").ok());
+        let token = env::var("CONNECT_TOKEN").ok();
+        // The context's login goes to no other address, and never replaces a given one.
+        let of_context = if address.is_none() { local_context_file()? } else { None };
+        let of_context = of_context.filter(|_| options.user.is_none() && token.is_none());
+        let path = options.command_config.clone().or(of_context);
+        let file = path.as_deref().map(Properties::file).transpose();
         let file = file.map_err(|error| error.to_string())?.unwrap_or_default();
+        let url = with_scheme(address.as_deref().unwrap_or(DEFAULT_ADDRESS), &file);
         let tls = file.iter().filter(|(key, _)| key.starts_with("ssl."));
         let tls = Vec::from_iter(tls.filter_map(|(key, _)| {
             Some((key.to_owned(), ottla_sasl::Secret::new(file.get(key)?)))
@@ -86,8 +99,7 @@ impl Rest {
             }
             format!("Basic {}", BASE64_STANDARD.encode(login))
         });
-        let authorization =
-            basic.or(env::var("CONNECT_TOKEN").ok().map(|it| format!("Bearer {it}")));
+        let authorization = basic.or(token.map(|it| format!("Bearer {it}")));
         Ok(Self { url, endpoint: endpoint.with_timeout(TIMEOUT), authorization })
     }
 
