@@ -13,7 +13,7 @@ USER 1000:1000
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 EXPOSE 9092
-# what clients are told to connect to: the port of this machine that -p opens
-ENV KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092
+# Selects the image's defaults, which yield to every variable and mounted file.
+ENV OTTLA_IN_IMAGE=true
 ENTRYPOINT ["/usr/bin/ottla"]
 CMD ["start"]

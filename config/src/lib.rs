@@ -34,6 +34,8 @@ pub use group::{
     group_number, is_queue_extension, validate_group,
 };
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
+#[doc(hidden)]
+pub use load::is_ottla_image;
 pub use load::providers::resolve_client_property;
 pub use load::{
     Beside, LoadError, Loaded, Notice, Sources, SystemProperty, closest, jaas_file,

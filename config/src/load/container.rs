@@ -3,9 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use super::bitnami;
-use super::implied::Implied;
+use super::implied::{Implied, variable};
 use crate::files::unescape;
 use crate::layers::Source;
+
+/// The variable that is `true` in Ottla's own image. It is not a setting.
+pub(super) const IMAGE_MARKER: &str = "OTTLA_IN_IMAGE";
 
 /// Where Apache's and Confluent's images look for the files of [`SECRET_FILES`].
 const SECRETS: &str = "etc/kafka/secrets";
@@ -28,9 +31,18 @@ pub(super) fn names_secret_file(variable: &str) -> bool {
     SECRET_FILES.iter().any(|(name, _)| *name == variable)
 }
 
-/// Whether the broker is configured as in a container: a variable sets its listeners.
+/// Whether these are the environment variables of a process in Ottla's container image.
+#[must_use]
+pub fn is_ottla_image(variables: &[(String, String)]) -> bool {
+    variable(variables, IMAGE_MARKER) == Some("true")
+}
+
+/// Whether the broker runs in Ottla's image, or a variable sets its listeners as in other images.
 fn is_container(variables: &[(String, String)]) -> bool {
-    variables.iter().any(|(name, _)| name.starts_with("KAFKA_") && name.ends_with("_LISTENERS"))
+    is_ottla_image(variables)
+        || variables
+            .iter()
+            .any(|(name, _)| name.starts_with("KAFKA_") && name.ends_with("_LISTENERS"))
 }
 
 /// The property file that is mounted for Apache's or Bitnami's image, if there is one.

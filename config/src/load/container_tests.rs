@@ -151,6 +151,25 @@ fn the_default_address_of_the_image_yields_to_the_compose_file() {
 }
 
 #[test]
+fn the_default_address_of_the_image_yields_to_a_mounted_file() {
+    let advertised = |file: &str, variables: &str| {
+        let container = Container::with(&[("mnt/shared/config/server.properties", file)]);
+        container.get(&format!("OTTLA_IN_IMAGE=true{variables}"), "advertised.listeners")
+    };
+    let local = "PLAINTEXT://localhost:9092";
+    assert_eq!(advertised("", ""), local);
+    assert_eq!(advertised("listeners=PLAINTEXT://:9092", ""), local);
+    assert_eq!(advertised("listeners=PLAINTEXT://a:1", ""), "null");
+    let file = "advertised.listeners=PLAINTEXT://a:1";
+    assert_eq!(advertised(file, ""), "PLAINTEXT://a:1");
+    assert_eq!(advertised(file, &format!(" KAFKA_ADVERTISED_LISTENERS={local}")), local);
+    assert_eq!(
+        advertised("", " KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://b:2"),
+        "PLAINTEXT://b:2"
+    );
+}
+
+#[test]
 fn a_new_log_directory_beside_a_volume_or_earlier_data_is_refused() {
     let follow_advice = |container: &Container, variables: &str| {
         let error = container.load(variables).unwrap_err();

@@ -15,7 +15,8 @@ use crate::settings::definition_of;
 /// The variables that hold the cluster id.
 const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
-/// The variable that Ottla's own image sets, so that it works without any other.
+/// The address that `docker run -p 9092:9092` opens. Ottla's image implies this variable, and
+/// images from the Dockerfile of an earlier release set it.
 const IMAGE_DEFAULT: (&str, &str) = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092");
 
 /// Keys that an empty variable does not clear. Compose turns an undefined `${NAME}` into an empty
@@ -55,7 +56,10 @@ pub(super) struct Environment {
 
 /// Extracts the settings from these variables. `file` holds those of the property file.
 pub(super) fn read(variables: &[(String, String)], file: &Source) -> Environment {
-    let mut sorted: Vec<_> = variables.iter().collect();
+    let implied = implies_image_default(variables, file)
+        .then(|| (IMAGE_DEFAULT.0.to_owned(), IMAGE_DEFAULT.1.to_owned()));
+    let given = variables.iter().filter(|(name, _)| name != container::IMAGE_MARKER);
+    let mut sorted: Vec<_> = given.chain(&implied).collect();
     sorted.sort_by_key(|(name, _)| (!name.starts_with(bitnami::PREFIX), name));
     if overrules_image_default(variables) {
         sorted.retain(|(name, value)| (name.as_str(), value.as_str()) != IMAGE_DEFAULT);
@@ -120,6 +124,17 @@ impl Environment {
             self.settings.push(Variable { name, key, value: value.to_owned() });
         }
     }
+}
+
+/// Whether this is Ottla's image, and neither a variable nor the file gives clients an address.
+fn implies_image_default(variables: &[(String, String)], file: &Source) -> bool {
+    let is_default =
+        |one: &str| matches!(one.trim(), "PLAINTEXT://:9092" | "PLAINTEXT://0.0.0.0:9092");
+    let address_keys = ["advertised.listeners", "advertised.host.name", "advertised.port"];
+    container::is_ottla_image(variables)
+        && variables.iter().all(|(name, _)| name != IMAGE_DEFAULT.0)
+        && address_keys.iter().all(|key| file.get(key).is_none())
+        && file.get("listeners").is_none_or(|(list, _)| list.split(',').any(is_default))
 }
 
 /// Whether the variables describe a node to which [`IMAGE_DEFAULT`] does not apply.

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+pub use container::is_ottla_image;
 pub use jvm::{SystemProperty, jaas_file, system_properties};
 pub use notice::{Notice, closest};
 
