@@ -348,10 +348,20 @@ fn the_files_that_kafka_ships_start_it() {
 
 #[test]
 fn the_file_that_ottla_ships_holds_the_defaults() {
-    let loaded = load(include_str!("../server.properties"), &[], &[]).expect("valid");
+    let file = include_str!("../server.properties");
+    // Some defaults adapt to the machine or the cluster, but only while their key is not set.
+    let shipped = load(file, &[], &[]).expect("valid").settings;
+    let set = Vec::from_iter(shipped.values().fixed().map(|(key, _)| key)).join(" ");
+    assert_eq!(set, "listeners log.dirs node.id ottla.http.listener ottla.http.listener.required");
+
+    let lines = file.lines().filter(|line| !line.starts_with("# "));
+    let uncommented = Vec::from_iter(lines.map(|line| line.trim_start_matches('#'))).join("\n");
+    let loaded = load(&uncommented, &[], &[]).expect("valid");
     assert!(loaded.notices.is_empty(), "{:?}", said(&loaded));
     for (key, given) in loaded.settings.values().fixed() {
         let default = match key {
+            // These have the defaults of `ottla start` without a file.
+            "ottla.http.listener" | "ottla.http.listener.required" => continue,
             "log.dirs" => table::broker("log.dir"),
             _ => table::broker(key),
         };
