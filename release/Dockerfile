@@ -12,7 +12,7 @@ COPY --from=build /image /
 USER 1000:1000
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
-EXPOSE 9092
+EXPOSE 9092 8081
 # Selects the image's defaults, which yield to every variable and mounted file.
 ENV OTTLA_IN_IMAGE=true
 ENTRYPOINT ["/usr/bin/ottla"]

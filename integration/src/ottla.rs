@@ -243,6 +243,10 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
     command.arg("start").arg("--port-file").arg(&port_file);
     command.arg("--override").arg(format!("log.dirs={}", data.display()));
     command.arg("--override").arg(format!("listeners=PLAINTEXT://127.0.0.1:{port}"));
+    if options.binary.is_none() {
+        // The brokers of concurrent tests would compete for the default port.
+        command.args(["--override", "ottla.http.listener="]);
+    }
     for (key, value) in &options.overrides {
         command.arg("--override").arg(format!("{key}={value}"));
     }

@@ -92,7 +92,7 @@ pub(super) static KEYS: &[Definition] = &[
         Kind::String,
         "Address of the console, the schema registry and the HTTP API, as http://host:port; with \
          https:// it uses TLS, as the listener HTTP. If not set: disabled, but ottla start \
-         without any settings uses http://127.0.0.1:8081.",
+         without a property file or security settings uses http://127.0.0.1:8081.",
     ),
     key(
         "ottla.http.listener.required",

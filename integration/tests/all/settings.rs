@@ -131,6 +131,7 @@ fn files_of_every_release_start_a_broker() {
         assert!(ready.contains("serves PLAINTEXT://127.0.0.1:"), "{ready}");
         assert!(ready.contains(dir.path().join("data").to_str().expect("a plain path")), "{ready}");
         assert!(!log.contains("unknown key"), "{name}: {log}");
+        assert!(log.contains("are off: set ottla.http.listener="), "{name}: {log}");
     }
 }
 
@@ -147,6 +148,8 @@ fn only_start_creates_a_data_directory() {
         None => port_file.exists().then_some(()),
     });
     assert!(ready.is_some() && dir.path().join("data/meta.properties").exists());
+    // An override keeps the default HTTP listener, whose port may be taken here.
+    assert!(child.output().contains("HTTP API"), "{}", child.output());
     child.signal(Signal::TERM);
     let ended = poll_until(LIMIT, || child.exit_status());
     assert_eq!(ended.and_then(|status| status.code()), Some(0), "{}", child.output());

@@ -101,7 +101,11 @@ impl Server {
             MAX_RESPONSE_BYTES,
         );
         let HttpResponse { status, body, .. } = response.await.map_err(|cause| {
-            error(UNREACHABLE, format!("cannot reach the schema registry at {url}: {cause}"))
+            let hint = "an Ottla broker serves it at the address in ottla.http.listener";
+            error(
+                UNREACHABLE,
+                format!("cannot reach the schema registry at {url}: {cause} ({hint})"),
+            )
         })?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let code = json["error_code"].as_u64().and_then(|it| it.try_into().ok());

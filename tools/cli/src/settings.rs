@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_config::{Layer, Loaded, Settings, Sources};
+use ottla_config::{Loaded, Settings, Sources};
 
 use crate::failure::Failure;
 
@@ -32,16 +32,6 @@ impl Arguments {
     /// Whether neither a file nor an override is given.
     pub(crate) fn is_empty(&self) -> bool {
         self.file.is_none() && self.overrides.is_empty()
-    }
-
-    /// Whether the HTTP listener opens by default. A configuration that may be older than that
-    /// listener must get no new port, so only its own options may be set.
-    pub(crate) fn leaves_http_to_default(&self, loaded: &Settings) -> bool {
-        let variables = loaded.values().fixed().filter(|(_, it)| it.layer == Layer::Environment);
-        let mut keys = variables.map(|(key, _)| key).chain(self.overrides.iter().map(|it| &**it));
-        self.file.is_none()
-            && loaded.values().given("ottla.http.listener").is_none()
-            && keys.all(|key| key.starts_with("ottla.http."))
     }
 
     /// Adds an override, as `--override` does.

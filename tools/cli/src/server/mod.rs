@@ -4,6 +4,7 @@ pub(super) mod code_pages;
 mod connect_access;
 pub(super) mod connect_worker;
 pub(super) mod daemon;
+mod default_http;
 pub(super) mod dry_run;
 pub(super) mod here;
 pub(super) mod logs;

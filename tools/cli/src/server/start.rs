@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::broker::StartError;
 use ottla_broker::protocol::Listener;
-use ottla_config::{LoadError, Loaded, Notice, SettingError, Settings, Voter};
+use ottla_config::{LoadError, Loaded, Notice, SettingError, Settings, Voter, is_ottla_image};
 use ottla_log::storage::StorageError;
 use ottla_tools::kit::listed;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
-use super::here;
 use super::process::{Holder, Process};
+use super::{default_http, here};
 use crate::failure::Failure;
 use crate::library::Library;
 use crate::logging;
@@ -72,8 +72,9 @@ impl Arguments {
             })
         };
         let mut loaded = load(&settings, None)?;
-        if self.settings.leaves_http_to_default(&loaded.settings) {
-            settings.set("ottla.http.listener", "http://127.0.0.1:8081");
+        let http = default_http::address(&loaded.settings, is_ottla_image(&there.environment));
+        if let Some(address) = http.filter(|_| self.settings.file().is_none()) {
+            settings.set(default_http::KEY, address);
             if loaded.settings.values().given("ottla.http.listener.required").is_none() {
                 settings.set("ottla.http.listener.required", "false");
             }
@@ -178,6 +179,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
             return Ok(());
         }
     };
+    default_http::log_if_off(&settings);
     drop(settings);
     match engine.topics() {
         _ if is_new => tracing::info!("new data directory {data}"),

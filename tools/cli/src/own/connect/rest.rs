@@ -124,7 +124,8 @@ impl Rest {
         let response = endpoint.request(method, path, &headers, body, MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|error| {
             format!(
-                "cannot reach {url}: {error}. Pass --url, or set the broker's ottla.http.listener"
+                "cannot reach {url}: {error}. Pass --url, or start the broker with \
+                 ottla.http.listener={url}"
             )
         })?;
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
