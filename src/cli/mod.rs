@@ -12,6 +12,7 @@ use ottla_cli::{Library, RunningEngine, StartingEngine};
 
 pub(crate) const LIBRARY: Library = Library {
     start_engine,
+    start_disposable_engine,
     bench_engines: &embedded::Engines,
     plugins: ottla::connect::plugins,
     demo: demo::run,
@@ -20,6 +21,13 @@ pub(crate) const LIBRARY: Library = Library {
 fn start_engine(settings: Settings) -> StartingEngine {
     Box::pin(async move {
         let engine = Engine::start(settings).await?;
+        Ok(Box::new(Standalone(engine)) as Box<dyn RunningEngine>)
+    })
+}
+
+fn start_disposable_engine(settings: Settings) -> StartingEngine {
+    Box::pin(async move {
+        let engine = Engine::start_disposable(settings).await?;
         Ok(Box::new(Standalone(engine)) as Box<dyn RunningEngine>)
     })
 }
@@ -34,6 +42,10 @@ impl RunningEngine for Standalone {
 
     fn listeners(&self) -> &[Arc<Listener>] {
         self.0.listeners()
+    }
+
+    fn http_url(&self) -> Option<String> {
+        self.0.http_url()
     }
 
     fn lost(&self) -> LocalBoxFuture<'_, ()> {

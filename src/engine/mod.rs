@@ -81,7 +81,7 @@ pub use member::Membership;
 use ottla_broker::broker::{Broker, InProcess, StartError};
 use ottla_broker::protocol::Listener;
 use ottla_config::Settings;
-use ottla_log::storage::RealDisk;
+use ottla_log::storage::{RealDisk, ScratchDisk};
 use ottla_wire::base::Principal;
 pub use read::{Read, ReadOptions, TimedOffset};
 use shared::Shared;
@@ -174,6 +174,18 @@ impl Engine {
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
         Self::from_broker(broker, None, None).start_services().await
+    }
+
+    /// Like [`Self::start`], for log directories that the caller deletes afterwards: nothing is
+    /// fsynced, and the stop does not close the logs.
+    #[doc(hidden)]
+    pub async fn start_disposable(settings: Settings) -> Result<Self, StartError> {
+        let broker = Broker::start(Arc::new(settings), Arc::new(ScratchDisk)).await?;
+        let mut engine = Self::from_broker(broker, None, None);
+        if let Some(running) = &mut engine.running {
+            running.discards = true;
+        }
+        engine.start_services().await
     }
 
     /// Starts what runs on top of the broker. A failure stops the engine.

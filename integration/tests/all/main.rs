@@ -91,6 +91,7 @@ mod settings;
 #[cfg(test)]
 mod share_state;
 mod start;
+mod start_ephemeral;
 mod start_errors;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]

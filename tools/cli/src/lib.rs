@@ -49,7 +49,7 @@ struct Cli {
 enum Command {
     /// Start a broker; it runs until SIGTERM or Ctrl-C
     #[command(after_help = "Examples:\n  ottla start --port 19092 --data /var/lib/ottla\n  \
-                            ottla start server.properties")]
+                            ottla start server.properties\n  ottla start --ephemeral")]
     Start(start::Arguments),
     /// Run a temporary broker with a small shop, to explore in the console
     #[command(after_help = "Examples:\n  ottla demo --http-port 8080")]

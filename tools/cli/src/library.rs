@@ -20,6 +20,8 @@ static LIBRARY: OnceLock<Library> = OnceLock::new();
 pub struct Library {
     /// Starts a broker with its HTTP listener and connectors.
     pub start_engine: fn(Settings) -> StartingEngine,
+    /// The same for data that is deleted afterwards, and so is never fsynced.
+    pub start_disposable_engine: fn(Settings) -> StartingEngine,
     /// Starts the engines of `ottla bench`.
     pub bench_engines: &'static (dyn Embedder + Sync),
     /// Returns the built-in connectors.
@@ -47,6 +49,8 @@ pub trait RunningEngine {
     fn topics(&self) -> Result<Vec<String>, BoxError>;
     /// The listeners with their bound ports.
     fn listeners(&self) -> &[Arc<Listener>];
+    /// The URL of the HTTP listener, if that is open.
+    fn http_url(&self) -> Option<String>;
     /// Resolves on a fatal error.
     fn lost(&self) -> LocalBoxFuture<'_, ()>;
     /// The cause of the fatal error, if there was one.

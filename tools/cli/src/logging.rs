@@ -33,6 +33,21 @@ pub(crate) fn set_serving(serving: bool) {
 /// Starts logging as configured. RUST_LOG takes precedence over `ottla.log.level`. A background
 /// broker writes its files to `background_dir` if the settings name no directory.
 pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Result<(), Failure> {
+    let is_terminal = std::io::stdout().is_terminal();
+    start_on(BoxMakeWriter::new(std::io::stdout), is_terminal, settings, background_dir)
+}
+
+/// Like [`start`], for a broker whose stdout is read by a program.
+pub(crate) fn start_on_stderr(settings: &Settings) -> Result<(), Failure> {
+    start_on(BoxMakeWriter::new(std::io::stderr), std::io::stderr().is_terminal(), settings, None)
+}
+
+fn start_on(
+    console: BoxMakeWriter,
+    is_terminal: bool,
+    settings: &Settings,
+    background_dir: Option<PathBuf>,
+) -> Result<(), Failure> {
     let (place, value) = match std::env::var("RUST_LOG") {
         Ok(value) if is_about_ottla(&value) => ("RUST_LOG", value),
         _ => ("configuration ottla.log.level", settings.ottla_log_level.clone()),
@@ -43,10 +58,10 @@ pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Res
     let in_background = background_dir.is_some();
     let dir = settings.ottla_log_dir.as_ref().map(PathBuf::from).or(background_dir);
     let writer = match dir {
-        None => BoxMakeWriter::new(std::io::stdout),
+        None => console,
         Some(dir) => {
             let count = usize::try_from(settings.ottla_log_files).unwrap_or(1);
-            let console = std::io::stdout.with_filter(move |line| {
+            let console = console.with_filter(move |line| {
                 let is_quiet = in_background && IS_SERVING.load(Ordering::Relaxed);
                 !is_quiet || *line.level() <= Level::WARN
             });
@@ -55,7 +70,7 @@ pub(crate) fn start(settings: &Settings, background_dir: Option<PathBuf>) -> Res
             BoxMakeWriter::new(console.and(files(dir, count, &set.unwrap_or_default())?))
         }
     };
-    let is_terminal = std::io::stdout().is_terminal() && settings.ottla_log_dir.is_none();
+    let is_terminal = is_terminal && settings.ottla_log_dir.is_none();
     // Do not report failed log writes on stderr. If the process that reads the log has exited,
     // stderr may be closed too, and the resulting panic would prevent a clean shutdown.
     let lines = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);

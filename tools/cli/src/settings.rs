@@ -29,6 +29,11 @@ impl Arguments {
         self.file.as_ref()
     }
 
+    /// The `key=value` of each override.
+    pub(crate) fn overrides(&self) -> &[String] {
+        &self.overrides
+    }
+
     /// Whether neither a file nor an override is given.
     pub(crate) fn is_empty(&self) -> bool {
         self.file.is_none() && self.overrides.is_empty()

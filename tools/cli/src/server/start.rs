@@ -16,7 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
 use super::process::{Holder, Process};
-use super::{default_http, here};
+use super::{default_http, ephemeral, here};
 use crate::failure::Failure;
 use crate::library::Library;
 use crate::logging;
@@ -37,6 +37,10 @@ pub(crate) struct Arguments {
     /// listener, in the order of `listeners`
     #[arg(long, value_name = "F")]
     port_file: Option<PathBuf>,
+    /// Run a broker for a test, on free loopback ports and with temporary data. It prints its
+    /// addresses as JSON, ignores KAFKA_* and OTTLA_* variables, and ends with its parent process
+    #[arg(long, conflicts_with_all = ["file", "data", "port_file", "dry_run"])]
+    ephemeral: bool,
     /// Only make the checks of a start, and say what it would take over from Kafka; exit code 1 if
     /// it would be refused
     #[arg(long)]
@@ -56,7 +60,15 @@ impl Arguments {
         beside: Option<PathBuf>,
     ) -> Self {
         let settings = crate::settings::Arguments::new(file, overrides);
-        Self { settings, port: None, data: None, port_file, dry_run: false, beside }
+        Self {
+            settings,
+            port: None,
+            data: None,
+            port_file,
+            ephemeral: false,
+            dry_run: false,
+            beside,
+        }
     }
 
     /// Loads all settings layers as a process with this environment would. --port and --data are
@@ -136,9 +148,18 @@ impl Arguments {
 
 /// Starts a broker and runs until it is told to stop.
 pub(crate) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> {
+    if arguments.ephemeral {
+        return ephemeral::run(arguments.settings.overrides(), arguments.port);
+    }
     let Loaded { settings, notices } = arguments.load(&ProcessEnv::current())?;
     logging::start(&settings, arguments.beside.clone())?;
-    for notice in &notices {
+    log_notices(&notices);
+    actix::System::new().block_on(serve(settings, arguments, begun))
+}
+
+/// Logs the settings that have no effect.
+pub(super) fn log_notices(notices: &[Notice]) {
+    for notice in notices {
         if notice.not_needed().is_none() {
             tracing::warn!("{notice}");
         }
@@ -147,7 +168,6 @@ pub(crate) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> 
     if !idle.is_empty() {
         tracing::info!("ignoring settings that are not needed here: {}", idle.join(", "));
     }
-    actix::System::new().block_on(serve(settings, arguments, begun))
 }
 
 async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Result<(), Failure> {
@@ -268,7 +288,7 @@ fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
 const HERE: &str = "localhost";
 
 /// Returns the advertised address, ready for clients to use.
-fn host_and_port(listener: &Listener) -> String {
+pub(super) fn host_and_port(listener: &Listener) -> String {
     ottla_wire::base::host_and_port(&listener.advertised_host, listener.advertised_port)
 }
 
