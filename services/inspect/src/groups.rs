@@ -29,6 +29,12 @@ pub fn type_of(group: &GroupDescription) -> GroupType {
     group.epoch.map_or(GroupType::Classic, |_| type_named(&group.protocol_type))
 }
 
+/// Whether Ottla's connector workers use the group to share tasks. It reads no records, so it has
+/// no lag. The brokers' group is also known by its id, because a rebalance hides the assignor.
+pub fn is_of_connect_workers(group: &GroupDescription) -> bool {
+    group.id == "__connect" || group.assignor == "ottla-connect"
+}
+
 /// Parses the type in a listing. Old brokers report none, and have only classic groups.
 pub fn type_named(name: &str) -> GroupType {
     GroupType::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name)).unwrap_or_default()

@@ -167,7 +167,9 @@ pub(crate) async fn brokers(
 async fn groups(admin: &Admin) -> Result<Vec<GroupDescription>, ClientError> {
     let mut listed = admin.list_groups().await?;
     listed.truncate(MAX_GROUPS);
-    crate::groups::describe_listed(admin, &listed).await
+    let mut groups = crate::groups::describe_listed(admin, &listed).await?;
+    groups.retain(|group| !crate::groups::is_of_connect_workers(group));
+    Ok(groups)
 }
 
 /// Builds a sample of topic `t` and group `g`, with offsets by partition, for tests.

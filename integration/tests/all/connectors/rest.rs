@@ -26,6 +26,11 @@ fn a_connector_is_paused_rewound_and_deleted_and_its_offsets_remain() {
     wait_for("the doctor's finding", WAIT, || diagnosis().contains("not JSON").then_some(()));
     rest.call("PATCH", "/connectors/out/config", &json!({"value.converter": "StringConverter"}));
     expect("one\ntwo\n", || content(&output));
+    for groups in
+        [command_output("groups", &broker.bootstrap()), broker.http().get("/api/groups").body]
+    {
+        assert!(groups.contains("connect-out") && !groups.contains("__connect"), "{groups}");
+    }
     assert_eq!(call("GET", "/in/topics").1, json!({"in": {"topics": ["lines"]}}));
     assert_eq!(call("PUT", "/in/topics/reset").0, 202);
     assert_eq!(call("GET", "/in/topics").1, json!({"in": {"topics": []}}));

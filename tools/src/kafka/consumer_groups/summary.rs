@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::Admin;
-use ottla_inspect::groups::{GroupType, describe_listed, type_named};
+use ottla_inspect::groups::{GroupType, describe_listed, is_of_connect_workers, type_named};
 use ottla_inspect::lag::{GroupSample, LagQuery};
 use ottla_inspect::queues::{self, Queue};
 use serde_json::{Value, json};
@@ -33,11 +33,12 @@ pub(super) async fn print(
         matches!(it.protocol_type.as_str(), "" | "consumer")
             || type_named(&it.group_type) != GroupType::Classic
     });
-    let groups = describe_listed(admin, &listed).await?;
+    let mut groups = describe_listed(admin, &listed).await?;
     if groups.len() < listed.len() {
         eprintln!("WARN {} could not be described", counted(listed.len() - groups.len(), "group"));
         out.fail();
     }
+    groups.retain(|group| !is_of_connect_workers(group));
     let topics = admin.list_topics().await.map_err(|error| ActionError::of(&error))?;
     let down = &BTreeSet::new();
     let query = LagQuery { groups: &groups, topics: &topics, down, all_ends: false };
