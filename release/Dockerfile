@@ -1,11 +1,9 @@
-# The program, the libraries it is linked with, and nothing else.
+# Build this in the unpacked archive. image/assemble lists what the image holds.
 #   docker build -t ottla .
-#   docker run -p 9092:9092 -v ottla:/var/lib/ottla ottla
+#   docker run -p 9092:9092 -p 127.0.0.1:8081:8081 -v ottla:/var/lib/ottla ottla
 FROM debian:stable-slim AS build
-COPY ottla /usr/bin/
-# whichever --user runs it may write there, and where Compose files for Kafka's images put data
-RUN install -d -m 1777 /image/var/lib/ottla /image/tmp /image/var/lib/kafka/data /image/bitnami/kafka/data \
- && cp -L --parents /usr/bin/ottla $(ldd /usr/bin/ottla | grep -o '/[^ ]*') /image
+COPY ottla image/ /source/
+RUN /source/assemble /source/ottla /image
 
 FROM scratch
 COPY --from=build /image /
@@ -15,5 +13,5 @@ VOLUME /var/lib/ottla
 EXPOSE 9092 8081
 # Selects the image's defaults, which yield to every variable and mounted file.
 ENV OTTLA_IN_IMAGE=true
-ENTRYPOINT ["/usr/bin/ottla"]
+ENTRYPOINT ["/usr/bin/ottla-entrypoint"]
 CMD ["start"]
