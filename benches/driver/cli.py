@@ -46,7 +46,7 @@ MODULES = {
     "streams": "streams",
     "postgres": "postgres",
     **dict.fromkeys(["schemas", "topic-list"], "web"),
-    **dict.fromkeys(["zookeeper", "scrub"], "upkeep"),
+    **dict.fromkeys(["ephemeral", "zookeeper", "scrub"], "upkeep"),
     **dict.fromkeys(["paths", "cold", "failover", "http", "handles", "growth", "sim"], "programs"),
     "soak": "soak",
 }

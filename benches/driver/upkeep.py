@@ -1,5 +1,6 @@
-"""What the ZooKeeper server takes to start, and what the scrubber takes to run."""
+"""What an ephemeral broker and ZooKeeper take to start, and what the scrubber takes to run."""
 
+import json
 import socket
 import subprocess
 import time
@@ -9,7 +10,28 @@ from tempfile import mkdtemp
 from . import usage
 from .cluster import Cluster, Setup, free_port
 from .run import Figures, Run
-from .tools import process, wait
+from .tools import process, request, require, wait
+
+
+def ephemeral(run: Run, starts: int = 51) -> None:
+    """The time from the spawn of `ottla start --ephemeral` to its line of JSON, and of its stop."""
+
+    def measure(_: str) -> Figures:
+        began = time.monotonic()
+        with process(run.ottla, "start", "--ephemeral", stdout=subprocess.PIPE) as broker:
+            line = next(iter(broker.stdout or []), "")
+            figures = {"ready_ms": (time.monotonic() - began) * 1e3}
+            require(line, "the broker did not start")
+            port = int(json.loads(line)["http_url"].rpartition(":")[2])
+            request(port, "POST /topics/orders", {"records": [{"value": None}]})
+            figures["first_record_ms"] = (time.monotonic() - began) * 1e3
+            figures["VmRSS_mb"] = usage.megabytes(broker.pid, "VmRSS")
+            began = time.monotonic()
+            broker.terminate()
+            require(broker.wait() == 0, "the broker did not stop cleanly")
+            return figures | {"stop_ms": (time.monotonic() - began) * 1e3}
+
+    run.turns("start", ["ottla"], measure, rounds=starts)
 
 
 def zookeeper(run: Run, starts: int = 21) -> None:
