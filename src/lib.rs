@@ -35,7 +35,7 @@ pub mod schemas;
 pub mod streams;
 
 /// Runs the code of the manual's embedding page as doctests.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "http"))]
 #[doc = include_str!("../docs/embed.md")]
 struct Manual;
 
@@ -44,10 +44,15 @@ struct Manual;
 #[doc = include_str!("../docs/applications.md")]
 struct ApplicationManual;
 
-/// Compiles the code of the manual's HTTP page.
-#[cfg(all(doctest, feature = "http"))]
-#[doc = include_str!("../docs/http.md")]
-struct HttpManual;
+/// Runs the code of the engine's reference page.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/reference/embed.md")]
+struct EngineReference;
+
+/// Compiles the code of the application API's reference page.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/reference/applications.md")]
+struct ApplicationReference;
 
 /// Compiles the code of the README.
 #[cfg(doctest)]

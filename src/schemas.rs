@@ -9,5 +9,5 @@ pub use ottla_registry::{
 
 /// Runs the code of the manual's page as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/schemas.md")]
+#[doc = include_str!("../docs/reference/schemas.md")]
 struct Manual;
