@@ -237,6 +237,27 @@ pub fn avro_checker() -> Result<Command, Missing> {
     Ok(command)
 }
 
+/// A command that runs the examples of a guide page. The caller adds the binary and the page.
+pub fn page_runner() -> Result<Command, Missing> {
+    let programs = [
+        ("curl", "curl"),
+        ("jq", "jq"),
+        ("kcat", "kcat"),
+        ("pgrep", "procps"),
+        ("psql", "postgresql"),
+        ("ss", "iproute2"),
+    ];
+    for (program, package) in programs {
+        require(program, "-V", package)?;
+    }
+    let namespaces = ["--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "true"];
+    run(Command::new("unshare").args(namespaces)).map_err(|_| Missing::UserNamespaces)?;
+    let mut command = Command::new(&Python::fetch()?.python);
+    command.arg(workspace_dir().join("integration/scripts/run-page"));
+    command.env("CLASSPATH", Java::fetch()?.libs.join("*"));
+    Ok(command)
+}
+
 /// kcat, from the system's packages.
 pub fn kcat() -> Result<Command, Missing> {
     static FOUND: OnceLock<Result<(), Missing>> = OnceLock::new();

@@ -46,6 +46,8 @@ mod group_probe;
 #[cfg(test)]
 mod group_protocol;
 #[cfg(test)]
+mod guide;
+#[cfg(test)]
 mod http;
 mod journey;
 mod kafka_tools;
@@ -74,7 +76,6 @@ mod postgres;
 mod queues;
 #[cfg(test)]
 mod quotas;
-mod readme;
 mod released_data;
 mod relocation;
 mod repair;
