@@ -3,7 +3,7 @@
 //! uses.
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
@@ -28,7 +28,7 @@ use crate::interbroker::BrokerClient;
 use crate::login::Logins;
 use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
-use crate::protocol::{Listener, RequestCounts};
+use crate::protocol::{Listener, RequestCounts, Server};
 use crate::repair::{RepairHandles, RepairStatus};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
@@ -107,6 +107,8 @@ pub struct Node {
     pub tls: Arc<Tls>,
     /// The listeners, set once they are bound.
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
+    /// The server of those listeners, set once it has started.
+    pub(crate) server: OnceLock<Weak<Server>>,
     /// The offsets in ZooKeeper; set before clients are served, if the node uses ZooKeeper.
     pub zookeeper_offsets: OnceLock<Arc<ConsumerOffsets>>,
     /// Lists the connector tasks that run here; set if the node is a worker.

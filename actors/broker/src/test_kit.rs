@@ -88,6 +88,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
         connector_tasks: OnceLock::new(),
+        server: OnceLock::new(),
     })
 }
 

@@ -386,6 +386,7 @@ fn make_node(
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
         connector_tasks: OnceLock::new(),
+        server: OnceLock::new(),
     })
 }
 

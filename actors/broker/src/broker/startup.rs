@@ -361,7 +361,9 @@ impl Startup {
         self.tls.reload().await;
         start_watcher(&self.tls, &broker.node.supervisor);
         // Without listeners, the server has only the clients in this process.
-        broker.server = Some(self.serve(&broker.node, clients.unwrap_or_default()));
+        let server = self.serve(&broker.node, clients.unwrap_or_default());
+        broker.node.server.get_or_init(|| Arc::downgrade(&server));
+        broker.server = Some(server);
         broker.watchdog = self.start_watchdog(broker);
         if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {
             bridge.registered().await;

@@ -422,6 +422,7 @@ impl Connection {
         self.done = true;
         let Some(memory) = self.pass_login(&frame, memory) else { return Ok(()) };
         let request = self.dispatcher.route(frame).map_err(CloseReason::Request)?;
+        self.info.usage.record(&request);
         if let Some(count) = &mut self.first_requests {
             *count += usize::from(request.header.api_key != ApiKey::ApiVersions);
         }

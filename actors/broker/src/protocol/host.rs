@@ -18,10 +18,11 @@ use ottla_wire::base::HashMap;
 use super::affinity::CoreAffinity;
 use super::connection::{CloseReason, Connection, Parts};
 use super::handshake::{Handshake, HandshakeParts};
-use super::messages::{Adopt, Close, Closed, Drain, DrainAll};
+use super::messages::{Adopt, Close, Closed, Drain, DrainAll, ListConnections};
 use super::outbox::Outbox;
 use super::socket::SharedSocket;
 use super::transport::{Incoming, Transport};
+use super::usage::ListedConnection;
 use super::writer::fit_to_peer;
 use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
 use crate::login::Logins;
@@ -292,6 +293,18 @@ impl Handler<Closed> for ConnectionHost {
             self.connections.remove(&id);
         }
         self.reply_if_drained();
+    }
+}
+
+impl Handler<ListConnections> for ConnectionHost {
+    type Result = ();
+
+    fn handle(&mut self, ListConnections(reply): ListConnections, _: &mut Self::Context) {
+        let listed = self.connections.values().map(|open| ListedConnection {
+            info: Arc::clone(&open.info),
+            progress_ms: open.outbox.progress_ms(),
+        });
+        reply.send(Some(listed.collect()));
     }
 }
 

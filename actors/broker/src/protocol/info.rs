@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::Listener;
 use super::first_batches::FirstBatches;
+use super::usage::Usage;
 use crate::access::TokenDigest;
 use crate::changes::ManualCommitLimiter;
 use crate::login::uses_sasl;
@@ -58,6 +59,7 @@ pub(crate) struct ConnectionInfo {
     pub listener: Arc<Listener>,
     /// The client library, once the client has reported it in ApiVersions.
     pub software: OnceLock<ClientSoftware>,
+    pub(super) usage: Usage,
     /// Who the peer has authenticated as.
     principal: OnceLock<Principal>,
     /// The client whose identity replaces the peer's own.
@@ -107,6 +109,7 @@ impl ConnectionInfo {
             warned: AtomicBool::new(false),
             listener,
             software: OnceLock::new(),
+            usage: Usage::starting_now(),
             principal: OnceLock::new(),
             embedded: OnceLock::new(),
             grants: Mutex::default(),

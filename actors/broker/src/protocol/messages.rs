@@ -10,6 +10,7 @@ use super::connection::CloseReason;
 use super::outbox::Outbox;
 use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
+use super::usage::ListedConnection;
 use super::{ConnectionId, ConnectionInfo};
 use crate::login::ConnectionLogin;
 use crate::tls::ListenerTls;
@@ -83,6 +84,11 @@ pub(super) struct DrainAll {
     pub(super) deadline_ms: u64,
     pub(super) done: ReplyPort<()>,
 }
+
+/// Sent by the server to a `ConnectionHost`, which replies with its open connections.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct ListConnections(pub(super) ReplyPort<Option<Vec<ListedConnection>>>);
 
 /// Sent by the broker to the acceptor: stop accepting connections.
 #[derive(Debug, Message)]

@@ -47,6 +47,7 @@ mod short;
 mod socket;
 mod stream;
 mod transport;
+mod usage;
 mod writer;
 
 pub(crate) use acceptor::{SocketOptions, bind};

@@ -289,6 +289,11 @@ impl Outbox {
             || state.transport.as_ref().is_none_or(|transport| transport.has_hung_up())
     }
 
+    /// When bytes were last read or written, in monotonic milliseconds.
+    pub(super) fn progress_ms(&self) -> u64 {
+        self.state.lock().progress_ms
+    }
+
     /// Returns the memory that stays in use until the peer sends or reads more, and whether the
     /// peer is too slow to wait for.
     pub(super) fn held_for_peer(&self, now_ms: u64) -> (u64, bool) {

@@ -15,9 +15,10 @@ use tokio::sync::mpsc;
 use super::acceptor::{Acceptor, AcceptorParts, admit};
 use super::host::{ConnectionHost, ConnectionRules};
 use super::in_process::{ClientEnd, FrameChannel};
-use super::messages::{Adopt, DrainAll, StopAccepting};
+use super::messages::{Adopt, DrainAll, ListConnections, StopAccepting};
 use super::quotas::ConnectionQuotas;
 use super::transport::Incoming;
+use super::usage::ListedConnection;
 use super::{ConnectionHandles, ConnectionInfo, Hosts, Listener};
 use crate::tls::Tls;
 
@@ -127,6 +128,20 @@ impl Server {
     #[must_use]
     pub fn connections(&self) -> usize {
         self.quotas.open()
+    }
+
+    /// Asks every core for its open connections.
+    pub(crate) async fn list_connections(&self) -> Vec<ListedConnection> {
+        let mut all = Vec::<ListedConnection>::new();
+        for host in self.hosts.all() {
+            let (reply, listed) = ReplyPort::oneshot();
+            tell(&host.addr, ListConnections(reply));
+            all.extend(listed.await.unwrap_or_default());
+        }
+        // A connection that is changing cores may be listed by both.
+        all.sort_by_key(|it| it.info.id);
+        all.dedup_by_key(|it| it.info.id);
+        all
     }
 
     /// The number of open connections per listener, sorted by name.

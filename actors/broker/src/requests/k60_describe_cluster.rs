@@ -5,8 +5,10 @@
 //! | 1 | endpoint type: brokers or controllers (KIP-919) |
 //! | 2 | fenced brokers, if requested (KIP-1073) |
 //!
-//! Ottla's tagged fields add the [`NodeDirectory`] and the [`ActorReport`], if the client may
-//! describe the cluster.
+//! Ottla's tagged fields add the [`NodeDirectory`], the [`ActorReport`] and the [`ClientReport`],
+//! if the client may describe the cluster.
+
+use std::sync::Weak;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -15,10 +17,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::reports::ActorReport;
+use ottla_metadata::reports::{ActorReport, ClientReport};
 use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
 use super::{Request, actor_report, advertise};
+use crate::node::Node;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -37,19 +40,36 @@ pub(crate) fn handle(mut request: Request) {
             format!("unknown endpoint type {other}"),
         ),
     };
-    let Some(filter) = body.unknown_tagged_fields.get(&ActorReport::TAG) else {
+    let actor_filter = body.unknown_tagged_fields.get(&ActorReport::TAG);
+    let actor_filter = actor_filter.map(|it| String::from_utf8_lossy(it).into_owned());
+    let wants_clients = body.unknown_tagged_fields.contains_key(&ClientReport::TAG);
+    if actor_filter.is_none() && !wants_clients {
         return request.respond(&response);
-    };
+    }
     if let Err(denied) = request.check(Operation::Describe, Resource::CLUSTER) {
         return request.respond(&response.with_error_code(denied.code()));
     }
-    let filter = String::from_utf8_lossy(filter).into_owned();
     ottla_runtime::spawn(async move {
-        let report = actor_report::take(&request.node.supervisor, &filter).await;
-        let field = serde_json::to_vec(&report).map(|json| (ActorReport::TAG, json.into()));
-        response.unknown_tagged_fields.extend(field);
+        if let Some(filter) = actor_filter {
+            let report = actor_report::take(&request.node.supervisor, &filter).await;
+            let field = serde_json::to_vec(&report).map(|json| (ActorReport::TAG, json.into()));
+            response.unknown_tagged_fields.extend(field);
+        }
+        if wants_clients {
+            let report = client_report(&request.node).await;
+            let field = serde_json::to_vec(&report).map(|json| (ClientReport::TAG, json.into()));
+            response.unknown_tagged_fields.extend(field);
+        }
         request.respond(&response);
     });
+}
+
+async fn client_report(node: &Node) -> ClientReport {
+    let Some(server) = node.server.get().and_then(Weak::upgrade) else {
+        return ClientReport::default();
+    };
+    let connections = server.list_connections().await;
+    ClientReport::of(connections.iter().map(|it| it.report(node.broker_id)).collect())
 }
 
 fn error_response(code: ResponseError, text: String) -> DescribeClusterResponse {

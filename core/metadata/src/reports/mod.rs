@@ -5,8 +5,10 @@
 
 mod actors;
 mod cleaner;
+mod clients;
 mod damage;
 
 pub use actors::{ActorReport, ReportedActor, ReportedExit, ReportedKind};
 pub use cleaner::{CleanerReport, ReportedFailure};
+pub use clients::{ClientIdentity, ClientReport, ReportedClient};
 pub use damage::{DamageReport, ReportedDamage};

@@ -1,10 +1,10 @@
-//! The cluster's health, its brokers with their actors, and reassignments.
+//! The cluster's health, its brokers with their actors and clients, and reassignments.
 
 use actix_web::web::{Json, Path, Query};
 use ottla_client::admin::ResourceKind;
 use ottla_inspect::doctor::{Report, examine};
 use ottla_inspect::status::{Assessment, assess};
-use ottla_inspect::views::{LogDir, Moves, PlanRequest, RunningMove, Setting};
+use ottla_inspect::views::{Clients, LogDir, Moves, PlanRequest, RunningMove, Setting};
 use ottla_metadata::reports::ActorReport;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -22,6 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
             .returns::<Assessment>(),
         Route::get("/api/doctor", Cluster(Describe), "Runs the checks of `ottla doctor`", doctor)
             .returns::<Report>(),
+        Route::get("/api/clients", Cluster(Describe), "Lists the connected clients", clients),
         Route::get("/api/brokers/{id}/log-dirs", Cluster(Describe), "Lists log directories", dirs)
             .returns_list::<LogDir>(),
         Route::get("/api/brokers/{id}/actors", Cluster(Describe), "Shows the actor tree", actors)
@@ -58,6 +59,10 @@ async fn status(caller: Caller) -> Reply<Assessment> {
 async fn doctor(caller: Caller) -> Reply<Report> {
     let viewer = viewer(caller).await?;
     Ok(Json(examine(&viewer.admin, &*viewer.transport).await))
+}
+
+async fn clients(caller: Caller) -> Reply<Clients> {
+    Ok(Json(viewer(caller).await?.clients().await?))
 }
 
 async fn dirs(caller: Caller, id: Path<i32>) -> Reply<Vec<LogDir>> {

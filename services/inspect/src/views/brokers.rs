@@ -1,13 +1,16 @@
-//! The log directories and the actors of one broker.
+//! The log directories, the actors and the clients of brokers.
 
+use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_client::{ClientError, Route};
-use ottla_metadata::reports::ActorReport;
+use ottla_metadata::reports::{ActorReport, ClientReport};
 use ottla_wire::base::BrokerId;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 use utoipa::ToSchema;
 
-use super::Viewer;
+use super::{OPTIONAL_TIMEOUT, Viewer};
 use crate::Error;
 use crate::probe::reach_broker;
 
@@ -23,6 +26,15 @@ pub struct LogDir {
     /// The size of its file system.
     total_bytes: Option<i64>,
     free_bytes: Option<i64>,
+}
+
+/// The clients of all brokers.
+#[derive(Debug, Serialize)]
+pub struct Clients {
+    #[serde(flatten)]
+    report: ClientReport,
+    /// Why a broker's clients are missing.
+    warnings: Vec<String>,
 }
 
 impl Viewer {
@@ -53,15 +65,53 @@ impl Viewer {
 
     /// Reports a broker's actors, and lists those whose names contain `filter`.
     pub async fn actors(&self, id: i32, filter: String) -> Result<ActorReport, Error> {
+        self.report(id, "actors", ActorReport::TAG, filter).await
+    }
+
+    /// Lists the clients that are connected to any broker.
+    pub async fn clients(&self) -> Result<Clients, Error> {
+        let brokers = self.admin.describe_cluster_with(true).await?.brokers;
+        let reports = brokers.iter().map(|it| self.clients_of(it.broker_id.0));
+        let mut clients = Vec::new();
+        let mut warnings = Vec::new();
+        let mut truncated = false;
+        for report in join_all(reports).await {
+            match report {
+                Ok(report) => {
+                    clients.extend(report.clients);
+                    truncated |= report.truncated;
+                }
+                Err(error) => warnings.push(error.to_string()),
+            }
+        }
+        let mut report = ClientReport::of(clients);
+        report.truncated |= truncated;
+        Ok(Clients { report, warnings })
+    }
+
+    async fn clients_of(&self, id: i32) -> Result<ClientReport, Error> {
+        let report = self.report(id, "clients", ClientReport::TAG, String::new());
+        let report = timeout(OPTIONAL_TIMEOUT, report).await;
+        report.unwrap_or_else(|_| Err(Error::Unavailable(format!("broker {id} does not respond"))))
+    }
+
+    /// Asks a broker for the report in a tagged field of DescribeCluster.
+    async fn report<T: DeserializeOwned>(
+        &self,
+        id: i32,
+        subject: &str,
+        tag: i32,
+        argument: String,
+    ) -> Result<T, Error> {
         self.require_broker(id).await?;
-        let request = DescribeClusterRequest::default()
-            .with_unknown_tagged_field(ActorReport::TAG, filter.into());
+        let request =
+            DescribeClusterRequest::default().with_unknown_tagged_field(tag, argument.into());
         let response = self.admin.ask(Route::Broker(BrokerId(id)), request).await?;
         ClientError::check(response.error_code)?;
-        let field = response.unknown_tagged_fields.get(&ActorReport::TAG);
+        let field = response.unknown_tagged_fields.get(&tag);
         let report = field.and_then(|json| serde_json::from_slice(json).ok());
         report.ok_or_else(|| {
-            Error::NotFound(format!("the release of broker {id} does not report its actors"))
+            Error::NotFound(format!("the release of broker {id} does not report its {subject}"))
         })
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use brokers::LogDir;
+pub use brokers::{Clients, LogDir};
 use futures_util::future::join_all;
 pub use groups::{Group, GroupSummary};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
