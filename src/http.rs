@@ -17,6 +17,7 @@
 
 #[cfg(feature = "connect")]
 mod connect;
+mod history;
 mod node;
 
 use std::fmt;
@@ -72,7 +73,7 @@ impl Service {
 fn api(engine: &Engine) -> Api {
     let node = EngineNode::new(engine, engine.http.gateway.clone());
     let api = Api::builder(node, node::options(engine)).routes(ottla_http::all_routes());
-    let api = api.part(ottla_http::Recorder::new(engine.internal_client()));
+    let api = api.part(history::recorder(engine));
     let api = api.part(engine.internal_registry());
     #[cfg(feature = "connect")]
     let api = connect::worker(engine).into_iter().fold(api, |api, worker| api.part(worker));

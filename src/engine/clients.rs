@@ -69,7 +69,7 @@ impl Engine {
     }
 
     /// Changes when the engine stops, which then waits until the receiver is dropped.
-    #[cfg(all(feature = "connect", feature = "http"))]
+    #[cfg(feature = "http")]
     pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
         self.shared.clients.stopping()
     }

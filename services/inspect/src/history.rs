@@ -13,14 +13,14 @@ use utoipa::ToSchema;
 
 use crate::sample::{MAX_GROUPS, Sample};
 
-/// The shortest time between two samples.
+/// The usual time between two samples while the history is read.
 pub const INTERVAL: Duration = Duration::from_secs(5);
 const WINDOW_MS: i64 = 3_600_000;
 const MAX_POINTS: usize = 720;
 /// The maximum number of series, which then take 12 MB.
 const MAX_SERIES: usize = 4_096;
-/// The number of points that a current rate is averaged over. Offsets are committed in steps.
-const RECENT_POINTS: usize = 12;
+/// The time that a current rate is averaged over. Offsets are committed in steps.
+const RECENT_MS: i64 = 60_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Metric {
@@ -115,8 +115,11 @@ impl History {
                 || self.previous.as_ref().is_some_and(|it| it.groups.len() >= MAX_GROUPS),
             ..Timeline::default()
         };
+        let last_ms = self.points.back().map_or(0, |it| it.time_ms);
+        let recent_points =
+            self.points.iter().filter(|it| last_ms - it.time_ms < RECENT_MS).count();
         for (key, series) in self.series.iter().filter(|(key, _)| topic(&key.topic)) {
-            let recent = self.points.iter().zip(series).rev().take(RECENT_POINTS);
+            let recent = self.points.iter().zip(series).rev().take(recent_points);
             let recent: Vec<_> =
                 recent.take_while(|(at, value)| at.is_known && !value.is_nan()).collect();
             let totals = match &key.metric {
