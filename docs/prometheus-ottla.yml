@@ -54,7 +54,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
-          description: Start them, or remove those that are gone for good with `ottla cluster decommission`.
+          description: Start them. `ottla doctor` says how to replace or remove those that are gone for good.
 
   - name: ottla-nodes
     rules:

@@ -16,7 +16,7 @@ use ottla_log::storage::check::Severity;
 use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
 use ottla_wire::base::{BrokerId, host_and_port};
 
-use super::offline::start_or_decommission;
+use super::offline::start_or_replace;
 use super::report::{Report, Section};
 use crate::probe::{UNRESPONSIVE_MS, is_quorum_lost, reach_broker};
 
@@ -89,7 +89,7 @@ pub async fn check_cluster(
     let mut section = Section::new("brokers");
     for DescribeClusterBroker { broker_id, .. } in found.brokers.iter().filter(|it| it.is_fenced) {
         let what = "is fenced: it is down, or cannot reach the controllers";
-        let advice = start_or_decommission(broker_id.0);
+        let advice = start_or_replace(broker_id.0);
         section.add(Severity::Warning, format!("broker {}", broker_id.0), what, advice);
     }
     found.brokers.retain(|broker| !broker.is_fenced);

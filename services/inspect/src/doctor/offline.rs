@@ -9,8 +9,12 @@ use ottla_wire::base::TopicPartition;
 use super::report::Section;
 
 /// The advice for a broker that is down.
-pub(super) fn start_or_decommission(id: i32) -> String {
-    format!("start it or, if it is gone for good, run `ottla cluster decommission {id}`")
+pub(super) fn start_or_replace(id: i32) -> String {
+    format!(
+        "start it. If it is gone for good, start a replacement with node.id={id} and empty log \
+         directories. Only if the other brokers suffice for every topic's replication factor can \
+         `ottla cluster decommission {id}` remove it instead"
+    )
 }
 
 /// Why a partition has no leader. Partitions with the same cause share one finding.

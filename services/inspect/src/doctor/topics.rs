@@ -12,7 +12,7 @@ use ottla_log::storage::check::Severity;
 use ottla_metadata::{INTERNAL_TOPICS, InternalTopic};
 
 use super::min_isr::Replication;
-use super::offline::{self, start_or_decommission};
+use super::offline::{self, start_or_replace};
 use super::report::Section;
 use crate::counted;
 
@@ -106,7 +106,7 @@ fn topic_states(
         );
         let advice = match live.contains(&id) {
             true => "wait until it has caught up, or find out from its log why it lags".to_owned(),
-            false => start_or_decommission(id),
+            false => start_or_replace(id),
         };
         section.add(Severity::Warning, format!("broker {id}"), what, advice);
     }
