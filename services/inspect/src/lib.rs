@@ -21,6 +21,7 @@ pub mod spread;
 pub mod state;
 pub mod status;
 pub mod transactions;
+pub mod users;
 pub mod views;
 
 pub use error::Error;

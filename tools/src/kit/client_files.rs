@@ -3,77 +3,18 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use ottla_sasl::{ScramMechanism, scram_jaas_config};
+pub(crate) use ottla_inspect::users::{ClientFiles, new_password, properties_text};
 
 use super::Stop;
 
-/// What a client needs to log in with SCRAM.
-pub(crate) struct ClientFiles<'a> {
-    pub(crate) bootstrap: &'a str,
-    /// `SASL_SSL` or `SASL_PLAINTEXT`.
-    pub(crate) protocol: &'a str,
-    pub(crate) mechanism: ScramMechanism,
-    pub(crate) user: &'a str,
-    pub(crate) password: &'a str,
-    /// The `ssl.truststore.*` settings; none if the system's authorities are trusted.
-    pub(crate) java_trust: &'a [(&'static str, String)],
-    /// The absolute path of a PEM file with the CA's certificate. librdkafka's files have one line
-    /// per setting, which PEM does not fit in.
-    pub(crate) ca_path: Option<&'a Path>,
-}
-
-impl ClientFiles<'_> {
-    /// The paths of `USER.properties`, for Java and Ottla, and `USER.conf`, for librdkafka.
-    pub(crate) fn paths(&self, dir: &Path) -> [PathBuf; 2] {
-        ["properties", "conf"].map(|extension| dir.join(format!("{}.{extension}", self.user)))
-    }
-
-    /// Writes both files and returns their [paths](Self::paths).
-    ///
-    /// # Errors
-    /// A file cannot be written.
-    pub(crate) fn write(&self, dir: &Path) -> Result<[PathBuf; 2], Stop> {
-        let Self { bootstrap, protocol, user, password, .. } = *self;
-        let (mechanism, jaas) = (self.mechanism.name(), scram_jaas_config(user, password));
-        let mut java = vec![
-            ("bootstrap.servers", bootstrap),
-            ("security.protocol", protocol),
-            ("sasl.mechanism", mechanism),
-            ("sasl.jaas.config", jaas.as_str()),
-        ];
-        java.extend(self.java_trust.iter().map(|(key, value)| (*key, value.as_str())));
-        let trust = self.ca_path.map(|path| format!("ssl.ca.location={}\n", path.display()));
-        let librdkafka = format!(
-            "bootstrap.servers={bootstrap}\nsecurity.protocol={}\nsasl.mechanisms={mechanism}\n\
-             sasl.username={user}\nsasl.password={password}\n{}",
-            protocol.to_ascii_lowercase(),
-            trust.unwrap_or_default()
-        );
-        let (paths, texts) = (self.paths(dir), [properties_text(&java), librdkafka]);
-        paths.iter().zip(texts).try_for_each(|(to, text)| replace_private(to, &text))?;
-        Ok(paths)
-    }
-}
-
-/// A password with 122 random bits, from the operating system's generator.
-pub(crate) fn new_password() -> String {
-    uuid::Uuid::new_v4().simple().to_string()
-}
-
-/// Formats a Java property file, which is ASCII.
-pub(crate) fn properties_text(pairs: &[(&str, &str)]) -> String {
-    let escape = |unit: u16| match u8::try_from(unit) {
-        Ok(b'\\') => "\\\\".to_owned(),
-        Ok(b'\n') => "\\n".to_owned(),
-        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    let line = |(key, value): &(&str, &str)| {
-        format!("{key}={}\n", value.encode_utf16().map(escape).collect::<String>())
-    };
-    pairs.iter().map(line).collect()
+/// Writes both files of a user into `dir`.
+///
+/// # Errors
+/// A file cannot be written.
+pub(crate) fn write_client_files(files: &ClientFiles<'_>, dir: &Path) -> Result<(), Stop> {
+    files.paths(dir).iter().zip(files.texts()).try_for_each(|(to, text)| replace_private(to, &text))
 }
 
 /// Creates or replaces a file that only its owner can read. A reader sees the old or the new file,

@@ -13,7 +13,7 @@ use ottla_sasl::{BootstrapUsers, ScramCredential, ScramMechanism};
 use ottla_tls::{Authority, Subject};
 
 use crate::clients::producing::now_ms;
-use crate::kit::client_files::{ClientFiles, new_password, write_private};
+use crate::kit::client_files::{ClientFiles, new_password, write_client_files, write_private};
 use crate::kit::{Stop, absolute};
 
 /// A node's private key and certificate.
@@ -80,7 +80,7 @@ impl Secrets {
             ],
             ca_path: Some(ca_path),
         };
-        files.write(dir)?;
+        write_client_files(&files, dir)?;
         Ok(secrets)
     }
 

@@ -2,7 +2,7 @@
 
 use actix_web::web::{Json, Path};
 use ottla_inspect::acls;
-use ottla_inspect::views::{AclEntry, AclList, DeletedUser, User};
+use ottla_inspect::views::{AclEntry, AclList, AddedUser, DeletedUser, User, UserSetup};
 use ottla_metadata::acl::Acl;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -21,6 +21,15 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get("/api/users", Cluster(Describe), "Lists SCRAM users", users)
             .returns_list::<User>(),
         Route::post("/api/users", Cluster(Alter), "Creates a user", create_user).body::<NewUser>(),
+        Route::post(
+            "/api/users/{user}",
+            Cluster(Alter),
+            "Creates a user with rights, a random password and client files",
+            add_user,
+        )
+        .body::<UserSetup>()
+        .returns::<AddedUser>()
+        .example(r#"{"rights":{"produce":["orders"]},"listener":"SASL_SSL://localhost:9092"}"#),
         Route::patch("/api/users/{user}", Cluster(Alter), "Changes a password", change_password)
             .body::<NewPassword>(),
         Route::delete(
@@ -69,6 +78,14 @@ async fn users(caller: Caller) -> Reply<Vec<User>> {
 
 async fn create_user(caller: Caller, Body(new): Body<NewUser>) -> Done {
     done(viewer(caller).await?.create_user(&new.name, &new.password).await)
+}
+
+async fn add_user(
+    caller: Caller,
+    user: Path<String>,
+    Body(setup): Body<UserSetup>,
+) -> Reply<AddedUser> {
+    Ok(Json(viewer(caller).await?.add_user(&user, &setup).await?))
 }
 
 async fn change_password(caller: Caller, user: Path<String>, Body(new): Body<NewPassword>) -> Done {

@@ -24,7 +24,7 @@ use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{Offset, TopicPartition};
 pub use reassignments::{Moves, PlanRequest, RunningMove};
 pub use resets::{NewOffsets, ResetRequest};
-pub use security::{AclEntry, AclList, DeletedUser, User};
+pub use security::{AclEntry, AclList, AddedUser, DeletedUser, User, UserSetup};
 use serde::{Deserialize, Serialize};
 pub use settings::Setting;
 pub use topics::{Topic, TopicSummary};

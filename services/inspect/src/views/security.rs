@@ -1,5 +1,8 @@
 //! SCRAM users and ACLs.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::Refusal;
 use ottla_metadata::acl::{
@@ -10,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Viewer, optional};
+use crate::users::{self, ClientFiles, UserRights};
 use crate::{Error, acls};
 
 /// A SCRAM user.
@@ -17,6 +21,59 @@ use crate::{Error, acls};
 pub struct User {
     name: String,
     mechanisms: Vec<&'static str>,
+}
+
+/// The rights of a new user, and what its client files say.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserSetup {
+    #[serde(default)]
+    rights: UserRights,
+    /// Where its clients connect, as `SASL_SSL://host:port`.
+    listener: String,
+    /// By default, `SCRAM-SHA-512`.
+    mechanism: Option<String>,
+    /// The path of the CA's PEM file on the clients' machines; by default, the system's CAs apply.
+    ca_path: Option<String>,
+}
+
+/// A new user. Its password is not shown again.
+#[derive(Serialize, ToSchema)]
+pub struct AddedUser {
+    password: String,
+    rights: Vec<String>,
+    super_user: bool,
+    warnings: Vec<String>,
+    /// The contents of the client files, by name.
+    files: BTreeMap<String, String>,
+}
+
+impl UserSetup {
+    fn files(&self, user: &str, password: &str) -> Result<BTreeMap<String, String>, Error> {
+        let invalid = |why: &str| Error::Invalid(why.to_owned());
+        let (protocol, bootstrap) = self.listener.split_once("://").unwrap_or_default();
+        if !matches!(protocol, "SASL_SSL" | "SASL_PLAINTEXT") || !bootstrap.contains(':') {
+            return Err(invalid("a user logs in with SASL: expected SASL_SSL://host:port"));
+        }
+        let mechanism = self.mechanism.as_deref();
+        let mechanism = mechanism.map_or(Some(ScramMechanism::Sha512), ScramMechanism::from_name);
+        let mut java_trust = Vec::new();
+        if let Some(path) = &self.ca_path {
+            java_trust.push(("ssl.truststore.type", "PEM".to_owned()));
+            java_trust.push(("ssl.truststore.location", path.clone()));
+        }
+        let files = ClientFiles {
+            bootstrap,
+            protocol,
+            mechanism: mechanism.ok_or_else(|| invalid("unknown mechanism"))?,
+            user,
+            password,
+            java_trust: &java_trust,
+            ca_path: self.ca_path.as_deref().map(Path::new),
+        };
+        let names = files.paths(Path::new("")).map(|path| path.display().to_string());
+        Ok(names.into_iter().zip(files.texts()).collect())
+    }
 }
 
 /// What is left of a deleted user.
@@ -128,16 +185,40 @@ impl Viewer {
         if name == "ANONYMOUS" {
             return Err(Error::Invalid("a user cannot be called ANONYMOUS".to_owned()));
         }
-        match self.credentials(name).await {
-            Err(Error::NotFound(_)) => {}
-            Err(error) => return Err(error),
-            Ok(_) => {
-                let message = Some(format!("the user {name} exists"));
-                return Err(Refusal { error: ResponseError::DuplicateResource, message }.into());
-            }
-        }
+        self.require_absent(name).await?;
         let credentials = ScramMechanism::ALL.map(|it| (it.code(), *ITERATIONS.start()));
         self.set_credentials(name, password, &credentials).await
+    }
+
+    /// Creates a user with rights, a random password and client files, as `ottla users add` does.
+    pub async fn add_user(&self, name: &str, setup: &UserSetup) -> Result<AddedUser, Error> {
+        users::check_name(name)?;
+        let password = users::new_password();
+        let files = setup.files(name, &password)?;
+        self.require_absent(name).await?;
+        let granted = users::grant(&self.admin, name, setup.rights.acls(name)).await?;
+        if let Err(error) = self.create_user(name, &password).await {
+            granted.undo(&self.admin).await?;
+            return Err(error);
+        }
+        Ok(AddedUser {
+            password,
+            rights: granted.rights,
+            super_user: granted.is_super_user,
+            warnings: granted.warnings,
+            files,
+        })
+    }
+
+    async fn require_absent(&self, name: &str) -> Result<(), Error> {
+        match self.credentials(name).await {
+            Err(Error::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => {
+                let message = Some(format!("the user {name} exists"));
+                Err(Refusal { error: ResponseError::DuplicateResource, message }.into())
+            }
+        }
     }
 
     /// Changes the password of all credentials of a user.

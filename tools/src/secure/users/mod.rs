@@ -11,6 +11,7 @@ mod rights;
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
 use ottla_inspect::acls::{self, authorizer};
+use ottla_inspect::users::{is_super_user, words};
 use ottla_sasl::ScramMechanism;
 use serde_json::json;
 
@@ -105,8 +106,8 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 async fn describe(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Stop> {
     let admin = given.admin()?;
     let mechanisms: Vec<_> = existing(&admin, user).await?.iter().map(|it| it.0.name()).collect();
-    let rights = rights::words(&acls::describe_if_enabled(&admin, acls::of_user(user)).await?);
-    let is_super = authorizer(&admin).await?.map(|it| rights::is_super_user(&it, user));
+    let rights = words(&acls::describe_if_enabled(&admin, acls::of_user(user)).await?);
+    let is_super = authorizer(&admin).await?.map(|it| is_super_user(&it, user));
     let text = format!(
         "User:         {user}\nMechanisms:   {}\nRights:       {}",
         mechanisms.join(", "),
@@ -131,7 +132,7 @@ async fn delete(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Sto
     if !acls.is_empty() {
         acls::delete(&admin, &acls::filters(&acls)).await?;
     }
-    let rights = rights::words(&acls);
+    let rights = words(&acls);
     let text = format!(
         "Deleted the user {user}{}.\nRevoked rights:   {}",
         given.context_suffix(),

@@ -6,21 +6,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ottla_client::Admin;
-use ottla_inspect::acls::{self, authorizer};
+use ottla_inspect::users::{check_name, grant};
 use ottla_metadata::acl::Acl;
 use ottla_sasl::{ITERATIONS, ScramMechanism};
 use serde_json::json;
 
 use super::{credentials, existing, rights};
-use crate::kit::client_files::{ClientFiles, new_password, write_private};
+use crate::kit::client_files::{ClientFiles, new_password, write_client_files, write_private};
 use crate::kit::{Out, ParsedArgs, Properties, Stop, absolute, block_on, check_address};
 
 pub(super) fn run(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Stop> {
-    // The name becomes a file name. Clients that have not logged in are called ANONYMOUS.
-    let is_plain = user.chars().all(|it| it.is_ascii_alphanumeric() || "._-@".contains(it));
-    if !is_plain || !user.starts_with(char::is_alphanumeric) || user == "ANONYMOUS" {
-        return Err(given.usage("a user's name has letters, digits and ._-@, and is not ANONYMOUS"));
-    }
+    check_name(user).map_err(|error| given.usage(&error.to_string()))?;
     let (acls, own) = (rights::requested(given, user)?, given.properties()?);
     let (protocol, bootstrap) = listener(given, &own)?;
     let dir = Path::new(given.value("directory")?.unwrap_or_default());
@@ -61,7 +57,7 @@ struct Login<'a> {
 
 impl Login<'_> {
     /// Creates the user. Returns its rights, and whether it is a super user.
-    async fn add(&self, admin: &Admin, mut acls: Vec<Acl>) -> Result<(Vec<String>, bool), Stop> {
+    async fn add(&self, admin: &Admin, acls: Vec<Acl>) -> Result<(Vec<String>, bool), Stop> {
         let ClientFiles { user, mechanism, password, .. } = self.files;
         if !credentials(admin, user).await?.is_empty() {
             return Err(Stop::error(format!(
@@ -70,28 +66,8 @@ impl Login<'_> {
             )));
         }
         self.check_files()?;
-        let settings = authorizer(admin).await?;
-        let is_super_user = settings.as_ref().is_some_and(|it| rights::is_super_user(it, user));
-        match settings {
-            _ if acls.is_empty() => {}
-            _ if is_super_user => {
-                return Err(Stop::error(format!(
-                    "{user} is in super.users and would have all rights, so nothing was changed: \
-                     choose another name"
-                )));
-            }
-            Some(it) if it.allow_if_no_acl => acls = rights::without_open(admin, acls).await?,
-            Some(_) => {}
-            None => eprintln!(
-                "WARN cannot read allow.everyone.if.no.acl.found: if it is true, the first ACL of \
-                 a resource closes it to other users"
-            ),
-        }
-        let earlier = acls::describe_if_enabled(admin, acls::of_user(user)).await?;
-        acls.retain(|acl| !earlier.contains(acl));
-        if !acls.is_empty() {
-            acls::create(admin, &acls.iter().collect::<Vec<_>>()).await?;
-        }
+        let granted = grant(admin, user, acls).await?;
+        granted.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
         self.write_files()?;
         if let Err(refusal) =
             admin.set_scram(user, mechanism.code(), password, *ITERATIONS.start()).await?
@@ -99,13 +75,11 @@ impl Login<'_> {
             // After a timeout the user may yet be created, and then needs its files and rights.
             if !refusal.error.is_retriable() {
                 self.remove_files();
-                if !acls.is_empty() {
-                    acls::delete(admin, &acls::filters(&acls)).await?;
-                }
+                granted.undo(admin).await?;
             }
             return Err(Stop::error(format!("cannot create the user {user}: {refusal}")));
         }
-        Ok((rights::words(acls.iter().chain(&earlier)), is_super_user))
+        Ok((granted.rights, granted.is_super_user))
     }
 
     /// Replaces every credential of the user, so that the old password works with no mechanism.
@@ -158,7 +132,7 @@ impl Login<'_> {
         {
             write_private(path, pem)?;
         }
-        self.files.write(self.dir).map(drop)
+        write_client_files(&self.files, self.dir)
     }
 
     fn remove_files(&self) {
