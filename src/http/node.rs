@@ -8,12 +8,14 @@ use ottla_broker::broker::{Gateway, InProcess};
 use ottla_client::ClientConfig;
 use ottla_http::{Identity, Node, Operation, Options, Proof, Resource, Verified};
 use ottla_metadata::acl::Subject;
+use ottla_wire::base::host_and_port;
 
 use crate::Engine;
 
 pub(super) struct EngineNode {
     gateway: Gateway,
     cluster_id: Arc<str>,
+    listeners: Vec<String>,
     transport: InProcess,
     config: ClientConfig,
 }
@@ -23,7 +25,11 @@ impl EngineNode {
         let (transport, config) = engine.client_parts();
         let config = ClientConfig { client_id: "ottla-http".to_owned(), ..config };
         let cluster_id = Arc::clone(&engine.broker_node().cluster_id);
-        Self { gateway, cluster_id, transport, config }
+        let listeners = engine.listeners().iter().map(|it| {
+            let address = host_and_port(&it.advertised_host, it.advertised_port);
+            format!("{}://{address}", it.protocol.name())
+        });
+        Self { gateway, cluster_id, listeners: listeners.collect(), transport, config }
     }
 }
 
@@ -35,6 +41,10 @@ impl Node for EngineNode {
     fn client_config(&self, who: &Identity) -> ClientConfig {
         let transport = self.transport.acting_as(who.principal.clone()).at_host(who.address);
         ClientConfig { transport: Arc::new(transport), ..self.config.clone() }
+    }
+
+    fn listeners(&self) -> Vec<String> {
+        self.listeners.clone()
     }
 
     fn requires_login(&self) -> bool {

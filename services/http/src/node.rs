@@ -37,6 +37,10 @@ pub trait Node: Send + Sync + 'static {
     fn cluster_id(&self) -> Option<&str>;
     /// The settings of a client that has the rights and quotas of `who` on every node.
     fn client_config(&self, who: &Identity) -> ClientConfig;
+    /// Where Kafka clients reach this node, each as `PROTOCOL://host:port`.
+    fn listeners(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Whether anonymous requests are rejected.
     fn requires_login(&self) -> bool;
     /// Those of `password`, `token` and `certificate` that can be used.

@@ -22,6 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
             .returns::<Assessment>(),
         Route::get("/api/doctor", Cluster(Describe), "Runs the checks of `ottla doctor`", doctor)
             .returns::<Report>(),
+        Route::get("/api/listeners", Cluster(Describe), "Lists this node's addresses", listeners),
         Route::get("/api/clients", Cluster(Describe), "Lists the connected clients", clients),
         Route::get("/api/brokers/{id}/log-dirs", Cluster(Describe), "Lists log directories", dirs)
             .returns_list::<LogDir>(),
@@ -59,6 +60,10 @@ async fn status(caller: Caller) -> Reply<Assessment> {
 async fn doctor(caller: Caller) -> Reply<Report> {
     let viewer = viewer(caller).await?;
     Ok(Json(examine(&viewer.admin, &*viewer.transport).await))
+}
+
+async fn listeners(caller: Caller) -> Json<Vec<String>> {
+    Json(caller.state.node.listeners())
 }
 
 async fn clients(caller: Caller) -> Reply<Clients> {

@@ -1,14 +1,14 @@
-//! SCRAM users and ACLs.
+//! SCRAM users, ACLs, and the caller's own rights.
 
-use actix_web::web::{Json, Path};
+use actix_web::web::{Json, Path, Query};
 use ottla_inspect::acls;
 use ottla_inspect::views::{AclEntry, AclList, AddedUser, DeletedUser, User, UserSetup};
 use ottla_metadata::acl::Acl;
-use serde::Deserialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::{Done, Reply, done, viewer};
-use crate::{Access, Body, Caller, Operation, Route};
+use crate::{Access, Body, Caller, Operation, Resource, Route};
 
 const EXAMPLE: &str = r#"{"acls":[{"principal":"User:billing","host":"*","permission":"Allow",
     "operation":"Read","resource_type":"Topic","pattern_type":"Literal",
@@ -18,6 +18,14 @@ pub(super) fn routes() -> Vec<Route> {
     use Access::Cluster;
     use Operation::{Alter, Describe};
     vec![
+        Route::get(
+            "/api/rights",
+            Access::Filtered("its own rights"),
+            "Lists the changes that the caller may make",
+            rights,
+        )
+        .query::<Resources>()
+        .returns::<Rights>(),
         Route::get("/api/users", Cluster(Describe), "Lists SCRAM users", users)
             .returns_list::<User>(),
         Route::post("/api/users", Cluster(Alter), "Creates a user", create_user).body::<NewUser>(),
@@ -70,6 +78,36 @@ impl Acls {
     fn parse(self) -> Result<Vec<Acl>, ottla_inspect::Error> {
         self.acls.into_iter().map(Acl::try_from).collect()
     }
+}
+
+#[derive(Deserialize, IntoParams)]
+struct Resources {
+    topic: Option<String>,
+    group: Option<String>,
+}
+
+/// Those of `Read`, `Write`, `Delete`, `Alter` and `AlterConfigs` that the caller is allowed.
+#[derive(Serialize, ToSchema)]
+struct Rights {
+    cluster: Vec<String>,
+    topic: Vec<String>,
+    group: Vec<String>,
+}
+
+async fn rights(caller: Caller, Query(named): Query<Resources>) -> Json<Rights> {
+    use Operation::{Alter, AlterConfigs, Delete, Read, Write};
+    let allowed = |resource: Option<Resource<'_>>| -> Vec<String> {
+        [Read, Write, Delete, Alter, AlterConfigs]
+            .into_iter()
+            .filter(|operation| resource.is_some_and(|it| caller.may(*operation, it)))
+            .map(|operation| operation.to_string())
+            .collect()
+    };
+    Json(Rights {
+        cluster: allowed(Some(Resource::CLUSTER)),
+        topic: allowed(named.topic.as_deref().map(Resource::topic)),
+        group: allowed(named.group.as_deref().map(Resource::group)),
+    })
 }
 
 async fn users(caller: Caller) -> Reply<Vec<User>> {
