@@ -12,6 +12,7 @@ use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
+use utoipa::ToSchema;
 
 use crate::groups::{self, GroupType};
 use crate::queues::own_settings;
@@ -38,7 +39,7 @@ pub struct NewQueue {
 }
 
 /// A queue that is ready for workers.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct CreatedQueue {
     /// The topic of the jobs.
     pub topic: String,
@@ -86,6 +87,17 @@ impl NewQueue {
             }
         }
     }
+}
+
+/// Creates and enables the dead-letter topic that these changes of a group's settings name, if any.
+pub async fn prepare_dead_letters(
+    client: &Client,
+    group: &str,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<(), Error> {
+    let Some(Some(topic)) = changes.get(DEAD_LETTER_TOPIC) else { return Ok(()) };
+    let settings = QueueSettings::new().set(DEAD_LETTER_TOPIC, topic);
+    client.configure_queue(group, settings).await.map_err(failed)
 }
 
 async fn check_type(admin: &Admin, group: &str) -> Result<(), Error> {

@@ -1,22 +1,51 @@
-//! Consumer groups and transactions.
+//! Consumer groups, queues and transactions.
+
+use std::collections::BTreeMap;
 
 use actix_web::web::{Json, Path};
+use ottla_client::admin::{NewTopic, ResourceKind};
+use ottla_inspect::new_queue::{CreatedQueue, NewQueue, prepare_dead_letters};
 use ottla_inspect::transactions::Scope;
-use ottla_inspect::views::{Group, GroupSummary, Int64, NewOffsets, ResetRequest, Transactions};
+use ottla_inspect::views::{
+    Group, GroupSummary, Int64, NewOffsets, ResetRequest, Setting, Transactions,
+};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use super::topics::SettingChanges;
 use super::{Done, Reply, done, viewer};
-use crate::{Access, Body, Caller, Operation, Route};
+use crate::{Access, ApiError, Body, Caller, Operation, Resource, Route};
 
 pub(super) fn routes() -> Vec<Route> {
-    use Operation::{Alter, Delete, Describe, Read};
+    use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
+    let configs = "/api/groups/{group}/settings";
     vec![
         Route::get("/api/groups", Access::Filtered("Describe on each group"), "Lists groups", list)
             .returns_list::<GroupSummary>(),
         Route::get("/api/groups/{group}", Access::Group(Describe), "Describes a group", describe)
             .returns::<Group>(),
         Route::delete("/api/groups/{group}", Access::Group(Delete), "Deletes a group", delete),
+        Route::get(configs, Access::Group(DescribeConfigs), "Lists a group's settings", settings)
+            .returns_list::<Setting>(),
+        Route::patch(
+            configs,
+            Access::Group(AlterConfigs),
+            "Changes a group's settings, and creates its dead-letter topic",
+            configure,
+        )
+        .body::<SettingChanges>()
+        .example(r#"{"ottla.share.backoff.ms":"5000"}"#),
+        Route::post(
+            "/api/queues",
+            Access::Checked(
+                "AlterConfigs and Read on the group, and Create and Read on its topics",
+            ),
+            "Creates a queue, as `ottla queues create` does",
+            create_queue,
+        )
+        .body::<QueueCreation>()
+        .returns::<CreatedQueue>()
+        .example(r#"{"topic":"orders","group":"workers"}"#),
         Route::post(
             "/api/groups/{group}/offsets/plan",
             Access::Group(Describe),
@@ -60,6 +89,40 @@ struct TransactionStart {
     topic: String,
     partition: i32,
     first_offset: Int64,
+}
+
+/// A new queue. Parts of it that exist are kept.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct QueueCreation {
+    topic: String,
+    /// By default, the topic's name.
+    group: Option<String>,
+    partitions: Option<i32>,
+    /// Settings of the group.
+    #[serde(default)]
+    settings: BTreeMap<String, String>,
+}
+
+async fn create_queue(caller: Caller, Body(new): Body<QueueCreation>) -> Reply<CreatedQueue> {
+    let topic = NewTopic::new(&new.topic, new.partitions.unwrap_or(-1));
+    let group = new.group.unwrap_or(new.topic);
+    caller.require(Operation::AlterConfigs, Resource::group(&group))?;
+    if new.partitions.is_some_and(|count| count < 1) {
+        return Err(ApiError::bad_request("partitions must be at least 1"));
+    }
+    let queue = NewQueue { topic, group, settings: new.settings };
+    Ok(Json(queue.create(&caller.client()).await?))
+}
+
+async fn settings(caller: Caller, group: Path<String>) -> Reply<Vec<Setting>> {
+    Ok(Json(viewer(caller).await?.settings(ResourceKind::Group, &group).await?))
+}
+
+async fn configure(caller: Caller, group: Path<String>, Body(new): Body<SettingChanges>) -> Done {
+    let client = caller.client();
+    viewer(caller).await?.change_settings(ResourceKind::Group, &group, new.0.clone()).await?;
+    done(prepare_dead_letters(&client, &group, &new.0).await)
 }
 
 async fn list(caller: Caller) -> Reply<Vec<GroupSummary>> {
