@@ -31,12 +31,45 @@ pub(crate) struct Criteria {
     pub(crate) partition: String,
     /// Text that the decoded key, the decoded value or a header's value must contain.
     pub(crate) contains: String,
+    /// Whether `contains` treats upper and lower case alike.
+    pub(crate) ignore_case: bool,
     /// The whole decoded key.
     pub(crate) key: String,
     /// A CEL expression over `key`, `value`, `headers`, `partition`, `offset` and `timestamp`.
     pub(crate) filter: String,
     /// `read_committed`, the default, or `read_uncommitted`.
     pub(crate) isolation: Option<String>,
+}
+
+/// The text that a record must contain.
+struct SearchText {
+    finder: Finder<'static>,
+    ignore_case: bool,
+}
+
+impl SearchText {
+    fn new(text: &str, ignore_case: bool) -> Self {
+        let needle =
+            if ignore_case { lowercase(text.as_bytes()) } else { text.as_bytes().to_vec() };
+        Self { finder: Finder::new(&needle).into_owned(), ignore_case }
+    }
+
+    fn is_in(&self, bytes: &[u8]) -> bool {
+        match self.ignore_case {
+            true => self.finder.find(&lowercase(bytes)).is_some(),
+            false => self.finder.find(bytes).is_some(),
+        }
+    }
+}
+
+/// Converts each character alone, so that a part of a text gives a part of the result.
+fn lowercase(bytes: &[u8]) -> Vec<u8> {
+    if bytes.is_ascii() {
+        return bytes.to_ascii_lowercase();
+    }
+    let text: String =
+        String::from_utf8_lossy(bytes).chars().flat_map(char::to_lowercase).collect();
+    text.into_bytes()
 }
 
 /// The criteria and the decoder of a request.
@@ -46,7 +79,7 @@ pub(crate) struct Filter {
     pub(super) partitions: Vec<i32>,
     pub(super) isolation: Option<String>,
     key: String,
-    text: Option<Finder<'static>>,
+    text: Option<SearchText>,
     expression: Option<Expression>,
     prefilter: Option<Prefilter>,
     /// The first error of the expression. Its record does not match.
@@ -57,7 +90,7 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(crate) fn new(criteria: Criteria, decoder: Decoder) -> ApiResult<Self> {
-        let Criteria { partition, contains, key, filter, isolation } = criteria;
+        let Criteria { partition, contains, ignore_case, key, filter, isolation } = criteria;
         let partitions = partition.split_terminator(',').map(|it| it.trim().parse::<i32>());
         let partitions: Result<_, _> = partitions.collect();
         let expression = (!filter.trim().is_empty()).then(|| Expression::parse(&filter));
@@ -70,7 +103,7 @@ impl Filter {
             partitions: partitions.map_err(|error| ApiError::bad_request(error).at("partition"))?,
             isolation,
             key,
-            text: (!contains.is_empty()).then(|| Finder::new(&contains).into_owned()),
+            text: (!contains.is_empty()).then(|| SearchText::new(&contains, ignore_case)),
             prefilter: expression.as_ref().and_then(|it| Prefilter::of(it.tree().clone())),
             expression,
             failure: OnceLock::new(),
@@ -115,8 +148,8 @@ impl Filter {
         }
     }
 
-    fn contains(&self, record: &ConsumerRecord, text: &Finder<'_>) -> bool {
-        let is_in = |bytes: &[u8]| text.find(bytes).is_some();
+    fn contains(&self, record: &ConsumerRecord, text: &SearchText) -> bool {
+        let is_in = |bytes: &[u8]| text.is_in(bytes);
         let is_in_part = |part| match self.decoder.format(record, part) {
             DataFormat::Auto | DataFormat::Text | DataFormat::Json => {
                 field(record, part).is_some_and(|it| is_in(it))
