@@ -136,6 +136,17 @@ impl Schema {
         self.definition.format
     }
 
+    /// A value in plain JSON for a person to fill in. It need not meet all constraints.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sample(&self) -> String {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.sample(),
+            Parsed::Protobuf(protobuf) => protobuf.sample().unwrap_or_default(),
+            Parsed::Json(json) => json.sample(),
+        }
+    }
+
     fn avro(&self) -> Option<&Avro> {
         if let Parsed::Avro(avro) = &self.parsed { Some(avro) } else { None }
     }

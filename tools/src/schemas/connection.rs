@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_client::Client;
+use ottla_client::{Admin, Client, ClientConfig};
 use ottla_registry::{Definition, Format, Reference, Registry};
 use serde_json::Value;
 
@@ -25,6 +25,18 @@ impl ParsedArgs {
             return Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?)));
         };
         remote(url, &properties)
+    }
+
+    /// The registry, if one is configured or the user can see its topic.
+    pub(super) async fn existing_registry(&self, config: &ClientConfig) -> Option<Registry> {
+        if self.has("schema-registry") || self.properties().ok()?.get(URL).is_some() {
+            return self.registry().ok();
+        }
+        // Asking for the topic by name would make the broker log a denial for most users.
+        let topics = Admin::start(config.clone()).ok()?.list_topics().await.ok()?;
+        let mut names = topics.iter().filter_map(|topic| topic.name.as_ref());
+        let exists = names.any(|name| name.as_str() == "_schemas");
+        exists.then(|| Registry::from_client(&Client::from_config(config.clone())))
     }
 }
 

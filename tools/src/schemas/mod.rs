@@ -12,7 +12,7 @@ mod records;
 
 use ottla_registry::api::{self, Call};
 use ottla_registry::{Format, Registry};
-pub(crate) use records::{Decoder, Encoder};
+pub(crate) use records::{Decoder, Encoder, warn_of_unused_schemas};
 use serde_json::{Value, json};
 
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_client::{ConsumerRecord, Header, NewRecord};
+use ottla_client::{ClientConfig, ConsumerRecord, Header, NewRecord};
 use ottla_registry::{Framed, JsonStyle, Part, Registry, RegistryError, Schema, SchemaId};
 
 use super::connection::{format_of, read, versioned};
@@ -13,6 +14,28 @@ use crate::kit::{ParsedArgs, Stop};
 
 /// Binary keys that only look as if they had a schema id can name any number of them.
 const MAX_CACHED: usize = 10_000;
+/// How long a warning may delay the end of `ottla produce`.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The option that names the schema of each part.
+const OPTIONS: [(Part, &str); 2] = [(Part::Key, "key-schema"), (Part::Value, "schema")];
+
+/// Warns if keys or values are written as text although the topic has a schema for them.
+pub(crate) async fn warn_of_unused_schemas(given: &ParsedArgs, config: &ClientConfig, topic: &str) {
+    let warn = async {
+        let Some(registry) = given.existing_registry(config).await else { return };
+        for (part, option) in OPTIONS {
+            let subject = part.subject(topic);
+            let is_written = part == Part::Value || given.has("key-separator");
+            if is_written && !given.has(option) && registry.version(&subject, None).await.is_ok() {
+                eprintln!(
+                    "WARN the {part}s are sent as text, which stops consumers that expect the \
+                     schema {subject}: add `--{option} latest` to encode JSON with it"
+                );
+            }
+        }
+    };
+    _ = tokio::time::timeout(LOOKUP_TIMEOUT, warn).await;
+}
 
 /// Encodes the keys or the values.
 pub(crate) struct Encoder {
@@ -26,7 +49,7 @@ impl Encoder {
     /// The encoders that `--key-schema` and `--schema` ask for.
     pub(crate) async fn all(given: &ParsedArgs, topic: &str) -> Result<Vec<Self>, Stop> {
         let mut all = Vec::new();
-        for (part, option) in [(Part::Key, "key-schema"), (Part::Value, "schema")] {
+        for (part, option) in OPTIONS {
             let Some(text) = given.value(option)? else { continue };
             let (registry, subject) = (given.registry()?, part.subject(topic));
             let (source, message) = text

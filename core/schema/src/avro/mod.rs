@@ -8,6 +8,7 @@ mod encode;
 mod model;
 mod parse;
 mod rewrite;
+mod sample;
 mod violations;
 
 use std::sync::OnceLock;
@@ -42,6 +43,12 @@ impl Avro {
         let json = rewrite::inlined(text, imports)?;
         let model = parse::model(&json)?;
         Ok(Self { json, model, without_defaults: OnceLock::new(), with_defaults: OnceLock::new() })
+    }
+
+    pub(crate) fn sample(&self) -> String {
+        let mut json = String::new();
+        sample::write(&self.model, &self.model.root, 0, &mut json);
+        json
     }
 
     pub(crate) fn name(&self) -> &str {

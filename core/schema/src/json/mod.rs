@@ -6,6 +6,7 @@ mod document;
 mod patterns;
 mod references;
 mod rewrite;
+mod sample;
 
 use document::Document;
 use jsonschema::Validator;
@@ -32,6 +33,10 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
+    pub(crate) fn sample(&self) -> String {
+        sample::of(&self.document.json).to_string()
+    }
+
     pub(crate) fn parse(text: &str, imports: &[Import], origin: Origin) -> Result<Self> {
         let document = Document::parse(text, imports)?;
         let documents = || document.imports.0.iter().map(|(_, json)| json).chain([&document.json]);

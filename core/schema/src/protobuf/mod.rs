@@ -62,6 +62,11 @@ impl Protobuf {
             .then(|| print::file(&self.file, Style::EntriesLast))
     }
 
+    /// The first message type with its default values.
+    pub(crate) fn sample(&self) -> Result<String> {
+        to_json(self.message(None)?, &[], Longs::Numbers)
+    }
+
     pub(crate) fn printed(&self) -> String {
         print::file(&self.file, Style::Exact)
     }

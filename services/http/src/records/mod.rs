@@ -8,6 +8,7 @@
 //! | `lane`, `scan` | a bounded search through one partition, and through a topic |
 //! | `search`, `tail` | pages of records, and new ones as server-sent events |
 //! | `write`, `resend`, `files` | produce, copies, export and import |
+//! | `samples` | values to fill in, from a topic's schemas |
 //! | `spreadsheet` | the dialects of CSV, and its escaping of formulas |
 
 pub(crate) mod decode;
@@ -18,6 +19,7 @@ pub(crate) mod filter;
 mod lane;
 mod prefilter;
 mod resend;
+mod samples;
 pub(crate) mod scan;
 mod search;
 mod spreadsheet;
@@ -43,6 +45,8 @@ pub(crate) fn routes() -> Vec<Route> {
             .example(r#"{"records":[{"key":"table 4","value":"one espresso"}]}"#)
             .returns::<write::WrittenRecords>()
             .unaudited(),
+        Route::get("/api/topics/{topic}/samples", write, "Shows sample values", samples::samples)
+            .returns::<samples::Samples>(),
         Route::get(one, read, "Reads one whole record", search::one)
             .query::<Formats>()
             .returns::<Record>(),

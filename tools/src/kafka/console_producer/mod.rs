@@ -27,7 +27,7 @@ use crate::clients::producing::{DeliveryError, start};
 use crate::kit::{
     Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
 };
-use crate::schemas::Encoder;
+use crate::schemas::{Encoder, warn_of_unused_schemas};
 
 /// The definition of `ottla console-producer`, also run as `kafka-console-producer`.
 pub const TOOL: Tool = Tool {
@@ -52,7 +52,8 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     let sync = given.has("sync");
     // `Input::Text` identifies `ottla produce`, the only caller that passes it. That command prints
     // a summary of the records sent; `console-producer` does not.
-    let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
+    let is_native = matches!(input, Input::Text(_));
+    let reports = is_native && given.output()? == Output::Table;
     block_on(async {
         let encoders = match input {
             Input::Text(_) => Encoder::all(given, &topic).await?,
@@ -63,11 +64,19 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
         let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
         let sender = Sender { producer, shared: Arc::clone(&shared) };
         let source = Source::start(rules, encoders, input);
-        let read = tokio::select! {
-            read = sender.send_all(source, sync) => read,
-            () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
+        let send = async {
+            let read = tokio::select! {
+                read = sender.send_all(source, sync) => read,
+                () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
+            };
+            sender.finish(read).await
         };
-        let ended = sender.finish(read).await;
+        let warn = async {
+            if is_native {
+                warn_of_unused_schemas(given, &config.client, &shared.topic).await;
+            }
+        };
+        let (ended, ()) = tokio::join!(send, warn);
         let [written, failed] =
             [&shared.written, &shared.failed].map(|count| count.load(Ordering::Relaxed));
         if reports && (written > 0 || ended.is_ok()) {
