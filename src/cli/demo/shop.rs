@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, WrapFuture};
 use ottla::Engine;
-use ottla::client::{BoxError, Json, QueueSettings, TopicHandle};
+use ottla::client::{BoxError, Client, ErrorPolicy, Json, QueueSettings, TopicHandle};
 use ottla::schemas::{Definition, Format, Registered};
 use ottla::streams::Topology;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,10 @@ const TILL_INTERVAL: Duration = Duration::from_millis(150);
 /// Longer than the average time between two orders.
 const SHIPPING_TIME: Duration = Duration::from_millis(120);
 const REPRINT_DELAY: Duration = Duration::from_secs(2);
+const RESTART_DELAY: Duration = Duration::from_secs(3);
+
+/// The orders by customer. A visitor's order may have no key.
+type Orders = TopicHandle<Option<String>, Registered<Order>>;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
@@ -42,18 +46,18 @@ struct Order {
 }
 
 /// A random order and its customer.
-fn order(channel: &str) -> (String, Registered<Order>) {
+fn order(channel: &str) -> (Option<String>, Registered<Order>) {
     let ((product, price), quantity) =
         (PRICES[fastrand::usize(..PRICES.len())], fastrand::i32(1..5));
     let cents = price * i64::from(quantity);
     let order = Order { product: product.into(), quantity, cents, channel: channel.into() };
-    (format!("customer-{}", fastrand::u8(1..60)), Registered(order))
+    (Some(format!("customer-{}", fastrand::u8(1..60))), Registered(order))
 }
 
 /// An actor that sells at a rate which rises and falls.
 struct Till {
     channel: &'static str,
-    orders: TopicHandle<String, Registered<Order>>,
+    orders: Orders,
 }
 
 impl Actor for Till {
@@ -72,26 +76,65 @@ impl Actor for Till {
     }
 }
 
-/// Starts the shop, which runs as long as the result is kept.
-pub(super) async fn open(engine: &Engine) -> Result<impl Sized, BoxError> {
-    let (client, registry) = (engine.client(), engine.registry());
+/// Creates the schemas and the first orders.
+pub(super) async fn prepare(engine: &Engine) -> Result<(), BoxError> {
+    let client = engine.client();
+    let registry = engine.registry();
     let schema = |more| Definition::new(Format::Avro, SCHEMA.replace("MORE", more));
     registry.register("orders-value", &schema("")).await?;
     registry.bind::<Order>("orders-value", &schema(CHANNEL)).await?;
-    let orders = client.topic::<String, Registered<Order>>("orders").create(3).await?;
-    let payments = client.topic::<String, Json<Value>>("payments").create(3).await?;
-    let revenue = client.topic::<String, Json<Value>>("revenue").create_compacted(1).await?;
-    orders.send_all(CHANNELS.into_iter().cycle().take(BACKLOG).map(order)).await?;
+    let retries = QueueSettings::new().delivery_limit(3).backoff(REPRINT_DELAY, REPRINT_DELAY);
+    client.configure_queue("receipts", retries.dead_letters("dlq.receipts")).await?;
+    let backlog = CHANNELS.into_iter().cycle().take(BACKLOG).map(order);
+    Ok(orders(&client).await?.send_all(backlog).await?)
+}
 
-    let app = Topology::new("revenue");
+/// Runs the shop until the future is dropped.
+pub(super) async fn run(client: Client) {
+    let _tills = CHANNELS.map(|channel| Till { channel, orders: client.topic("orders") }.start());
+    tokio::join!(
+        keep_running("revenue", async || sum_up_revenue(&client).await),
+        keep_running("billing", async || bill(&client).await),
+        keep_running("shipping", async || ship(&client).await),
+        keep_running("receipts", async || print_receipts(&client).await),
+    );
+}
+
+/// Restarts a part of the shop that a visitor has stopped, as by deleting one of its topics.
+async fn keep_running(name: &str, part: impl AsyncFn() -> Result<(), BoxError>) {
+    let mut reported = String::new();
+    loop {
+        if let Err(error) = part().await
+            && error.to_string() != reported
+        {
+            reported = error.to_string();
+            eprintln!("`{name}` has stopped and is restarted: {reported}");
+        }
+        sleep(RESTART_DELAY).await;
+    }
+}
+
+async fn orders(client: &Client) -> Result<Orders, BoxError> {
+    let orders: Orders = client.topic("orders");
+    Ok(orders.create(3).await?)
+}
+
+async fn sum_up_revenue(client: &Client) -> Result<(), BoxError> {
+    let orders = orders(client).await?;
+    let revenue = client.topic::<String, Json<Value>>("revenue").create_compacted(1).await?;
+    let app = Topology::new("revenue").on_error(ErrorPolicy::Skip);
     app.stream(&orders)
         .map(|_, order| (order.product.clone(), order.cents))
-        .aggregate("by-product", 0_i64, |sum, cents| sum + cents)
+        .aggregate("by-product", 0_i64, |sum, cents| sum.saturating_add(*cents))
         .to_stream()
         .map_values(|cents| Json(json!({"cents": cents})))
         .to(&revenue);
-    let job = app.start(&client).await?;
+    Ok(app.start(client).await?.stopped().await?)
+}
 
+async fn bill(client: &Client) -> Result<(), BoxError> {
+    let orders = orders(client).await?;
+    let payments = client.topic::<Option<String>, Json<Value>>("payments").create(3).await?;
     let billing = orders.consume("billing").retries(0).dead_letters("orders.dlq");
     let billing = billing.for_each(async move |order, output| {
         if fastrand::u8(..40) == 0 {
@@ -100,17 +143,24 @@ pub(super) async fn open(engine: &Engine) -> Result<impl Sized, BoxError> {
         let payment = json!({"cents": order.value.cents, "currency": "EUR", "status": "paid"});
         Ok(output.send(&payments, order.key, Json(payment))?)
     });
-    let shipping = orders.consume("shipping").for_each(async |_, _| {
+    Ok(billing.await?.stopped().await?)
+}
+
+async fn ship(client: &Client) -> Result<(), BoxError> {
+    let orders = orders(client).await?;
+    let shipping = orders.consume("shipping").on_error(ErrorPolicy::Skip).for_each(async |_, _| {
         sleep(SHIPPING_TIME).await;
         Ok(())
     });
-    let retries = QueueSettings::new().delivery_limit(3).backoff(REPRINT_DELAY, REPRINT_DELAY);
-    client.configure_queue("receipts", retries.dead_letters("dlq.receipts")).await?;
+    Ok(shipping.await?.stopped().await?)
+}
+
+async fn print_receipts(client: &Client) -> Result<(), BoxError> {
+    let orders = orders(client).await?;
     let receipts =
         orders.consume("receipts").queue().for_each(async |order, _| match order.offset.0 % 100 {
             0 => Err("the printer is jammed".into()),
             _ => Ok(()),
         });
-    let tills = CHANNELS.map(|channel| Till { channel, orders: orders.clone() }.start());
-    Ok((tills, job, billing.await?, shipping.await?, receipts.await?))
+    Ok(receipts.await?.stopped().await?)
 }

@@ -98,7 +98,7 @@ async fn a_host_application_mounts_the_api_and_vouches_for_its_users() {
 }
 
 #[test]
-fn the_demo_fills_its_topics_and_leaves_nothing_behind() {
+fn the_demo_survives_any_record_and_leaves_nothing_behind() {
     let (dir, log) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
     let mut command = Command::new(binary::ottla());
     command.args(["demo", "--port", "0", "--http-port", "0"]).env("TMPDIR", dir.path());
@@ -117,6 +117,19 @@ fn the_demo_fills_its_topics_and_leaves_nothing_behind() {
     wait_for("dead letters", LIMIT, || {
         receipts()["queue"]["dead_letters"].as_i64().filter(|count| *count > 0)
     });
+    let contains = |topic: &str, text: &str| {
+        let page = http.get(&format!("/api/topics/{topic}/records?contains={text}")).json();
+        page["records"][0].is_object().then_some(())
+    };
+    wait_for("the connector", LIMIT, || contains("guestbook", "printer"));
+
+    let order = json!({"product": "gold", "quantity": 1, "cents": i64::MAX}).to_string();
+    let order = json!({"format": "registry", "text": order});
+    let unknown_schema = json!({"format": "hex", "text": "000000ffff00"});
+    let values = [json!("espresso"), json!(null), unknown_schema, order.clone(), order];
+    write(&http, "orders", json!(values.map(|value| json!({"partition": 0, "value": value}))));
+    wait_for("the order behind the bad ones", LIMIT, || contains("revenue", "gold"));
+    assert!(!demo.output().contains("has stopped"), "{}", demo.output());
     assert!(demo.stop(LIMIT).success(), "{}", demo.output());
     assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
 }
