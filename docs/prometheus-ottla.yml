@@ -189,3 +189,28 @@ groups:
         annotations:
           summary: "Queue {{ $labels.group }} cannot write {{ $value }} dead letters"
           description: Run ottla doctor for the cause.
+
+      - alert: OttlaQueueBehind
+        expr: max by (job, group) (ottla_queue_oldest_seconds{job=~"ottla.*"}) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The oldest job of queue {{ $labels.group }} has waited {{ $value | humanizeDuration }}"
+          description: Start or add workers, or delete the group if it is no longer used.
+
+  - name: ottla-connectors
+    rules:
+      - alert: OttlaConnectorDown
+        expr: sum by (job, connector) (ottla_connector_task_state{job=~"ottla.*", state=~"failed|restarting"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} tasks of connector {{ $labels.connector }} have failed or keep retrying"
+          description: "`ottla connect status` gives the cause. A PostgreSQL source makes its database keep WAL meanwhile."
+
+      - alert: OttlaConnectorSkippedRecords
+        expr: sum by (job, connector) (increase(ottla_connector_skipped_records_total{job=~"ottla.*"}[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Connector {{ $labels.connector }} has skipped bad records"
+          description: They are in its dead-letter topic, if it has one.

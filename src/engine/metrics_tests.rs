@@ -304,6 +304,8 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
 
         let mut board = names(include_str!("../../docs/grafana-ottla.json"));
         board.extend(names(include_str!("../../docs/prometheus-ottla.yml")));
+        // This engine runs no connector. The test of the alerts scrapes a broker that does.
+        board.retain(|name| !name.starts_with("ottla_connector_"));
         let asked: BTreeSet<_> =
             board.iter().map(|name| name.strip_suffix("_bucket").unwrap_or(name)).collect();
         assert!(asked.len() > 30, "{asked:?}");

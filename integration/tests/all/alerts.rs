@@ -101,6 +101,8 @@ const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderE
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
 const JOBS_FAIL: [&str; 3] = ["QueueDeadLettersStuck", "QueueDroppedRecords", "QueueDeadLetters"];
+const QUEUE_BEHIND: [&str; 1] = ["QueueBehind"];
+const CONNECTORS_FAIL: [&str; 2] = ["ConnectorDown", "ConnectorSkippedRecords"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
 const LOG_DAMAGED: [&str; 2] = ["LogDamaged", "LogRepaired"];
 const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
@@ -109,13 +111,15 @@ const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
 fn every_alert_is_caused_by_a_test() {
     let rules = rules();
     let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
-    let caused: [&[&str]; 10] = [
+    let caused: [&[&str]; 12] = [
         &BROKER_DOWN,
         &QUORUM_LOST,
         &UNCLEAN_ELECTION,
         &DISK_FAILED,
         &CONSUMER_BEHIND,
         &JOBS_FAIL,
+        &QUEUE_BEHIND,
+        &CONNECTORS_FAIL,
         &CLEANER_STUCK,
         &LOG_DAMAGED,
         &TRANSACTION_HANGS,
@@ -267,4 +271,34 @@ fn dropped_records_and_dead_letters_raise_alerts() {
     cluster.succeed("topics create dlq.t --config errors.deadletterqueue.group.enable=true", "");
     let written = cluster.wait_for_metric("ottla_queue_dead_lettered_total", 1.0);
     assert_alerts(&stuck, &written, &JOBS_FAIL[1..]);
+}
+
+#[test]
+fn an_old_job_and_failing_connectors_raise_alerts() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let files = tempfile::tempdir().expect("a directory");
+    let options = monitored()
+        .with_http()
+        .set("share.coordinator.state.topic.num.partitions", 1)
+        .set("ottla.connect.allowed.paths", files.path().display());
+    let mut cluster = Observed::start_with(1, &options);
+    cluster.succeed("queues create jobs", "");
+    cluster.succeed("topics create t", "");
+    let http = cluster.nodes.node(1).http();
+    for tolerance in ["none", "all"] {
+        let config = json!({"connector.class": "FileStreamSink", "topics": "t",
+            "file": files.path().join(tolerance), "errors.tolerance": tolerance});
+        assert_eq!(http.put(&format!("/connectors/{tolerance}/config"), &config).status, 201);
+    }
+    let healthy = cluster.wait_for_metric("ottla_connector_task_state", 2.0);
+    assert_alerts(&healthy, &healthy, &[]);
+
+    produce_old_record(&cluster.nodes.node(1).bootstrap(), "jobs");
+    cluster.succeed("produce t", "not JSON\n");
+    cluster.wait_for_metric("ottla_connector_skipped_records_total", 1.0);
+    assert!(cluster.metric("ottla_connector_records_total").is_some());
+    let failed = r#"{connector="none",type="sink",task="0",state="failed"}"#;
+    cluster.wait_for_metric(&format!("ottla_connector_task_state{failed}"), 1.0);
+    let after = cluster.wait_for_metric("ottla_queue_depth", 1.0);
+    assert_alerts(&healthy, &after, &[&QUEUE_BEHIND[..], &CONNECTORS_FAIL].concat());
 }
