@@ -1,12 +1,15 @@
-//! The cluster routes: what a restricted user sees, resets, and users.
+//! The cluster routes: what a restricted user sees, resets, users, clients and samples.
 
 use std::time::Duration;
 
+use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_client::{Admin, ClientConfig, Route};
 use ottla_integration::http::Http;
 use ottla_integration::{OttlaOptions, OttlaProcess, wait_for};
 use serde_json::{Value, json};
 
 use super::SECURED;
+use crate::monitoring::run;
 
 /// A broker whose topics `open` and `hidden` have ten records each, written at 1 to 10 s after the
 /// epoch. Its groups `ours` and `theirs` are at offset 4 of both.
@@ -103,4 +106,48 @@ fn a_user_is_created_once_and_deleted_with_its_grants() {
         assert_ne!(status, 200);
         (status == 401).then_some(())
     });
+}
+
+#[actix::test]
+async fn a_broker_reports_its_clients_only_to_those_who_may_describe_the_cluster() {
+    const CLIENT_REPORT_TAG: i32 = 1_021;
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (super_user, is_reported) in [("User:ANONYMOUS", true), ("User:admin", false)] {
+        let options = OttlaOptions::default().set("authorizer.class.name", authorizer);
+        let broker = options.set("super.users", super_user).start();
+        let admin = Admin::start(ClientConfig::new(&broker.bootstrap())).unwrap();
+        let request = DescribeClusterRequest::default()
+            .with_unknown_tagged_field(CLIENT_REPORT_TAG, "".into());
+        let response = admin.ask(Route::Any, request).await.unwrap();
+        assert_eq!(response.unknown_tagged_fields.contains_key(&CLIENT_REPORT_TAG), is_reported);
+    }
+}
+
+#[test]
+fn samples_can_be_produced_and_plain_text_gets_a_warning() {
+    let broker = OttlaOptions::default().with_http().start();
+    let http = broker.http();
+    let avro = json!({"type": "record", "name": "Order", "fields": [
+        {"name": "id", "type": {"type": "fixed", "name": "Id", "size": 4}},
+        {"name": "size", "type": {"type": "enum", "name": "Size", "symbols": ["S"]}},
+        {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 4}},
+        {"name": "next", "type": ["Order", "null"]}]});
+    let json = json!({"properties": {"id": {"type": "integer", "minimum": 1}}});
+    let protobuf = r#"syntax = "proto3"; message Order { int64 id = 1; Order next = 2; }"#;
+    for (format, schema) in
+        [("AVRO", avro.to_string()), ("JSON", json.to_string()), ("PROTOBUF", protobuf.to_owned())]
+    {
+        let produce = || run(&format!("produce {format}"), &broker.bootstrap(), "espresso\n").err;
+        assert!(!produce().contains("WARN"));
+        let schema = json!({"schemaType": format, "schema": schema});
+        http.post(&format!("/subjects/{format}-value/versions"), &schema).ok();
+        // An overloaded machine may miss the time limit of the lookup.
+        wait_for("the warning", Duration::from_secs(90), || produce().find("--schema latest"));
+
+        let samples = http.get(&format!("/api/topics/{format}/samples")).ok();
+        let sample = samples["value"].as_str().unwrap();
+        assert!(sample.starts_with(r#"{"id":"#) && samples["key"].is_null(), "{samples}");
+        let done = run(&format!("produce {format} --schema latest"), &broker.bootstrap(), sample);
+        assert!(done.err.starts_with("Sent 1 record"), "{done:?}");
+    }
 }
