@@ -37,6 +37,7 @@ async fn every_page_works_under_a_prefix_in_a_host_application() {
     let host = HttpServer::new(move || App::new().service(http.scope("/tools/kafka")));
     let host = host.workers(2).disable_signals().bind("127.0.0.1:0").unwrap();
     script.arg(format!("http://{}/tools/kafka", host.addrs()[0])).arg(files.path());
+    script.arg(binary::ottla());
     let host = host.run();
     let handle = host.handle();
     actix_rt::spawn(host);

@@ -1,17 +1,18 @@
 // The console's entry point: the login, the frame and the routes.
-import { LogOut, Moon, Search, Sun } from "lucide-preact";
+import { LogOut, Menu, Moon, Search, Sun } from "lucide-preact";
 import { render } from "preact";
-import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { asError, request, session, useResource } from "./lib/api";
-import { sentence } from "./lib/format";
-import { route } from "./lib/router";
+import { PageRights } from "./lib/rights";
+import { query, route } from "./lib/router";
 import { persistent, useStore } from "./lib/store";
-import type { Assessment, Session } from "./lib/types";
+import type { Assessment, Rights, Session } from "./lib/types";
 import { Login } from "./pages/login";
 import { Palette } from "./palette";
 import { SECTIONS, type ViewProps } from "./sections";
 import { dialog, Overlays } from "./ui/dialog";
-import { Badge, Empty, Loaded, Notice, Prose } from "./ui/layout";
+import { Banner } from "./ui/health";
+import { Badge, Empty, Loaded, Notice } from "./ui/layout";
 
 /** Empty to follow the system. */
 const theme = persistent("theme", "");
@@ -33,12 +34,23 @@ function onKey(event: KeyboardEvent): void {
 }
 
 function Sidebar({ user, current }: { user: Session; current?: string }) {
+  // A narrow window shows the menu only on request.
+  const [isOpen, setOpen] = useState(false);
   const logOut = () => request("DELETE", "api/session").finally(() => location.reload());
   return (
-    <aside class="sidebar">
+    <aside class={isOpen ? "sidebar open" : "sidebar"}>
       <div class="brand">
         <img src="assets/icon.svg" alt="" />
         Ottla{user.read_only && <Badge tone="warn">Read-only</Badge>}
+        <button
+          type="button"
+          class="button menu"
+          aria-expanded={isOpen}
+          onClick={() => setOpen(!isOpen)}
+        >
+          <Menu />
+          Menu
+        </button>
       </div>
       <button type="button" class="item jump" onClick={() => dialog.set(<Palette />)}>
         <Search />
@@ -46,7 +58,13 @@ function Sidebar({ user, current }: { user: Session; current?: string }) {
       </button>
       <nav aria-label="Pages">
         {SECTIONS.map(({ path, label, icon: Icon }) => (
-          <a key={path} class="item" href={`#/${path}`} aria-current={path === current && "page"}>
+          <a
+            key={path}
+            class="item"
+            href={`#/${path}`}
+            aria-current={path === current && "page"}
+            onClick={() => setOpen(false)}
+          >
             <Icon />
             {label}
           </a>
@@ -72,15 +90,25 @@ function Sidebar({ user, current }: { user: Session; current?: string }) {
 
 function Content({ section, ...props }: ViewProps & { section?: string }) {
   const [failure] = useErrorBoundary((error) => reportError(error));
+  const nameIn = (wanted: string) => (section === wanted && props.path[0]) || "";
+  const rights = useResource<Rights>(
+    `api/rights${query({ topic: nameIn("topics"), group: nameIn("groups") })}`,
+    30_000,
+  );
   const View = SECTIONS.find((it) => it.path === section)?.view;
   if (failure) return <Notice tone="bad">This page has failed: {asError(failure).message}</Notice>;
-  return View ? <View {...props} /> : <Empty title="There is no such page" />;
+  return View ? (
+    <PageRights.Provider value={rights}>
+      <View {...props} />
+    </PageRights.Provider>
+  ) : (
+    <Empty title="There is no such page" />
+  );
 }
 
 function Frame({ user }: { user: Session }) {
   const [section, ...path] = useStore(route).path;
   const cluster = useResource<Assessment>("api/cluster");
-  const { status, problems = [] } = cluster.data ?? {};
   const subject = `${section}/${path[0]}`;
   useLayoutEffect(() => {
     addEventListener("keydown", onKey);
@@ -97,19 +125,7 @@ function Frame({ user }: { user: Session }) {
     <div class="frame">
       <Sidebar user={user} current={section} />
       <main tabIndex={-1}>
-        {problems.length > 0 && !cluster.error && (
-          <Notice tone={status === "degraded" ? "warn" : "bad"}>
-            <strong>The cluster is {status}.</strong> Figures from nodes that are down are missing
-            or out of date.
-            <ul>
-              {problems.map((it) => (
-                <li key={it}>
-                  <Prose text={sentence(it)} />
-                </li>
-              ))}
-            </ul>
-          </Notice>
-        )}
+        {cluster.data && !cluster.error && <Banner cluster={cluster.data} />}
         <Content key={subject} section={section} path={path} cluster={cluster} />
       </main>
       <Overlays />

@@ -6,6 +6,7 @@ import {
   Layers,
   LayoutDashboard,
   type LucideIcon,
+  MonitorSmartphone,
   Network,
   Server,
   ShieldCheck,
@@ -16,6 +17,7 @@ import type { Resource } from "./lib/api";
 import type { Assessment } from "./lib/types";
 import { ActorsPage } from "./pages/actors";
 import { BrokerPage, BrokersPage } from "./pages/brokers";
+import { ClientsPage } from "./pages/clients";
 import { ConnectorPage, ConnectorsPage } from "./pages/connectors";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
@@ -52,7 +54,8 @@ export const SECTIONS: Section[] = [
     path: "groups",
     label: "Consumer groups",
     icon: Users,
-    view: ({ path: [id] }) => (id ? <GroupPage id={id} /> : <GroupsPage />),
+    view: ({ path: [id, tab = "progress"] }) =>
+      id ? <GroupPage id={id} tab={tab} /> : <GroupsPage />,
   },
   {
     path: "schemas",
@@ -67,6 +70,7 @@ export const SECTIONS: Section[] = [
     view: ({ path: [name] }) => (name ? <ConnectorPage name={name} /> : <ConnectorsPage />),
   },
   { path: "transactions", label: "Transactions", icon: ArrowLeftRight, view: TransactionsPage },
+  { path: "clients", label: "Clients", icon: MonitorSmartphone, view: ClientsPage },
   {
     path: "brokers",
     label: "Brokers",

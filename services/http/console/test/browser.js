@@ -8,6 +8,7 @@ import { basename, delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
 
 const { PATH = "", SCREENSHOTS, BUNDLE } = process.env;
+const DESKTOP = { width: 1440, height: 900 };
 const browser = await chromium.launch({
   executablePath: PATH.split(delimiter)
     .map((dir) => join(dir, "chromium"))
@@ -18,7 +19,7 @@ const browser = await chromium.launch({
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
   ],
 });
-export const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
+export const page = await browser.newPage({ viewport: DESKTOP });
 export const [main, dialog] = [page.locator("main"), page.locator("dialog")];
 page.setDefaultTimeout(120_000);
 
@@ -96,6 +97,21 @@ export async function check(name) {
   for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
     await page.emulateMedia({ colorScheme });
     await page.screenshot({ path: join(SCREENSHOTS, `${name}-${colorScheme}.png`) });
+  }
+}
+
+/** Checks the page at a phone's width, where no table may scroll sideways. @param {string} name */
+export async function checkOnPhone(name, act = async () => {}) {
+  await page.setViewportSize({ width: 390, height: 844 });
+  try {
+    await act();
+    await check(`phone-${name}`);
+    const scrolls = await page
+      .locator(".scroll")
+      .evaluateAll((all) => all.some((it) => it.scrollWidth > it.clientWidth));
+    assert(!scrolls, `${name} has values off screen`);
+  } finally {
+    await page.setViewportSize(DESKTOP);
   }
 }
 

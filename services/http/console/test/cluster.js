@@ -64,10 +64,16 @@ async function queue() {
     execFileSync(binary, [...words.split(" "), "-b", bootstrap], { input: "", timeout: 120_000 });
   await api("POST", "api/topics", { name: "jobs", partitions: 1, replication_factor: 3 });
   await api("POST", "api/topics/jobs/records", { records: Array(7).fill({ value: "print" }) });
-  const enable = "errors.deadletterqueue.group.enable=true";
-  ottla(`topics create dlq.jobs --replication-factor 3 --config ${enable}`);
-  const settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs";
-  ottla(`configs --alter --group workers --add-config ${settings}`);
+  await visit("groups");
+  await press("Create queue");
+  await fill({ Topic: "jobs", Group: "workers" });
+  await check("new-queue");
+  await submit();
+  await main.getByRole("link", { name: "Settings" }).click();
+  await see("dlq.workers", "ottla.share.key.order.enable");
+  await press("Edit", main.locator("tr", { hasText: "errors.deadletterqueue.topic.name" }));
+  await submit({ Value: "dlq.jobs" });
+  await check("queue-settings");
   ottla("console-share-consumer --topic jobs --group workers --reject --max-messages 2");
   await visit("groups");
   await see(/^Share$/, "Dead letters");
@@ -86,6 +92,15 @@ async function queue() {
   await check("redrive");
   await submit();
   await see(/^Depth9$/, /^Dead letters0$/);
+  await visit("topics/dlq.jobs");
+  await main.locator("[data-label=Error]", { hasText: "rejected" }).first().waitFor();
+  await check("dead-letters");
+}
+
+async function clients() {
+  await visit("clients");
+  await main.locator("tr", { hasText: "ottla-http" }).getByText("1, 2, 3").first().waitFor();
+  await check("cluster-clients");
 }
 
 async function readOnly() {
@@ -103,12 +118,14 @@ async function outage() {
   await see("Stale data from", "does not respond", "espresso");
   await check("stale");
   await connect(first);
-  await see("The cluster is degraded", "2 of 3", "ottla cluster decommission 3");
+  await see("The cluster is degraded", "2 of 3", "a replacement with node.id=3");
   await check("degraded");
-  await visit("topics/orders/partitions");
+  await main.getByRole("status").getByRole("link", { name: /-\d+$/ }).first().click();
   await see("3 out of sync");
   await visit("actors?broker=3");
   await see("Broker 3 is unreachable");
+  await visit("clients");
+  await see("Its clients are not listed", "ottla-http");
 }
 
-await run(emptyPages, replicationFactor, queue, readOnly, outage);
+await run(emptyPages, replicationFactor, queue, clients, readOnly, outage);

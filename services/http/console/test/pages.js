@@ -1,10 +1,13 @@
-// Uses every page: node pages.js URL DIRECTORY. The broker has logins and ACLs, the super user
-// admin, and an open transaction of `checkout`. Connectors may write to the directory.
+// Uses every page: node pages.js URL DIRECTORY OTTLA. The broker has logins and ACLs, the super
+// user admin, and an open transaction of `checkout`. Connectors may write to the directory.
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import {
   api,
   check,
+  checkOnPhone,
   connect,
   dialog,
   fill,
@@ -17,7 +20,7 @@ import {
   visit,
 } from "./browser.js";
 
-const [address = "", directory] = process.argv.slice(2);
+const [address = "", directory, binary = ""] = process.argv.slice(2);
 const MARKUP = "<img src=x onerror=alert(1)>";
 const NAME = `a/b?c#d%41&"é ${MARKUP}`;
 const LONG = "9007199254740993";
@@ -39,7 +42,7 @@ async function login() {
   await main.getByRole("alert").waitFor();
   await check("login");
   await logIn("admin", "secret");
-  await see("Healthy", "1 of 1", "Checked at");
+  await see("Healthy", "1 of 1", "Checked at", /^SASL_PLAINTEXT:\/\/.+:\d+$/);
   await check("overview");
 }
 
@@ -59,6 +62,14 @@ async function topics() {
   await fill({ "Filter settings": "" }, main);
   await see("2 d");
   await check("settings");
+  await visit("topics/orders/settings?settings=enable");
+  await press("Edit", main.locator("tr", { hasText: "ottla.delayed.delivery.enable" }));
+  await submit({ Value: "true" });
+  await main
+    .locator("tr", { hasText: "ottla.delayed" })
+    .getByText("true", { exact: true })
+    .waitFor();
+  assert.equal(await main.getByText("remote.storage.enable").count(), 0);
 }
 
 async function records() {
@@ -119,6 +130,29 @@ async function search() {
   await check("tail");
 }
 
+async function columns() {
+  const value = `{"id" : ${LONG}, "tags": [{"a": []}, "]"], "to": {"city": "Z\\u00fcrich:"}, "drink": "Café"}`;
+  await api("POST", "api/topics/orders/records", { records: [{ partition: 1, value }] });
+  await visit("topics/orders");
+  await press("Columns");
+  for (const field of ["id", "tags", "to.city"]) await dialog.getByLabel(`value.${field}`).check();
+  await check("choose-columns");
+  await submit();
+  await fill({ "Search records": "cAFÉ" }, main);
+  await page.keyboard.press("Enter");
+  await see("1 record ·");
+  assert.deepEqual(await main.locator(".record-field").allTextContents(), [
+    LONG,
+    '[{"a":[]},"]"]',
+    "Zürich:",
+  ]);
+  await checkOnPhone("columns");
+  await page.reload();
+  await press("Filters");
+  await main.getByLabel("Match case").check();
+  await see("No records found");
+}
+
 async function transfer() {
   await api("POST", "api/topics", { name: "orders.dlq" });
   const letter = { value: "again", headers: [{ name: "ottla.error.topic", value: "orders" }] };
@@ -147,6 +181,11 @@ async function groups() {
   await visit("groups");
   await see(/^2(\.\d)? h$/);
   await check("groups");
+  await checkOnPhone("groups", async () => {
+    await press("Menu", page.locator("aside"));
+    await check("phone-menu");
+    await page.locator("aside").getByText("Consumer groups").click();
+  });
   await follow(NAME);
   await press("Reset");
   await press("Preview", dialog);
@@ -191,6 +230,13 @@ async function schemas() {
   await check("schemas");
   await visit("topics/orders?key=typed");
   await press("Produce");
+  assert.equal(await dialog.getByLabel("Value format").inputValue(), "registry");
+  assert.deepEqual(JSON.parse(await dialog.getByLabel("Value", { exact: true }).inputValue()), {
+    id: 0,
+  });
+  await fill({ "Value format": "text" });
+  await see("stops the consumers that expect it");
+  await check("produce-text");
   await submit({ Key: "typed", Value: `{"id":${LONG}}`, "Value format": "registry" });
   await main.getByText(LONG).click();
   await see("avro, schema 1");
@@ -216,6 +262,7 @@ async function connectors() {
   await see("Running", MARKUP, /^2$/);
   assert.equal(readFileSync(file, "utf8"), "again\nagain\n");
   await check("connector");
+  assert.doesNotMatch(JSON.stringify(await api("GET", "api/groups")), /"__connect"/);
   await press("Pause");
   await submit();
   await follow("Connectors");
@@ -282,11 +329,49 @@ async function deletion() {
   await main.getByText("orders.dlq").first().waitFor({ state: "detached" });
 }
 
-async function usersAndAcls() {
+async function newUserAsClient() {
   await visit("security");
   await press("Create user");
-  await submit({ Name: MARKUP, Password: "first" });
-  await press("Change password");
+  await fill({ Name: "till", "Produces to": "sales-*" });
+  await dialog.getByLabel("Connects to").waitFor();
+  await check("new-user");
+  await press("Create user", dialog);
+  await see("Write Topic sales-*");
+  await check("credentials");
+  const [download] = await Promise.all([
+    page.waitForEvent("download"),
+    dialog.getByText("till.properties").click(),
+  ]);
+  await submit();
+  const login = [
+    "--command-config",
+    await download.path(),
+    "--command-property",
+    `client.id=${MARKUP}`,
+  ];
+  const producer = spawn(binary, ["produce", "sales-eu", ...login], {
+    stdio: ["pipe", "ignore", "inherit"],
+  });
+  const exit = once(producer, "exit");
+  try {
+    producer.stdin.write("espresso\n");
+    await visit("clients");
+    await main
+      .locator("tr", { hasText: MARKUP })
+      .filter({ hasText: /till.*Produces/ })
+      .waitFor();
+    await check("clients");
+    await checkOnPhone("clients");
+  } finally {
+    producer.stdin.end();
+  }
+  assert.deepEqual(await exit, [0, null]);
+}
+
+async function usersAndAcls() {
+  await api("POST", "api/users", { name: MARKUP, password: "first" });
+  await visit("security");
+  await press("Change password", main.locator("tr", { hasText: MARKUP }));
   await submit({ Password: "second" });
   await press("Add ACLs");
   await dialog.getByLabel("Read").check();
@@ -301,6 +386,11 @@ async function usersAndAcls() {
   await see("orders", "No consumer groups");
   await check("restricted");
   assert.equal(await main.getByText("payments").count(), 0);
+  await Promise.all([page.waitForResponse(/api\/rights\?topic/), follow("orders")]);
+  await see("records ·");
+  assert.equal(await main.getByRole("button", { name: /Produce|Delete|Import/ }).count(), 0);
+  await visit("clients");
+  await see("No access");
 }
 
 await run(
@@ -308,6 +398,7 @@ await run(
   topics,
   records,
   search,
+  columns,
   transfer,
   groups,
   schemas,
@@ -316,5 +407,6 @@ await run(
   brokersAndActors,
   keyboardAndTheme,
   deletion,
+  newUserAsClient,
   usersAndAcls,
 );

@@ -87,3 +87,11 @@ export function numbers(text: string): number[] {
   if (!/^[\d\s,]*$/.test(text)) throw new Error(`expected numbers and commas, but found: ${text}`);
   return text.match(/\d+/g)?.map(Number) ?? [];
 }
+
+/** Parses a list such as `orders, payments`. */
+export function names(text: string): string[] {
+  return text
+    .split(",")
+    .map((name) => name.trim())
+    .filter(Boolean);
+}

@@ -2,6 +2,7 @@
 import { Network, Shuffle } from "lucide-preact";
 import { type Resource, request, useResource } from "../lib/api";
 import { bytes, count, UNKNOWN } from "../lib/format";
+import { ADMINISTER } from "../lib/rights";
 import { url } from "../lib/router";
 import type { Assessment, LogDir, NodeStatus, RunningMove } from "../lib/types";
 import { Action, Change } from "../ui/dialog";
@@ -34,6 +35,7 @@ const MOVES: Column<RunningMove>[] = [
   actions(({ topic, partition }) => (
     <Change
       label="Cancel move"
+      needs={ADMINISTER}
       title={`Cancel the move of ${topic}-${partition}?`}
       danger
       run={() =>
@@ -120,7 +122,7 @@ export function BrokersPage({ cluster }: { cluster: Resource<Assessment> }) {
             <Card
               title="Reassignments"
               actions={
-                <Action label="Reassign" icon={Shuffle}>
+                <Action label="Reassign" needs={ADMINISTER} icon={Shuffle}>
                   <ReassignDialog />
                 </Action>
               }
@@ -167,7 +169,7 @@ export function BrokerPage({ id, cluster }: { id: string; cluster: Resource<Asse
           {(rows) => <Table name="directories" rows={rows} columns={DIRS} />}
         </Loaded>
       </Card>
-      <Settings path={url`api/brokers/${id}/settings`} own="DYNAMIC_BROKER_CONFIG" />
+      <Settings path={url`api/brokers/${id}/settings`} scope="cluster" />
     </Page>
   );
 }

@@ -3,6 +3,7 @@ import { Cable, Pause, Pencil, Play, Plus, RotateCw, Square, Trash2 } from "luci
 import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
 import { count, pairs, sentence, sum } from "../lib/format";
+import { ADMINISTER } from "../lib/rights";
 import { navigate, url } from "../lib/router";
 import { Action, Change, FormDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
@@ -198,7 +199,7 @@ export function ConnectorsPage() {
       title="Connectors"
       actions={
         all.data && (
-          <Action label="Create connector" icon={Plus} primary>
+          <Action label="Create connector" needs={ADMINISTER} icon={Plus} primary>
             <CreateDialog />
           </Action>
         )
@@ -228,6 +229,7 @@ function Controls({ status: { name, connector } }: { status: Status }) {
     <>
       <Change
         label="Delete"
+        needs={ADMINISTER}
         icon={Trash2}
         title={`Delete ${name}?`}
         danger
@@ -243,6 +245,7 @@ function Controls({ status: { name, connector } }: { status: Status }) {
       </Change>
       <Change
         label="Restart"
+        needs={ADMINISTER}
         icon={RotateCw}
         title={`Restart ${name}?`}
         run={send("POST", "/restart?includeTasks=true")}
@@ -253,6 +256,7 @@ function Controls({ status: { name, connector } }: { status: Status }) {
       {connector.state !== "STOPPED" && (
         <Change
           label="Stop"
+          needs={ADMINISTER}
           icon={Square}
           title={`Stop ${name}?`}
           run={send("PUT", "/stop")}
@@ -264,6 +268,7 @@ function Controls({ status: { name, connector } }: { status: Status }) {
       {["PAUSED", "STOPPED"].includes(connector.state) ? (
         <Change
           label="Resume"
+          needs={ADMINISTER}
           icon={Play}
           primary
           title={`Resume ${name}?`}
@@ -275,6 +280,7 @@ function Controls({ status: { name, connector } }: { status: Status }) {
       ) : (
         <Change
           label="Pause"
+          needs={ADMINISTER}
           icon={Pause}
           title={`Pause ${name}?`}
           run={send("PUT", "/pause")}
@@ -297,6 +303,7 @@ export function ConnectorPage({ name }: { name: string }) {
   const edit = (
     <Change
       label="Edit"
+      needs={ADMINISTER}
       submit="Save"
       icon={Pencil}
       title={`Configure ${name}`}

@@ -16,10 +16,18 @@ import type {
 import { Charts } from "../ui/charts";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
-import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout";
+import { Card, Empty, Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 import { catchUp, lagOf } from "./groups";
 import { RedriveDialog } from "./redrive";
+import { Settings } from "./settings";
+
+/** The settings that apply to each type of group. A classic group has none. */
+const SETTINGS: Record<string, RegExp> = {
+  consumer: /^consumer\./,
+  share: /share\.|^errors\./,
+  streams: /^streams\./,
+};
 
 const TARGETS = {
   earliest: "The earliest offset",
@@ -138,7 +146,7 @@ function Assignments({ group }: { group: Group }) {
     amount(group.queue ? "Depth" : "Lag", (it) => it.lag),
     amount(group.queue ? "Oldest" : "Behind by", (it) => it.lag_seconds, duration),
     actions((it) => (
-      <Action label="Reset">
+      <Action label="Reset" needs={["group", "Read"]}>
         <ResetDialog group={group} only={it} />
       </Action>
     )),
@@ -177,7 +185,7 @@ function queueFigures(group: Group, queue: Queue) {
   };
 }
 
-export function GroupPage({ id }: { id: string }) {
+export function GroupPage({ id, tab }: { id: string; tab: string }) {
   const path = url`api/groups/${id}`;
   const group = useResource<Group>(path);
   const history = useResource<Timeline>(url`api/history?group=${id}`);
@@ -185,6 +193,7 @@ export function GroupPage({ id }: { id: string }) {
     <>
       <Change
         label="Delete group"
+        needs={["group", "Delete"]}
         icon={Trash2}
         title={`Delete ${id}?`}
         danger
@@ -200,7 +209,7 @@ export function GroupPage({ id }: { id: string }) {
       <Action label="Redrive" icon={Repeat}>
         <RedriveDialog group={group.data} />
       </Action>
-      <Action label="Reset offsets" icon={RotateCcw} primary>
+      <Action label="Reset offsets" needs={["group", "Read"]} icon={RotateCcw} primary>
         <ResetDialog group={group.data} />
       </Action>
     </>
@@ -240,8 +249,17 @@ export function GroupPage({ id }: { id: string }) {
                 Coordinator: `Broker ${it.coordinator}`,
               }}
             />
-            <Charts from={history} ofGroup />
-            <Assignments group={it} />
+            {SETTINGS[it.type] && (
+              <Tabs base={url`#/groups/${id}`} tabs={["progress", "settings"]} current={tab} />
+            )}
+            {tab === "settings" ? (
+              <Settings path={`${path}/settings`} scope="group" only={SETTINGS[it.type]} />
+            ) : (
+              <>
+                <Charts from={history} ofGroup />
+                <Assignments group={it} />
+              </>
+            )}
           </>
         )}
       </Loaded>

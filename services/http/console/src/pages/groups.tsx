@@ -1,9 +1,11 @@
 // The list of groups of all types.
-import { Users } from "lucide-preact";
-import { useResource } from "../lib/api";
-import { count, duration, own, sentence, UNKNOWN } from "../lib/format";
-import { url } from "../lib/router";
-import type { GroupSummary, Timeline } from "../lib/types";
+import { Plus, Users } from "lucide-preact";
+import { request, useResource } from "../lib/api";
+import { count, duration, own, pairs, sentence, UNKNOWN } from "../lib/format";
+import { navigate, url } from "../lib/router";
+import type { CreatedQueue, GroupSummary, Timeline } from "../lib/types";
+import { Change } from "../ui/dialog";
+import { Field, type Values } from "../ui/fields";
 import { Card, Empty, Loaded, Page, State } from "../ui/layout";
 import { amount, type Column, figure, link, Table, text } from "../ui/table";
 
@@ -88,9 +90,46 @@ export function GroupList({ topic }: { topic?: string }) {
   );
 }
 
+async function createQueue(values: Values): Promise<void> {
+  const { group } = await request<CreatedQueue>("POST", "api/queues", {
+    topic: values("topic"),
+    group: values("group") || null,
+    partitions: values("partitions") ? Number(values("partitions")) : null,
+    settings: Object.fromEntries(pairs(values("settings"))),
+  });
+  navigate(url`#/groups/${group}`);
+}
+
 export function GroupsPage() {
+  const add = (
+    <Change
+      label="Create queue"
+      icon={Plus}
+      primary
+      title="Create a queue"
+      run={createQueue}
+      done="Created the queue"
+    >
+      <p>
+        Workers share the jobs of a topic. A failed job is retried with a backoff, and finally goes
+        to <code>dlq.GROUP</code>. An existing topic is kept.
+      </p>
+      <div class="fields">
+        <Field label="Topic" name="topic" required />
+        <Field label="Group" name="group" placeholder="The topic's name" />
+        <Field label="Partitions" name="partitions" type="number" placeholder="Default" />
+      </div>
+      <Field
+        label="Group settings"
+        name="settings"
+        rows={3}
+        placeholder="share.delivery.count.limit=10"
+        hint="One name=value per line."
+      />
+    </Change>
+  );
   return (
-    <Page title="Consumer groups">
+    <Page title="Consumer groups" actions={add}>
       <GroupList />
     </Page>
   );

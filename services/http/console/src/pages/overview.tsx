@@ -79,6 +79,8 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
   const groups = useResource<GroupSummary[]>("api/groups");
   const history = useResource<Timeline>("api/history");
   const listed = topics.data?.filter((it) => !isInternal(it));
+  const internal = sum(topics.data?.filter(isInternal).map((it) => it.partition_count) ?? []);
+  const listeners = useResource<string[]>(cluster.data && "api/listeners", 0).data;
   const current = cluster.error ? undefined : cluster.data;
   return (
     <Page
@@ -86,8 +88,15 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
       badge={current && <State of={current.status} />}
       actions={
         current && (
-          <small>
-            Cluster <code>{current.clusterId}</code>
+          <small class="facts">
+            {listeners?.map((it) => (
+              <span key={it}>
+                Bootstrap server <code>{it.replace(/^PLAINTEXT:\/\//, "")}</code>
+              </span>
+            ))}
+            <span>
+              Cluster <code>{current.clusterId}</code>
+            </span>
           </small>
         )
       }
@@ -98,7 +107,12 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
             ? `${current.nodes.filter((it) => it.state === "up").length} of ${current.nodes.length}`
             : UNKNOWN,
           Topics: count(listed?.length),
-          Partitions: count(listed && sum(listed.map((it) => it.partition_count))),
+          Partitions: (
+            <>
+              {count(listed && sum(listed.map((it) => it.partition_count)))}
+              {Boolean(internal) && <small> + {count(internal)} internal</small>}
+            </>
+          ),
           Records: count(listed && sum(listed.map((it) => it.records))),
           Size: bytes(listed && sum(listed.map((it) => it.bytes))),
           "Consumer groups": count(groups.data?.length),

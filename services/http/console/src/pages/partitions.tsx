@@ -2,6 +2,7 @@
 import { Plus, Shuffle } from "lucide-preact";
 import { request } from "../lib/api";
 import { bytes, counted, numbers } from "../lib/format";
+import { ADMINISTER } from "../lib/rights";
 import { url } from "../lib/router";
 import type { Move, Moves, Topic, TopicPartitionState } from "../lib/types";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
@@ -133,7 +134,7 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
     figure("End offset", (it) => it.end_offset),
     amount("Size", (it) => it.bytes, bytes),
     actions((it) => (
-      <Action label="Move">
+      <Action label="Move" needs={ADMINISTER}>
         <MoveDialog topic={name} of={it} />
       </Action>
     )),
@@ -142,11 +143,12 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
     request("PATCH", url`api/topics/${name}`, { partitions: Number(values("total")) });
   const tools = (
     <>
-      <Action label="Reassign" icon={Shuffle}>
+      <Action label="Reassign" needs={ADMINISTER} icon={Shuffle}>
         <ReassignDialog topic={name} />
       </Action>
       <Change
         label="Add partitions"
+        needs={["topic", "Alter"]}
         icon={Plus}
         title={`Add partitions to ${name}`}
         run={grow}

@@ -3,12 +3,14 @@ import { Plus, ShieldCheck, ShieldOff, Users } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
 import { counted } from "../lib/format";
+import { ADMINISTER } from "../lib/rights";
 import { url } from "../lib/router";
 import type { AclEntry, AclList, DeletedUser, User } from "../lib/types";
 import { Action, Change, FormDialog } from "../ui/dialog";
 import { Check, Field, type Values } from "../ui/fields";
 import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
 import { actions, type Column, link, Table, text } from "../ui/table";
+import { NewUserDialog } from "./new-user";
 
 const OPERATIONS: Record<string, string> = {
   Topic: "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs All",
@@ -107,6 +109,7 @@ function AclTable({ list }: { list: AclList }) {
     actions((it) => (
       <Change
         label="Remove"
+        needs={ADMINISTER}
         title="Remove this ACL?"
         danger
         run={() => request("POST", "api/acls/delete", { acls: [it] })}
@@ -151,6 +154,7 @@ function userActions({ name }: User) {
     <>
       <Change
         label="Change password"
+        needs={ADMINISTER}
         title={`Change the password of ${name}`}
         run={(values) => request("PATCH", path, { password: values("password") })}
         done="Changed the password"
@@ -158,7 +162,7 @@ function userActions({ name }: User) {
         <p>Clients with the old password can no longer log in.</p>
         <Password />
       </Change>
-      <Action label="Delete">
+      <Action label="Delete" needs={ADMINISTER}>
         <FormDialog title={`Delete ${name}?`} submit="Delete" danger run={remove}>
           <p>
             Its credentials and grants are deleted. Denials stay, and so do grants whose removal
@@ -187,19 +191,10 @@ export function SecurityPage() {
     text("Rights", (it) => (acls.data?.enabled ? rights(`User:${it.name}`) : null)),
     actions(userActions),
   ];
-  const create = (values: Values) =>
-    request("POST", "api/users", { name: values("name"), password: values("password") });
-  const add = (
-    <Change
-      label="Create user"
-      icon={Plus}
-      title="Create a user"
-      run={create}
-      done="Created the user"
-    >
-      <Field label="Name" name="name" required />
-      <Password />
-    </Change>
+  const add = acls.data && (
+    <Action label="Create user" needs={ADMINISTER} icon={Plus}>
+      <NewUserDialog hasAcls={acls.data.enabled} />
+    </Action>
   );
   const none = (
     <Empty icon={Users} title="No SCRAM users">
@@ -224,7 +219,7 @@ export function SecurityPage() {
               title="ACLs"
               actions={
                 acls.data?.enabled && (
-                  <Action label="Add ACLs" icon={Plus}>
+                  <Action label="Add ACLs" needs={ADMINISTER} icon={Plus}>
                     <AclDialog existing={acls.data} />
                   </Action>
                 )

@@ -1,6 +1,6 @@
-// The settings of a topic or a broker.
+// The settings of a topic, a group or a broker.
 import { request, useResource } from "../lib/api";
-import { bytes, duration, UNKNOWN } from "../lib/format";
+import { bytes, duration, sentence, UNKNOWN } from "../lib/format";
 import { useParams } from "../lib/router";
 import type { Setting } from "../lib/types";
 import { Change } from "../ui/dialog";
@@ -10,10 +10,23 @@ import { actions, type Column, Table, Toggle, text } from "../ui/table";
 
 const SOURCES: Record<string, string> = {
   DYNAMIC_TOPIC_CONFIG: "Topic",
+  DYNAMIC_GROUP_CONFIG: "Group",
   DYNAMIC_BROKER_CONFIG: "Broker",
   DYNAMIC_DEFAULT_BROKER_CONFIG: "Cluster",
   STATIC_BROKER_CONFIG: "Startup",
 };
+
+/** The source of the values that were set on the resource itself. */
+const OWN_SOURCE = {
+  topic: "DYNAMIC_TOPIC_CONFIG",
+  group: "DYNAMIC_GROUP_CONFIG",
+  cluster: "DYNAMIC_BROKER_CONFIG",
+};
+
+interface Props {
+  path: string;
+  scope: keyof typeof OWN_SOURCE;
+}
 
 function inUnits({ name, value }: Setting): string {
   const number = Number(value);
@@ -22,8 +35,8 @@ function inUnits({ name, value }: Setting): string {
   return name.endsWith(".bytes") ? `(${bytes(number)})` : "";
 }
 
-function Edit({ setting, path, own }: { setting: Setting; path: string; own: string }) {
-  const { name, value, description, sensitive } = setting;
+function Edit({ setting, path, scope }: Props & { setting: Setting }) {
+  const { name, value, description, sensitive, choices } = setting;
   const danger = /retention|cleanup\.policy|unclean/.test(name);
   const warning = danger && (
     <Notice tone="warn">A change of this setting can delete records for good.</Notice>
@@ -31,9 +44,10 @@ function Edit({ setting, path, own }: { setting: Setting; path: string; own: str
   const set = (to: string | null) => request("PATCH", path, { [name]: to });
   return (
     <>
-      {setting.source === own && (
+      {setting.source === OWN_SOURCE[scope] && (
         <Change
           label="Reset"
+          needs={[scope, "AlterConfigs"]}
           title={`Reset ${name}?`}
           danger={danger}
           run={() => set(null)}
@@ -45,6 +59,7 @@ function Edit({ setting, path, own }: { setting: Setting; path: string; own: str
       )}
       <Change
         label="Edit"
+        needs={[scope, "AlterConfigs"]}
         submit="Save"
         title={name}
         danger={danger}
@@ -57,6 +72,7 @@ function Edit({ setting, path, own }: { setting: Setting; path: string; own: str
           initial={value ?? ""}
           type={sensitive ? "password" : "text"}
           required={sensitive}
+          options={choices.includes(value ?? "") ? choices : undefined}
           hint={<Prose text={description} />}
         />
         {warning}
@@ -65,8 +81,8 @@ function Edit({ setting, path, own }: { setting: Setting; path: string; own: str
   );
 }
 
-/** `own` is the source of the values that were set on this very resource. */
-export function Settings({ path, own }: { path: string; own: string }) {
+/** Lists the settings whose names match `only`, with those that Kafka lacks first. */
+export function Settings({ path, scope, only = /./ }: Props & { only?: RegExp }) {
   const settings = useResource<Setting[]>(path, 30_000);
   const { changed } = useParams();
   const columns: Column<Setting>[] = [
@@ -75,9 +91,10 @@ export function Settings({ path, own }: { path: string; own: string }) {
       (it) => it.name,
       (it) => (
         <>
-          <span class="name">{it.name}</span>
+          <span class="name">{it.name}</span> {it.extension && <Badge tone="good">Ottla</Badge>}
+          {it.ignored && <Badge tone="warn">No effect</Badge>}
           <small class="description">
-            <Prose text={it.description} />
+            <Prose text={it.ignored ? sentence(it.ignored) : it.description} />
           </small>
         </>
       ),
@@ -102,7 +119,7 @@ export function Settings({ path, own }: { path: string; own: string }) {
           <Badge>Default</Badge>
         ),
     ),
-    actions((it) => !it.read_only && <Edit setting={it} path={path} own={own} />),
+    actions((it) => !it.read_only && <Edit setting={it} path={path} scope={scope} />),
   ];
   return (
     <Card>
@@ -111,7 +128,11 @@ export function Settings({ path, own }: { path: string; own: string }) {
           <Table
             name="settings"
             filter
-            rows={rows.filter((it) => !changed || SOURCES[it.source])}
+            rows={rows
+              .filter(
+                (it) => only.test(it.name) && (SOURCES[it.source] || !(changed || it.ignored)),
+              )
+              .sort((one, other) => Number(other.extension) - Number(one.extension))}
             columns={columns}
             tools={<Toggle param="changed" label="Hide defaults" />}
           />

@@ -10,7 +10,7 @@ import { Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { GroupList } from "./groups";
 import { Partitions } from "./partitions";
 import { Records } from "./records/list";
-import { ProduceDialog } from "./records/transfer";
+import { ProduceDialog } from "./records/produce";
 import { Settings } from "./settings";
 import { healthOf, rateOf } from "./topics";
 
@@ -22,6 +22,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
     <>
       <Change
         label="Delete records"
+        needs={["topic", "Delete"]}
         icon={Eraser}
         title={`Delete all records of ${name}?`}
         danger
@@ -36,6 +37,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
       </Change>
       <Change
         label="Delete topic"
+        needs={["topic", "Delete"]}
         icon={Trash2}
         title={`Delete ${name}?`}
         danger
@@ -46,7 +48,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
       >
         <p>Its records and settings, and the offsets of its consumers, are deleted for good.</p>
       </Change>
-      <Action label="Produce" icon={Send} primary>
+      <Action label="Produce" needs={["topic", "Write"]} icon={Send} primary>
         <ProduceDialog topic={name} />
       </Action>
     </>
@@ -89,9 +91,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
                 <GroupList topic={name} />
               </>
             )}
-            {tab === "settings" && (
-              <Settings path={`${path}/settings`} own="DYNAMIC_TOPIC_CONFIG" />
-            )}
+            {tab === "settings" && <Settings path={`${path}/settings`} scope="topic" />}
           </>
         )}
       </Loaded>

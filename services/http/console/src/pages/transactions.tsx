@@ -2,6 +2,7 @@
 import { ArrowLeftRight, CircleCheck } from "lucide-preact";
 import { request, useResource } from "../lib/api";
 import { counted, sentence, time } from "../lib/format";
+import { ADMINISTER } from "../lib/rights";
 import { url } from "../lib/router";
 import type { OpenTransaction, TransactionalId, Transactions } from "../lib/types";
 import { Change } from "../ui/dialog";
@@ -18,6 +19,7 @@ function abort(open: OpenTransaction) {
     ["running", "hanging"].includes(standing) && (
       <Change
         label="Abort"
+        needs={ADMINISTER}
         title={`Abort the transaction of ${owner(open)}?`}
         danger
         run={() => request("POST", "api/transactions/abort", { topic, partition, first_offset })}

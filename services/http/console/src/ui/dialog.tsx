@@ -5,6 +5,7 @@ import type { ComponentChildren as Children } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asError, refresh, session } from "../lib/api";
 import { sentence } from "../lib/format";
+import { type Right, useRight } from "../lib/rights";
 import { Store, useStore } from "../lib/store";
 import { Field, type Values, valuesOf } from "./fields";
 import { Notice, Prose } from "./layout";
@@ -167,12 +168,14 @@ interface ActionProps {
   primary?: boolean;
   /** It changes nothing, and so stays in read-only mode. */
   safe?: boolean;
+  /** A user without this right does not see it. */
+  needs?: Right;
   children: Children;
 }
 
 /** A button that opens the dialog inside it. */
-export function Action({ label, icon: Icon, primary, safe, children }: ActionProps) {
-  if (session.value?.read_only && !safe) return null;
+export function Action({ label, icon: Icon, primary, safe, needs, children }: ActionProps) {
+  if (!useRight(needs) || (session.value?.read_only && !safe)) return null;
   return (
     <button
       type="button"
@@ -196,14 +199,14 @@ interface ChangeProps
 }
 
 /** A button with a dialog that makes one request. */
-export function Change({ label, icon, primary, run, done, next, ...form }: ChangeProps) {
+export function Change({ label, icon, primary, needs, run, done, next, ...form }: ChangeProps) {
   const send = async (values: Values) => {
     await run(values);
     if (next) location.hash = next;
     return done;
   };
   return (
-    <Action label={label} icon={icon} primary={primary}>
+    <Action label={label} icon={icon} primary={primary} needs={needs}>
       <FormDialog submit={label} {...form} run={send} />
     </Action>
   );

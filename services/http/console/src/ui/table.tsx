@@ -141,7 +141,7 @@ export function Table<T>({ name, rows, columns, filter, tools, empty }: Props<T>
       )}
       {found.length > 0 && (
         <div class="scroll">
-          <table aria-label={name}>
+          <table class="stacking" aria-label={name}>
             <thead>
               <tr>
                 {columns.map((column) => (
@@ -153,7 +153,7 @@ export function Table<T>({ name, rows, columns, filter, tools, empty }: Props<T>
               {found.slice((page - 1) * PAGE_ROWS, page * PAGE_ROWS).map((row, index) => (
                 <tr key={index}>
                   {columns.map((it) => (
-                    <td key={it.title} class={it.class}>
+                    <td key={it.title} class={it.class} data-label={it.title || undefined}>
                       {it.cell ? it.cell(row) : (it.value?.(row) ?? UNKNOWN)}
                     </td>
                   ))}

@@ -10,8 +10,9 @@ import { CopyButton, Json } from "../../ui/code";
 import { Action } from "../../ui/dialog";
 import { Badge, Card, Loaded, Notice, Page } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
+import { ProduceDialog } from "./produce";
 import { FORMAT_KEYS, pick } from "./search";
-import { ProduceDialog, ResendDialog } from "./transfer";
+import { ResendDialog } from "./transfer";
 
 const MAX_DUMP_BYTES = 65_536;
 

@@ -14,14 +14,15 @@ import {
 import { Fragment } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { asError, request, session, useResource } from "../../lib/api";
-import { bytes, count, counted, sentence, time } from "../../lib/format";
-import { type Params, query, url, useParams, withParams } from "../../lib/router";
+import { bytes, count, counted, sentence, time, UNKNOWN } from "../../lib/format";
+import { type Params, query, url, useParams } from "../../lib/router";
 import type { Record as KafkaRecord, RecordData, RecordPage } from "../../lib/types";
 import { Json } from "../../ui/code";
 import { Action } from "../../ui/dialog";
 import { Badge, Card, Empty, Loaded, Notice } from "../../ui/layout";
+import { ChooseColumns, cell, useColumns } from "./columns";
 import { isJson, RecordDetail } from "./detail";
-import { FORMAT_KEYS, pick, SEARCH_KEYS, SearchForm, TAIL_KEYS } from "./search";
+import { FORMAT_KEYS, pick, SEARCH_KEYS, SearchForm, searchLink, TAIL_KEYS } from "./search";
 import { ExportDialog, ImportDialog, ResendDialog } from "./transfer";
 
 const MAX_TAIL_ROWS = 100;
@@ -61,6 +62,7 @@ interface RowsProps extends Props {
 
 function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps) {
   const [open, setOpen] = useState<string[]>([]);
+  const columns = useColumns(records);
   const formats = query(pick(params, FORMAT_KEYS));
   const row = (record: KafkaRecord, id: string) => (
     <Fragment key={id}>
@@ -75,12 +77,21 @@ function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps)
             />
           </td>
         )}
-        <td class="muted">{time(record.timestamp)}</td>
-        <td class="number">{record.partition}</td>
-        <td class="number">{record.offset}</td>
-        <td class="mono record-key">
+        <td class="muted record-time">{time(record.timestamp)}</td>
+        <td class="number" data-label="Partition">
+          {record.partition}
+        </td>
+        <td class="number" data-label="Offset">
+          {record.offset}
+        </td>
+        <td class="mono record-key" data-label="Key">
           <Preview data={record.key} />
         </td>
+        {columns.map((it) => (
+          <td key={it} class="record-field" data-label={it} title={cell(record, it)}>
+            {cell(record, it)?.slice(0, PREVIEW_CHARS) ?? UNKNOWN}
+          </td>
+        ))}
         <td class="mono record-value">
           <button
             type="button"
@@ -104,7 +115,7 @@ function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps)
       </tr>
       {open.includes(id) && (
         <tr>
-          <td class="expanded" colSpan={7}>
+          <td class="expanded" colSpan={7 + columns.length}>
             <RecordDetail topic={topic} partition={record.partition} offset={record.offset} />
           </td>
         </tr>
@@ -113,7 +124,7 @@ function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps)
   );
   return (
     <div class="scroll">
-      <table class="records" aria-label="records">
+      <table class="records stacking" aria-label="records">
         <thead>
           <tr>
             {selected && <th aria-label="Selected" />}
@@ -121,6 +132,9 @@ function Rows({ topic, params, records, selected, onSelect, onOpen }: RowsProps)
             <th class="number">Partition</th>
             <th class="number">Offset</th>
             <th>Key</th>
+            {columns.map((it) => (
+              <th key={it}>{it}</th>
+            ))}
             <th>Value</th>
             <th aria-label="Link" />
           </tr>
@@ -150,7 +164,7 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
   return (
     <Loaded from={found}>
       {(page) => {
-        const next = page.cursor && withParams({ ...params, cursor: page.cursor });
+        const next = page.cursor && searchLink({ ...params, cursor: page.cursor });
         return (
           <>
             <div class="toolbar summary">
@@ -160,6 +174,7 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
                 {time(found.loadedAt).slice(11, 19)}
               </small>
               <div class="actions">
+                <ChooseColumns records={page.records} />
                 {page.records.length > 0 && (
                   <Action
                     label={chosen.length ? `Resend ${chosen.length}` : "Resend all"}
@@ -174,7 +189,7 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
                   </Action>
                 )}
 
-                <Action label="Import" icon={Upload}>
+                <Action label="Import" needs={["topic", "Write"]} icon={Upload}>
                   <ImportDialog topic={topic} />
                 </Action>
                 {mayExport && (
@@ -210,7 +225,7 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
               <footer class="card-foot">
                 <div class="actions">
                   {cursor && (
-                    <a class="button" href={withParams(params)}>
+                    <a class="button" href={searchLink(params)}>
                       First page
                     </a>
                   )}
@@ -300,6 +315,7 @@ function Tail({ topic, params }: Props) {
           {frozen ? <Play /> : <Pause />}
           {frozen ? "Follow" : "Hold"}
         </button>
+        <ChooseColumns records={records} />
       </div>
       {error && <Notice tone="bad">{sentence(error)}</Notice>}
       {records.length ? (

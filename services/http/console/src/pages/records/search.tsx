@@ -3,7 +3,7 @@ import { Bookmark, Radio, Search, SlidersHorizontal, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { refresh } from "../../lib/api";
 import { time } from "../../lib/format";
-import { navigate, type Params, withParams } from "../../lib/router";
+import { navigate, type Params, route, withParams } from "../../lib/router";
 import { persistent, useStore } from "../../lib/store";
 import { Action, FormDialog } from "../../ui/dialog";
 import { Check, Field, type Values, valuesOf } from "../../ui/fields";
@@ -22,7 +22,15 @@ export const ENCODINGS = {
 };
 const DECODERS = { "": "Automatic", ...ENCODINGS, internal: "Internal topic" };
 export const FORMAT_KEYS = ["key_format", "value_format"];
-export const TAIL_KEYS = ["contains", "filter", "key", "partition", "isolation", ...FORMAT_KEYS];
+export const TAIL_KEYS = [
+  "contains",
+  "ignore_case",
+  "filter",
+  "key",
+  "partition",
+  "isolation",
+  ...FORMAT_KEYS,
+];
 export const SEARCH_KEYS = [...TAIL_KEYS, "order", "offset", "since", "until", "latest"];
 
 const saved = persistent<{ topic: string; name: string; params: Params }[]>("filters", []);
@@ -33,6 +41,11 @@ export function pick(params: Params, keys: string[]): Params {
   );
 }
 
+/** The link to another search, which keeps the chosen columns. */
+export function searchLink(params: Params): string {
+  return withParams({ ...params, columns: route.value.params.columns ?? "" });
+}
+
 function read(form: HTMLFormElement): Params {
   const values = valuesOf(form);
   const ms = (name: string) => values(name) && String(Date.parse(values(name)));
@@ -40,6 +53,7 @@ function read(form: HTMLFormElement): Params {
     ...Object.fromEntries(SEARCH_KEYS.map((key) => [key, values(key)])),
     // A control called `contains` would hide that method of its form.
     contains: values("text"),
+    ignore_case: values("text") && !values("match_case") ? "true" : "",
     partition: values("partition")
       .replace(/\s*,\s*/g, ",")
       .trim(),
@@ -61,7 +75,7 @@ function Saved({ topic, params }: { topic: string; params: Params }) {
     <div class="toolbar saved">
       {mine.map((it) => (
         <span key={it.name} class="badge info">
-          <a href={withParams(it.params)}>{it.name}</a>
+          <a href={searchLink(it.params)}>{it.name}</a>
           <button
             type="button"
             aria-label={`Forget ${it.name}`}
@@ -83,7 +97,7 @@ function Saved({ topic, params }: { topic: string; params: Params }) {
               />
             </FormDialog>
           </Action>
-          <a class="button" href={withParams({})}>
+          <a class="button" href={searchLink({})}>
             <X />
             Clear
           </a>
@@ -116,6 +130,11 @@ function Filters({ params }: { params: Params }) {
       <Field label="Key decoder" {...field("key_format")} options={DECODERS} />
       <Field label="Value decoder" {...field("value_format")} options={DECODERS} />
       <div>
+        <Check
+          label="Match case"
+          name="match_case"
+          initial={Boolean(params.contains && !params.ignore_case)}
+        />
         <Check label="Latest value per key" name="latest" initial={Boolean(params.latest)} />
         <Check
           label="Include uncommitted"
@@ -137,11 +156,13 @@ export function SearchForm({
   params: Params;
   live: boolean;
 }) {
-  const active = Object.keys(params).filter((key) => !["contains", "order"].includes(key)).length;
+  const active = Object.keys(params).filter(
+    (key) => !["contains", "ignore_case", "order"].includes(key),
+  ).length;
   const [isOpen, setOpen] = useState(active > 0);
   const form = useRef<HTMLFormElement>(null);
   const search = (tail: boolean) => {
-    const link = withParams({ ...(form.current && read(form.current)), live: tail ? "true" : "" });
+    const link = searchLink({ ...(form.current && read(form.current)), live: tail ? "true" : "" });
     if (link === location.hash) refresh();
     else navigate(link);
   };

@@ -1,91 +1,12 @@
-// The dialogs that produce, resend, import and export records.
+// The dialogs that resend, import and export records.
 import { useState } from "preact/hooks";
 import { asError, request } from "../../lib/api";
-import { count, counted, pairs } from "../../lib/format";
+import { count, counted } from "../../lib/format";
 import { type Params, query, url } from "../../lib/router";
-import type { Record as KafkaRecord, RecordData, Resent, WrittenRecords } from "../../lib/types";
+import type { Record as KafkaRecord, Resent } from "../../lib/types";
 import { FormDialog, PreviewDialog } from "../../ui/dialog";
 import { Check, Field, type Values } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
-import { ENCODINGS } from "./search";
-
-function encodingOf(data?: RecordData | null): string {
-  if (data === null) return "null";
-  const format = data?.format ?? "text";
-  if (format === "internal") return "json";
-  return format in ENCODINGS ? format : "registry";
-}
-
-function exactly(data?: RecordData | null) {
-  return data && { format: "base64", text: data.base64 };
-}
-
-/** What was not edited keeps its bytes, which decoding and a text area may both change. */
-function encoded(part: "key" | "value", values: Values, original?: RecordData | null) {
-  const [format, text] = [values(`${part}_format`), values(part)];
-  if (format === "null" && text) throw new Error(`a null ${part} cannot have a text`);
-  if (original && format === encodingOf(original) && text === original.text.replace(/\r\n?/g, "\n"))
-    return exactly(original);
-  if (format === "null" || (part === "key" && !text)) return null;
-  const id = original?.schema_id;
-  return {
-    format,
-    text,
-    schema_id: format === "registry" && typeof id === "number" ? id : undefined,
-    message: format === "registry" ? original?.message : undefined,
-  };
-}
-
-export function ProduceDialog({ topic, original }: { topic: string; original?: KafkaRecord }) {
-  const kept = original?.headers.map(({ name, value }) => ({ name, value: exactly(value) })) ?? [];
-  const run = async (values: Values) => {
-    const added = pairs(values("headers")).map(([name, value]) => ({ name, value }));
-    const record = {
-      partition: values("partition") ? Number(values("partition")) : undefined,
-      key: encoded("key", values, original?.key),
-      value: encoded("value", values, original?.value),
-      headers: [...(values("keep") ? kept : []), ...added],
-    };
-    const [written] = (
-      await request<WrittenRecords>("POST", url`api/topics/${values("topic")}/records`, {
-        records: [record],
-      })
-    ).records;
-    if (!written || "error" in written) throw new Error(written?.error);
-    return `Wrote offset ${written.offset} of partition ${written.partition}`;
-  };
-  return (
-    <FormDialog title="Produce a record" submit="Produce" run={run}>
-      <div class="fields lead">
-        <Field label="Key" name="key" rows={1} initial={original?.key?.text} placeholder="None" />
-        <Field
-          label="Key format"
-          name="key_format"
-          options={ENCODINGS}
-          initial={encodingOf(original?.key)}
-        />
-        <Field label="Value" name="value" rows={7} initial={original?.value?.text} />
-        <Field
-          label="Value format"
-          name="value_format"
-          options={{ ...ENCODINGS, null: "Null (tombstone)" }}
-          initial={encodingOf(original?.value)}
-          hint="“Schema registry” encodes JSON with the topic's schema."
-        />
-        <Field label="Topic" name="topic" initial={topic} required />
-        <Field label="Partition" name="partition" type="number" placeholder="By key" />
-      </div>
-      <Field label="Headers" name="headers" rows={2} placeholder="name=value" />
-      {kept.length > 0 && (
-        <Check
-          label={`Keep the original's ${counted(kept.length, "header")}`}
-          name="keep"
-          initial
-        />
-      )}
-    </FormDialog>
-  );
-}
 
 /** Copies go oldest first. A start offset selects other records in that order, so it keeps the page's. */
 function sameRecords(params: Params): Params {
