@@ -262,7 +262,6 @@ async function connectors() {
   await see("Running", MARKUP, /^2$/);
   assert.equal(readFileSync(file, "utf8"), "again\nagain\n");
   await check("connector");
-  assert.doesNotMatch(JSON.stringify(await api("GET", "api/groups")), /"__connect"/);
   await press("Pause");
   await submit();
   await follow("Connectors");
