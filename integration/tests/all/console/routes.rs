@@ -1,5 +1,6 @@
 //! The cluster routes: what a restricted user sees, resets, users, clients and samples.
 
+use std::fs;
 use std::time::Duration;
 
 use kafka_protocol::messages::DescribeClusterRequest;
@@ -150,4 +151,19 @@ fn samples_can_be_produced_and_plain_text_gets_a_warning() {
         let done = run(&format!("produce {format} --schema latest"), &broker.bootstrap(), sample);
         assert!(done.err.starts_with("Sent 1 record"), "{done:?}");
     }
+}
+
+#[test]
+fn recording_starts_without_a_visit_unless_there_is_no_topic() {
+    let is_recording = |broker: &OttlaProcess| {
+        let mut threads = fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();
+        threads.any(|it| {
+            fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name.contains("history"))
+        })
+    };
+    let unused = OttlaOptions::default().with_http().start();
+    let used = OttlaOptions::default().with_http().start();
+    assert_eq!(run("topics create t", &used.bootstrap(), "").code, 0);
+    wait_for("the recorder", Duration::from_secs(90), || is_recording(&used).then_some(()));
+    assert!(!is_recording(&unused));
 }
