@@ -1,9 +1,10 @@
-//! Liveness and readiness checks.
+//! Liveness, readiness and ISR checks.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::replication::is_catching_up;
 use super::{Monitored, Phase};
 
 /// The timeout for a core to respond to the liveness probe.
@@ -60,4 +61,31 @@ pub(super) fn check_readiness(monitored: &Monitored) -> Result<(), String> {
         return Err("this broker is fenced".to_owned());
     }
     Ok(())
+}
+
+/// The check for rolling restarts: whether this broker is ready and has rejoined its ISRs.
+///
+/// Only this broker's replicas count. If those of others did, one dead node would fail the check on
+/// all nodes, and a load balancer would stop using the survivors.
+///
+/// # Errors
+/// The reason why the broker is not ready, or how many of its replicas are catching up.
+pub(super) fn check_in_sync(monitored: &Monitored) -> Result<(), String> {
+    check_readiness(monitored)?;
+    let Some(node) = monitored.node.get() else { return Ok(()) };
+    let image = node.image.load();
+    let mut example = None;
+    let mut count = 0_usize;
+    for topic in image.topics() {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            if is_catching_up(partition, node.broker_id) {
+                example.get_or_insert_with(|| format!("{}-{index}", topic.name));
+                count += 1;
+            }
+        }
+    }
+    match example {
+        Some(name) => Err(format!("outside the ISR of {count} of its partitions, such as {name}")),
+        None => Ok(()),
+    }
 }

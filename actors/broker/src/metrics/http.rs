@@ -109,10 +109,11 @@ async fn respond(request: &Request<Incoming>, shared: &Shared) -> Response<Strin
         }
         "/healthz" => health_response("alive", health::check_liveness(monitored).await),
         "/readyz" => health_response("ready", health::check_readiness(monitored)),
-        "/" => plain(StatusCode::OK, "/metrics\n/healthz\n/readyz\n".to_owned()),
+        "/syncz" => health_response("in sync", health::check_in_sync(monitored)),
+        "/" => plain(StatusCode::OK, "/metrics\n/healthz\n/readyz\n/syncz\n".to_owned()),
         _ => plain(
             StatusCode::NOT_FOUND,
-            "not found; try /metrics, /healthz or /readyz\n".to_owned(),
+            "not found; try /metrics, /healthz, /readyz or /syncz\n".to_owned(),
         ),
     }
 }

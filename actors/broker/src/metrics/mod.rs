@@ -11,7 +11,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `http` | the server and its limits |
-//! | `health` | liveness and readiness checks |
+//! | `health` | liveness, readiness and ISR checks |
 //! | `gather` | a snapshot of the whole broker |
 //! | `replication` | leaders and ISRs, of this broker's partitions and of the cluster |
 //! | `lag` | consumer lag, in records and in seconds |

@@ -50,6 +50,15 @@ impl PartitionState {
     }
 }
 
+/// Whether `broker` has yet to rejoin the ISR of this partition. Without a leader it has nobody to
+/// catch up with, and a replica that a reassignment is adding was never a member.
+pub(super) fn is_catching_up(partition: &PartitionImage, broker: BrokerId) -> bool {
+    partition.has_leader()
+        && partition.replicas.contains(&broker)
+        && !partition.adding_replicas.contains(&broker)
+        && !partition.isr.contains(&broker)
+}
+
 /// A node's place in the controller quorum.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QuorumView {
@@ -121,9 +130,9 @@ mod tests {
 
     use super::*;
 
-    fn problems(replicas: &[i32], adding: &[i32], isr: &[i32], leader: i32) -> [bool; 4] {
+    fn partition(replicas: &[i32], adding: &[i32], isr: &[i32], leader: i32) -> PartitionImage {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
-        let known = PartitionImage {
+        PartitionImage {
             leader: BrokerId(leader),
             leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
@@ -135,8 +144,22 @@ mod tests {
             adding_replicas: ids(adding),
             leader_recovery_state: 0,
             directories: Vec::new(),
-        };
+        }
+    }
+
+    fn problems(replicas: &[i32], adding: &[i32], isr: &[i32], leader: i32) -> [bool; 4] {
+        let known = partition(replicas, adding, isr, leader);
         PartitionState::new(TopicPartition::new("t", 0), &known, 2).problems()
+    }
+
+    #[test]
+    fn only_a_replica_that_can_rejoin_the_isr_is_catching_up() {
+        let catches_up = |known: PartitionImage| is_catching_up(&known, BrokerId(3));
+        assert!(catches_up(partition(&[1, 2, 3], &[], &[1, 2], 1)));
+        assert!(!catches_up(partition(&[1, 2, 3], &[], &[1, 3], 1)), "another one is missing");
+        assert!(!catches_up(partition(&[1, 2], &[], &[1], 1)), "not a replica");
+        assert!(!catches_up(partition(&[1, 2, 3], &[3], &[1, 2], 1)), "a reassignment");
+        assert!(!catches_up(partition(&[1, 2, 3], &[], &[1], -1)), "offline");
     }
 
     #[test]
