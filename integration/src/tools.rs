@@ -271,6 +271,15 @@ pub fn nginx() -> Result<Command, Missing> {
     Ok(Command::new("/usr/sbin/nginx"))
 }
 
+/// Checks for Helm, and for what runs a chart's pods as processes.
+pub fn require_helm() -> Result<(), Missing> {
+    require("ip", "-V", "iproute2")?;
+    require("openssl", "version", "openssl")?;
+    run(Command::new("unshare").args(["--map-root-user", "--net", "--mount", "true"]))
+        .map_err(|_| Missing::UserNamespaces)?;
+    run(Command::new("helm").arg("version"))
+}
+
 /// Prometheus's `promtool`, from the system's packages.
 pub fn promtool() -> Result<Command, Missing> {
     require("promtool", "--version", "prometheus")?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, thread};
 
 use ottla_integration::binary;
-use ottla_integration::tools::{or_skip, page_runner};
+use ottla_integration::tools::{or_skip, page_runner, require_helm};
 
 /// Pages spend most of their time waiting, for example for a backoff or a rebalance.
 const PAGES_AT_ONCE: usize = 3;
@@ -18,6 +18,9 @@ fn pages() -> Vec<PathBuf> {
         .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
         .collect();
     pages.push(root.join("README.md"));
+    if or_skip(require_helm()).is_none() {
+        pages.retain(|page| !page.ends_with("kubernetes.md"));
+    }
     pages.sort();
     pages
 }

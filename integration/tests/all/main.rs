@@ -48,6 +48,8 @@ mod group_protocol;
 #[cfg(test)]
 mod guide;
 #[cfg(test)]
+mod helm_chart;
+#[cfg(test)]
 mod http;
 mod journey;
 mod kafka_tools;

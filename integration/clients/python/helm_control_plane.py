@@ -1,0 +1,163 @@
+"""Installs and upgrades the chart against Kubernetes' own API server and controllers.
+
+    helm_control_plane.py OTTLA
+
+This covers what `helm template` cannot: lookups, validation, the order of updates and evictions.
+It is not part of the gate. It needs requirements.txt, and conda-forge's kubernetes-helm,
+kubernetes-server, kubernetes-client and etcd.
+"""
+
+import http.client
+import json
+import secrets
+import ssl
+import subprocess
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+from helm_chart import BINARY, Load, assert_refused, helm, login
+from pods import SUBNET, Manifest, Pod, isolate, run, wait_for
+
+TOKEN = secrets.token_hex()
+NAMESPACE = "/api/v1/namespaces/default"
+CERTIFICATE = "certs/apiserver.crt"
+UPGRADE = "upgrade --install --wait"
+
+
+def api(method: str, path: str, body: object = None) -> Any:
+    context = ssl.create_default_context(cafile=CERTIFICATE)
+    connection = http.client.HTTPSConnection("127.0.0.1", 6443, context=context)
+    kind = "merge-patch+json" if method == "PATCH" else "json"
+    headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": f"application/{kind}"}
+    connection.request(method, NAMESPACE + path, json.dumps(body) if body else None, headers)
+    return json.load(connection.getresponse())
+
+
+def kubectl(arguments: str) -> bool:
+    command = ["kubectl", *arguments.split()]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def spawn(command: str) -> None:
+    with open(f"{command.split()[0]}.log", "w") as log:
+        subprocess.Popen(command.split(), stdout=log, stderr=log)
+
+
+def start_control_plane() -> None:
+    Path("tokens").write_text(f"{TOKEN},test,test,system:masters\n")
+    run("openssl", "genrsa", "-out", "accounts.key")
+    spawn("etcd --unsafe-no-fsync")
+    spawn(
+        "kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=certs"
+        f" --bind-address=127.0.0.1 --advertise-address={SUBNET}.1 --token-auth-file=tokens"
+        " --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key"
+        " --service-account-issuer=https://localhost"
+    )
+    server = f"--server=https://127.0.0.1:6443 --certificate-authority={CERTIFICATE}"
+    assert kubectl(f"config set-cluster test {server}")
+    assert kubectl(f"config set-credentials test --token={TOKEN}")
+    assert kubectl("config set-context test --cluster=test --user=test")
+    assert kubectl("config use-context test")
+    label = "label namespace default pod-security.kubernetes.io/enforce=restricted"
+    wait_for("the API server", lambda: kubectl(label))
+    spawn(
+        "kube-controller-manager --kubeconfig=.kube/config --leader-elect=false --secure-port=0"
+        " --controllers=statefulset,disruption,serviceaccount,garbagecollector"
+    )
+
+
+class Kubelet:
+    """Runs the API server's pods, and reports their readiness."""
+
+    def __init__(self) -> None:
+        self.pods: dict[str, Pod] = {}
+        self.ready: set[str] = set()
+        self.fewest_ready = 0
+        threading.Thread(target=self.run, daemon=True).start()
+
+    def run(self) -> None:
+        while True:
+            for manifest in api("GET", "/pods")["items"]:
+                self.reconcile(manifest["metadata"]["name"], manifest)
+                self.fewest_ready = min(self.fewest_ready, len(self.ready))
+            time.sleep(0.5)
+
+    def reconcile(self, name: str, manifest: Manifest) -> None:
+        if name not in self.pods:
+            binding = {"metadata": {"name": name}, "target": {"name": "machine"}}
+            api("POST", f"/pods/{name}/binding", binding)
+            known = {it["metadata"]["name"]: it for it in api("GET", "/secrets")["items"]}
+            self.pods[name] = Pod(BINARY, manifest, known)
+            self.pods[name].start()
+        elif "deletionTimestamp" in manifest["metadata"]:
+            self.ready.discard(name)
+            self.pods.pop(name).stop()
+            api("DELETE", f"/pods/{name}?gracePeriodSeconds=0")
+        elif self.pods[name].passes("readinessProbe") != (name in self.ready):
+            conditions = [{"type": "Ready", "status": str(name not in self.ready)}]
+            status = {"phase": "Running", "conditions": conditions}
+            api("PATCH", f"/pods/{name}/status", {"status": status})
+            self.ready ^= {name}
+
+    def wait_for_ready(self, count: int) -> None:
+        wait_for(f"{count} pods are ready", lambda: len(self.ready) == count)
+
+
+def may_evict(name: str) -> bool:
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+    response = api("POST", f"/pods/{name}/eviction?dryRun=All", eviction)
+    assert response["code"] in (201, 429), response
+    return bool(response["code"] == 201)
+
+
+def main() -> None:
+    start_control_plane()
+    kubelet = Kubelet()
+    helm(UPGRADE, nodes=1)
+    secret = api("GET", "/secrets/ottla-auth")
+    assert "cluster balance" in helm(UPGRADE)
+    kubelet.wait_for_ready(3)
+    first = kubelet.pods["ottla-0"]
+    first.admin("configs --alter --broker-defaults --add-config min.insync.replicas=2")
+    load = Load(first, login(secret))
+
+    print("A bad setting stops at one pod, and its correction replaces one pod at a time.")
+    kubelet.fewest_ready = 3
+    helm("upgrade", settings={"num.partitions": "many"})
+    wait_for("the error", lambda: "num.partitions" in Path("ottla-2.log").read_text())
+    load.wait_for_progress()
+    helm(UPGRADE, settings={"num.partitions": 2})
+    kubelet.wait_for_ready(3)
+    assert kubelet.pods["ottla-0"] is not first
+    assert kubelet.fewest_ready == 2
+    load.wait_for_progress()
+
+    print("Harmful changes are refused.")
+    assert_refused("set nodes=3", "upgrade", nodes=1)
+    assert_refused("cannot reach each other", "upgrade", auth={"enabled": False})
+    assert_refused("Forbidden", "upgrade", storage={"size": "20Gi"})
+    assert kubectl("create secret generic own --from-literal=admin-password=a,b")
+    assert_refused("needs the key admin-password", "upgrade", auth={"existingSecret": "own"})
+    helm("upgrade --dry-run=server", auth={"existingSecret": "ottla-auth"})
+    Path("secret.yaml").write_text(helm("template --show-only templates/secret.yaml"))
+    assert not kubectl("apply -f secret.yaml")
+    wait_for("the budget allows an eviction", lambda: may_evict("ottla-1"))
+    kubelet.pods["ottla-0"].process.kill()
+    wait_for("the budget allows none", lambda: not may_evict("ottla-1"))
+    assert_refused("ottla-0 is not ready", "upgrade")
+    helm("upgrade --dry-run=server", allowOutage=True)
+    load.wait_for_progress()
+
+    print("Passwords and records outlive the release.")
+    run("helm", "uninstall", "ottla")
+    wait_for("all pods are gone", lambda: not api("GET", "/pods")["items"])
+    helm(UPGRADE)
+    assert api("GET", "/secrets/ottla-auth")["data"] == secret["data"]
+    load.verify()
+
+
+if __name__ == "__main__":
+    isolate()
+    main()
