@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::ReplicaState;
-use kafka_protocol::messages::{EnvelopeRequest, FetchRequest};
+use kafka_protocol::messages::{EnvelopeRequest, FetchRequest, UnregisterBrokerRequest};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools, wait_for};
 use rustix::process::Signal;
@@ -448,10 +448,15 @@ fn commands_name_dead_brokers_and_a_lost_quorum() {
     wait_for_line("quorum lost: a majority of the voters", || command_output("doctor", &left));
     wait_for_line("no quorum", || command_output("top --once", &left));
 
-    let unregister = || command_output(&format!("cluster unregister --id {first} --force"), &left);
-    wait_for_line("has no leader: start the voters that are down, and retry", unregister);
+    // The command would send this request to the broker with the lowest id, which may be dead.
+    let id = i32::try_from(first).expect("an id");
+    let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
+    let mut client = RawClient::connect(cluster.node(leader).port()).expect("it listens");
+    let error = client.call(0, &request).expect("a response").error_message.expect("an error");
+    assert!(error.contains("start the voters that are down, and retry"), "{error:?}");
     cluster.node(first % 3 + 1).start_again();
-    wait_for_line("no longer registered", unregister);
+    let unregister = format!("cluster unregister --id {first} --force");
+    wait_for_line("no longer registered", || command_output(&unregister, &left));
 }
 
 #[test]
