@@ -94,6 +94,8 @@ impl Source for PostgresSource {
 
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
         let settings = Settings::new(config).map_err(crate::error::invalid)?;
+        // `ottla connect wait` ends when a running task shows no progress for a second.
+        context.progress(Some(Progress::new("checking the slot and the tables", 0, 0)));
         let mut task = Task::open(&settings, context).await?;
         let is_once = settings.snapshot_mode() == "initial_only";
         if !(is_once && task.state.position.finished) {
