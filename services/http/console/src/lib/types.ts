@@ -75,11 +75,13 @@ export interface Schemas {
   AclEntry?: AclEntry;
   AclList?: AclList;
   Acls?: Acls;
+  AddedUser?: AddedUser;
   ApiError?: ApiError;
   Assessment?: Assessment;
   ConnectorComparison?: ConnectorComparison;
   ConnectorOffsets?: ConnectorOffsets;
   ConnectorSettings?: ConnectorSettings;
+  CreatedQueue?: CreatedQueue;
   DataFormat?: DataFormat;
   DeletedUser?: DeletedUser;
   Finding?: Finding;
@@ -116,6 +118,7 @@ export interface Schemas {
   ProxySubscription?: ProxySubscription;
   ProxyTime?: ProxyTime;
   Queue?: Queue;
+  QueueCreation?: QueueCreation;
   Record?: Record;
   RecordAddress?: RecordAddress;
   RecordData?: RecordData;
@@ -129,7 +132,9 @@ export interface Schemas {
   Resent?: Resent;
   ResetRequest?: ResetRequest;
   ResetTarget?: ResetTarget;
+  Rights?: Rights;
   RunningMove?: RunningMove;
+  Samples?: Samples;
   Section?: Section;
   Session?: Session;
   Setting?: Setting;
@@ -146,6 +151,8 @@ export interface Schemas {
   TransactionalId?: TransactionalId;
   Transactions?: Transactions;
   User?: User;
+  UserRights?: UserRights;
+  UserSetup?: UserSetup;
   Verdict?: Verdict;
   WrittenRecord?: WrittenRecord;
   WrittenRecords?: WrittenRecords;
@@ -194,6 +201,21 @@ export interface AclList {
 }
 export interface Acls {
   acls: AclEntry[];
+}
+/**
+ * A new user. Its password is not shown again.
+ */
+export interface AddedUser {
+  /**
+   * The contents of the client files, by name.
+   */
+  files: {
+    [k: string]: string;
+  };
+  password: string;
+  rights: string[];
+  super_user: boolean;
+  warnings: string[];
 }
 /**
  * Why a request failed.
@@ -304,6 +326,29 @@ export interface ConnectorOffsets {
  * Settings by name. Numbers and booleans become strings.
  */
 export interface ConnectorSettings {}
+/**
+ * A queue that is ready for workers.
+ */
+export interface CreatedQueue {
+  /**
+   * The share group of the workers.
+   */
+  group: string;
+  /**
+   * The topic's number of partitions.
+   */
+  partitions: number;
+  /**
+   * All settings that the group overrides.
+   */
+  settings: {
+    [k: string]: string;
+  };
+  /**
+   * The topic of the jobs.
+   */
+  topic: string;
+}
 /**
  * What is left of a deleted user.
  */
@@ -631,6 +676,23 @@ export interface ProxySubscription {
   topic_pattern?: string | null;
   topics?: string[] | null;
 }
+/**
+ * A new queue. Parts of it that exist are kept.
+ */
+export interface QueueCreation {
+  /**
+   * By default, the topic's name.
+   */
+  group?: string | null;
+  partitions?: number | null;
+  /**
+   * Settings of the group.
+   */
+  settings?: {
+    [k: string]: string;
+  };
+  topic: string;
+}
 export interface Record {
   headers: RecordHeader[];
   key?: RecordData | null;
@@ -840,6 +902,14 @@ export interface ResetRequest {
   topic?: string | null;
 }
 /**
+ * Those of `Read`, `Write`, `Delete`, `Alter` and `AlterConfigs` that the caller is allowed.
+ */
+export interface Rights {
+  cluster: string[];
+  group: string[];
+  topic: string[];
+}
+/**
  * A reassignment in progress.
  */
 export interface RunningMove {
@@ -856,6 +926,13 @@ export interface RunningMove {
   removing: number[];
   replicas: number[];
   topic: string;
+}
+/**
+ * JSON in the shape of the latest schemas of `TOPIC-key` and `TOPIC-value`; null without a schema.
+ */
+export interface Samples {
+  key?: string | null;
+  value?: string | null;
 }
 export interface Session {
   export: boolean;
@@ -874,7 +951,19 @@ export interface Session {
  * A setting and its effective value.
  */
 export interface Setting {
+  /**
+   * The valid values, if there are only a few.
+   */
+  choices: string[];
   description: string;
+  /**
+   * Whether Kafka lacks it.
+   */
+  extension: boolean;
+  /**
+   * Why it has no effect in Ottla, if so.
+   */
+  ignored?: string | null;
   name: string;
   read_only: boolean;
   sensitive: boolean;
@@ -1041,6 +1130,45 @@ export interface Transactions {
 export interface User {
   mechanisms: string[];
   name: string;
+}
+/**
+ * What a user may do. A final `*` makes a name a prefix.
+ */
+export interface UserRights {
+  /**
+   * The topics that it may read.
+   */
+  consume?: string[];
+  /**
+   * The groups in which it may read those.
+   */
+  groups?: string[];
+  /**
+   * The topics that it may create and write.
+   */
+  produce?: string[];
+  /**
+   * The ids of its transactions.
+   */
+  transactional_ids?: string[];
+}
+/**
+ * The rights of a new user, and what its client files say.
+ */
+export interface UserSetup {
+  /**
+   * The path of the CA's PEM file on the clients' machines; by default, the system's CAs apply.
+   */
+  ca_path?: string | null;
+  /**
+   * Where its clients connect, as `SASL_SSL://host:port`.
+   */
+  listener: string;
+  /**
+   * By default, `SCRAM-SHA-512`.
+   */
+  mechanism?: string | null;
+  rights?: UserRights;
 }
 /**
  * The status is 207 if only some of the records were written.
