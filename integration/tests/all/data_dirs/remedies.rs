@@ -263,7 +263,7 @@ fn a_node_of_a_kafka_cluster_is_imported_after_the_advised_reassignment() {
     fs::write(&plan, json).expect("written");
     let file = plan.display();
     run(&bootstrap, &format!("reassign-partitions --execute --reassignment-json-file {file}"));
-    wait_for_line("Replicas: 1\t", || command_output("topics --describe --topic t", &bootstrap));
+    wait_for_line("\tReplicas: 1\t", || command_output("topics --describe --topic t", &bootstrap));
     second.stop();
     first.stop();
     let broker = import.start();
