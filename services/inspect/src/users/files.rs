@@ -52,6 +52,7 @@ impl ClientFiles<'_> {
 }
 
 /// A password with 122 random bits, from the operating system's generator.
+#[expect(clippy::disallowed_methods, reason = "a password must not follow from a seed")]
 pub fn new_password() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
