@@ -24,7 +24,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 /// Otherwise they take this fraction of the time, within the next two intervals.
 const IDLE_COST_DIVISOR: u32 = 500;
 const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(30);
-const MAX_IDLE_INTERVAL: Duration = Duration::from_secs(600);
+const MAX_IDLE_INTERVAL: Duration = Duration::from_secs(120);
 /// How long the history counts as read after a request.
 const READ_FOR: Duration = Duration::from_secs(120);
 /// A chart's first line needs three samples, so the first two waits are short.
