@@ -220,8 +220,8 @@ fn check_voters(found: Option<&QuorumState>, section: &mut Section) {
                 at_ms => format!("for {} s", (newest - at_ms) / 1_000),
             };
             let what = format!("is a quorum voter and has been unresponsive {since}");
-            let advice = "start it or, if it is gone for good, remove it with `ottla \
-                 metadata-quorum remove-controller`";
+            let advice = "start it or, if it is gone for good and gets no replacement, remove it \
+                 with `ottla metadata-quorum remove-controller`";
             section.add(Severity::Warning, format!("controller {id}"), what, advice);
         }
     }
