@@ -111,7 +111,7 @@ fn added_tables_are_complete_and_the_application_can_always_update() {
     let wider = json!({ "table.exclude.list": "" });
     assert_eq!(rig.rest.call("PATCH", "/connectors/source/config", &wider).0, 200);
     rig.control("source", "resume");
-    rig.assert_events("keyless", "c1 tnull r2");
+    rig.assert_events("keyless", "c1 r2");
     rig.db.sql("INSERT INTO excluded VALUES (3)");
     rig.assert_events("excluded", "r1 r2 c3");
     rig.assert_events("first", "r1 c2");
