@@ -55,7 +55,13 @@ class Broker:
         # A pipe would block the broker once it is full. `stop` closes the file.
         self._log_file = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self._log_file
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=self._log_file,
+            # Ctrl-C signals the whole process group, but a debugger, a notebook or a fixture's
+            # teardown still needs the broker afterwards.
+            start_new_session=True,
         )
         line = self._read_line()
         if not line:
