@@ -30,7 +30,9 @@ def _binary() -> str:
         for file in distribution.files or []:
             if file.name == "ottla" and Path(file.locate()).is_file():
                 return str(file.locate())
-    return "ottla"
+    # `pip install --target` moves the binary here, and does not correct its recorded path.
+    moved = Path(__file__).parent.parent / "bin" / "ottla"
+    return str(moved) if moved.is_file() else "ottla"
 
 
 class Broker:
