@@ -1,9 +1,11 @@
 //! A child process of a test. Its output goes to a log file, and it is killed by its process id.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -20,6 +22,8 @@ pub struct ChildProcess {
     child: Child,
     log: PathBuf,
     over: Option<ExitStatus>,
+    /// The last CPU time seen of each thread, so that the total does not fall when one ends.
+    thread_nanos: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
 impl ChildProcess {
@@ -28,7 +32,8 @@ impl ChildProcess {
         let out = File::options().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
         let child = command.spawn()?;
-        Ok(Self { name: name.to_owned(), child, log: log.to_owned(), over: None })
+        let thread_nanos = Mutex::default();
+        Ok(Self { name: name.to_owned(), child, log: log.to_owned(), over: None, thread_nanos })
     }
 
     /// The process id.
@@ -120,9 +125,11 @@ impl ChildProcess {
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
         let used = |thread: fs::DirEntry| {
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            text.split(' ').next()?.parse::<u64>().ok()
+            Some((thread.path(), text.split(' ').next()?.parse::<u64>().ok()?))
         };
-        Duration::from_nanos(threads.flatten().filter_map(used).sum())
+        let mut nanos = self.thread_nanos.lock().expect("no holder panics");
+        nanos.extend(threads.flatten().filter_map(used));
+        Duration::from_nanos(nanos.values().sum())
     }
 
     /// The last lines of the log.
