@@ -65,6 +65,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.min.isr", "1"),
     ("transaction.state.log.num.partitions", "3"),
     ("auto.create.topics.enable", "false"),
+    // The harness gives Ottla this key, and both brokers list every key that they were given.
+    ("ottla.http.listener", ""),
 ];
 
 /// How long Kafka may take to make an acknowledged change visible.
