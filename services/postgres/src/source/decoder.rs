@@ -331,7 +331,12 @@ impl Known {
                 return Ok(());
             }
             let found = shape::definitions(&mut task.db, &task.publication, [*oid].into_iter());
-            match found.await?.get(oid).and_then(|it| state.migration(*oid, it)) {
+            let migration = match found.await?.get(oid) {
+                Some(definition) => state.migration(*oid, definition),
+                // The table has been dropped since, so nothing shows that it had kept its key.
+                None => table.has_key().then_some(Migration::Altered),
+            };
+            match migration {
                 // A copy can apply such changes by their key until the next review.
                 Some(Migration::Extended) if table.has_key() => {}
                 Some(_) => state.invalidate(*oid),
