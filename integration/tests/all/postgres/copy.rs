@@ -190,13 +190,14 @@ fn a_repeated_snapshot_replaces_only_rows_that_the_sink_owns() {
 
 #[test]
 fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
-    let Some(rig) = Rig::start() else { return };
+    let (Some(rig), Some(target)) = (Rig::start(), Database::start()) else { return };
     rig.db.sql("CREATE TABLE t (id int PRIMARY KEY, tag text); INSERT INTO t VALUES (1, 'a')");
-    rig.capture(&json!({"skipped.operations": "none"}));
-    let copy = with(replica(&rig.db, "own", &["t"]), &json!({"schema.evolution": "full"}));
-    rig.rest.create("copy", &copy);
-    let tags = "SELECT array_agg(tag ORDER BY tag) FROM own.t";
-    rig.db.wait_for(tags, "{a}");
+    let [from, to] =
+        [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
+    let output = connect(&rig, &format!("postgres {from} --name shop --copy-to {to}"));
+    assert!(output.status.success(), "{output:?}");
+    let tags = "SELECT array_agg(tag ORDER BY tag) FROM t";
+    target.wait_for(tags, "{a}");
     // In one transaction, so that the table is gone when the source sees its change.
     rig.db.sql(
         "BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (tag);
@@ -204,7 +205,7 @@ fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
          CREATE TABLE next (LIKE t INCLUDING ALL); INSERT INTO next VALUES (2, 'c');
          DROP TABLE t; ALTER TABLE next RENAME TO t; COMMIT",
     );
-    rig.db.wait_for(tags, "{c}");
+    target.wait_for(tags, "{c}");
 }
 
 #[test]
