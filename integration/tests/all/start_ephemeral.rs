@@ -25,7 +25,7 @@ fn shell(script: &str, dir: &TempDir) -> Command {
 }
 
 fn is_empty(dir: &TempDir) -> bool {
-    fs::read_dir(dir).unwrap().next().is_none()
+    fs::read_dir(dir).expect("the directory exists").next().is_none()
 }
 
 struct Started {
@@ -36,19 +36,19 @@ struct Started {
 
 impl Started {
     fn new(mut command: Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut stdout = BufReader::new(child.stdout.take().unwrap());
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+        let mut stdout = BufReader::new(child.stdout.take().expect("a pipe"));
         let mut line = String::new();
-        stdout.read_line(&mut line).unwrap();
-        Self { child, stdout, ready: serde_json::from_str(&line).unwrap() }
+        stdout.read_line(&mut line).expect("a first line");
+        Self { child, stdout, ready: serde_json::from_str(&line).expect("the line is JSON") }
     }
 
     /// Waits until the broker has closed its stdout, and returns the child's exit code.
     fn finish(mut self) -> Option<i32> {
         let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).unwrap();
+        self.stdout.read_to_string(&mut rest).expect("the output ends");
         assert_eq!(rest, "");
-        self.child.wait().unwrap().code()
+        self.child.wait().expect("an exit status").code()
     }
 }
 
