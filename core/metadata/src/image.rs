@@ -362,7 +362,7 @@ impl MetadataImage {
 
     /// The next unallocated producer id.
     #[must_use]
-    pub(crate) fn next_producer_id(&self) -> ProducerId {
+    pub fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
     }
 

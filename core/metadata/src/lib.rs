@@ -46,6 +46,7 @@ mod rules;
 mod scram;
 mod shared_map;
 mod snapshot;
+mod successor;
 mod takeover;
 mod update_features;
 mod view;
@@ -110,6 +111,7 @@ pub use recovery::{
 };
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
+pub use successor::{raise_leader_epoch, skip_producer_ids};
 pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{OPERATIONS_OMITTED, PartitionView};

@@ -1,6 +1,6 @@
 //! Converts an image to the records of a metadata snapshot.
 
-use ottla_wire::base::{BrokerId, ProducerId};
+use ottla_wire::base::{BrokerId, ProducerId, TopicId};
 
 use super::image::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
 use super::record::{
@@ -89,25 +89,34 @@ impl MetadataImage {
             name: topic.name.clone(),
             topic_id: topic.id,
         }));
-        let record = |(partition, index): (&PartitionImage, i32)| {
-            MetadataRecord::Partition(PartitionRecord {
-                partition_id: index,
-                topic_id: topic.id,
-                replicas: partition.replicas.clone(),
-                isr: partition.isr.clone(),
-                elr: self.elr(topic.id, index).to_vec(),
-                recovery: self.recovery(topic.id, index).cloned(),
-                isr_exits: partition.isr_exits.clone(),
-                log_bounds: partition.log_bounds.clone(),
-                removing_replicas: partition.removing_replicas.clone(),
-                adding_replicas: partition.adding_replicas.clone(),
-                leader: partition.leader,
-                leader_recovery_state: partition.leader_recovery_state,
-                leader_epoch: partition.leader_epoch,
-                partition_epoch: partition.partition_epoch,
-                directories: partition.directories.clone(),
-            })
-        };
-        out.extend(topic.partitions.iter().zip(0..).map(record));
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            out.push(MetadataRecord::Partition(self.partition_record(topic.id, index, partition)));
+        }
+    }
+
+    /// Returns the record that reproduces a partition.
+    pub(super) fn partition_record(
+        &self,
+        topic_id: TopicId,
+        index: i32,
+        partition: &PartitionImage,
+    ) -> PartitionRecord {
+        PartitionRecord {
+            partition_id: index,
+            topic_id,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            elr: self.elr(topic_id, index).to_vec(),
+            recovery: self.recovery(topic_id, index).cloned(),
+            isr_exits: partition.isr_exits.clone(),
+            log_bounds: partition.log_bounds.clone(),
+            removing_replicas: partition.removing_replicas.clone(),
+            adding_replicas: partition.adding_replicas.clone(),
+            leader: partition.leader,
+            leader_recovery_state: partition.leader_recovery_state,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            directories: partition.directories.clone(),
+        }
     }
 }
