@@ -7,7 +7,7 @@ mod set_ups;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
@@ -83,12 +83,15 @@ fn is_in_sync(description: &str) -> bool {
     description.contains("Isr: ") && isrs.all(|isr| isr.is_some_and(|it| it.len() == 5))
 }
 
-/// The contents of all files below `dir`.
+/// The contents of all files below `dir`, without those that a running broker removes meanwhile.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = fs::read_dir(dir).expect("a directory").map(|it| it.expect("an entry").path());
     let contents = |path: PathBuf| match path.is_dir() {
         true => files(&path),
-        false => [(path.clone(), fs::read(path).expect("a file"))].into(),
+        false => match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => BTreeMap::new(),
+            content => [(path, content.expect("a file"))].into(),
+        },
     };
     entries.flat_map(contents).collect()
 }
