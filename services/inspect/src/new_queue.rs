@@ -5,8 +5,11 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{NewTopic, Refusal};
-use ottla_client::{Admin, Client, QueueSettings};
+use ottla_client::{Admin, Client, QueueSettings, Route};
 use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -69,6 +72,9 @@ impl NewQueue {
         }
         let wanted =
             settings.iter().fold(QueueSettings::new(), |all, (key, value)| all.set(key, value));
+        // A dead letter must survive the same failures as the job that it was.
+        let replicas = replication_factor(&admin, &topic).await?;
+        let wanted = wanted.dead_letter_replicas(replicas.unwrap_or(self.topic.replication_factor));
         client.configure_queue(&self.group, wanted).await.map_err(failed)?;
 
         client.ensure_topic(self.topic).await.map_err(failed)?;
@@ -98,6 +104,17 @@ pub async fn prepare_dead_letters(
     let Some(Some(topic)) = changes.get(DEAD_LETTER_TOPIC) else { return Ok(()) };
     let settings = QueueSettings::new().set(DEAD_LETTER_TOPIC, topic);
     client.configure_queue(group, settings).await.map_err(failed)
+}
+
+/// The replication factor of `topic`, if it exists.
+async fn replication_factor(admin: &Admin, topic: &str) -> Result<Option<i16>, Error> {
+    let name = StrBytes::from_string(topic.to_owned()).into();
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(name))]))
+        .with_allow_auto_topic_creation(false);
+    let response = admin.ask(Route::Any, request).await?;
+    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    Ok(partitions.filter_map(|it| i16::try_from(it.replica_nodes.len()).ok()).min())
 }
 
 async fn check_type(admin: &Admin, group: &str) -> Result<(), Error> {

@@ -27,7 +27,10 @@ type Values = BTreeMap<String, String>;
 /// language. Kafka 4.3 has no backoff, order by key or dead letters, and refuses these.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
-pub struct QueueSettings(Values);
+pub struct QueueSettings {
+    values: Values,
+    dead_letter_replicas: Option<i16>,
+}
 
 impl QueueSettings {
     /// Returns settings that change nothing.
@@ -62,9 +65,15 @@ impl QueueSettings {
         self.set(DEAD_LETTER_TOPIC, topic).set("errors.deadletterqueue.copy.record.enable", true)
     }
 
+    /// Sets the replication factor of a new dead-letter topic, instead of the brokers' default.
+    pub fn dead_letter_replicas(mut self, replicas: i16) -> Self {
+        self.dead_letter_replicas = Some(replicas);
+        self
+    }
+
     /// Sets any group setting by its name.
     pub fn set(mut self, key: &str, value: impl ToString) -> Self {
-        self.0.insert(key.to_owned(), value.to_string());
+        self.values.insert(key.to_owned(), value.to_string());
         self
     }
 }
@@ -75,9 +84,11 @@ impl Client {
     /// # Errors
     /// The broker refuses a setting or the dead-letter topic, or cannot be reached.
     pub async fn configure_queue(&self, group: &str, settings: QueueSettings) -> Result<(), Error> {
-        self.set_values(ResourceKind::Group, group, &settings.0).await?;
-        if let Some(topic) = settings.0.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty()) {
-            self.ensure_topic_with(NewTopic::new(topic, -1), DEAD_LETTER_ENABLE).await?;
+        self.set_values(ResourceKind::Group, group, &settings.values).await?;
+        if let Some(topic) = settings.values.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty()) {
+            let replication_factor = settings.dead_letter_replicas.unwrap_or(-1);
+            let new = NewTopic { replication_factor, ..NewTopic::new(topic, -1) };
+            self.ensure_topic_with(new, DEAD_LETTER_ENABLE).await?;
         }
         Ok(())
     }
@@ -107,13 +118,13 @@ impl Client {
             ResetPolicy::ByDuration(ms) => Some(format!("by_duration:PT{}S", ms.div_ceil(1000))),
             ResetPolicy::Latest | ResetPolicy::None => None,
         };
-        wanted.0.extend(start.map(|it| ("share.auto.offset.reset".to_owned(), it)));
+        wanted.values.extend(start.map(|it| ("share.auto.offset.reset".to_owned(), it)));
         if fetching.isolation == IsolationLevel::ReadCommitted {
             wanted = wanted.set("share.isolation.level", "read_committed");
         }
-        if !wanted.0.is_empty() {
+        if !wanted.values.is_empty() {
             let own = self.own_values(Route::Any, ResourceKind::Group, group).await?;
-            wanted.0.retain(|key, _| !own.contains_key(key));
+            wanted.values.retain(|key, _| !own.contains_key(key));
         }
         self.configure_queue(group, wanted).await
     }

@@ -62,7 +62,8 @@ async function queue() {
   /** @param {string} words */
   const ottla = (words) =>
     execFileSync(binary, [...words.split(" "), "-b", bootstrap], { input: "", timeout: 120_000 });
-  await api("POST", "api/topics", { name: "jobs", partitions: 1, replication_factor: 3 });
+  for (const name of ["jobs", "dlq.jobs"])
+    await api("POST", "api/topics", { name, partitions: 1, replication_factor: 3 });
   await api("POST", "api/topics/jobs/records", { records: Array(7).fill({ value: "print" }) });
   await visit("groups");
   await press("Create queue");
@@ -95,6 +96,8 @@ async function queue() {
   await visit("topics/dlq.jobs");
   await main.locator("[data-label=Error]", { hasText: "rejected" }).first().waitFor();
   await check("dead-letters");
+  await visit("topics/dlq.workers/partitions");
+  await see("dlq.workers", /^Replicas3$/);
 }
 
 async function clients() {
