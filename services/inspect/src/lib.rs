@@ -10,6 +10,7 @@ pub mod groups;
 pub mod history;
 pub mod internal;
 pub mod lag;
+pub mod mirrors;
 pub mod new_queue;
 pub mod probe;
 pub mod queues;

@@ -146,6 +146,7 @@ pub async fn check_cluster(
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
     sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
     if has_quorum {
+        sections.extend(super::mirrors::check(admin).await);
         sections.extend(super::transactions::check(admin).await);
         sections.push(super::groups::check(admin, transport).await?);
         sections.extend(super::schemas::check(admin).await);

@@ -6,6 +6,7 @@ mod connectors;
 mod damage;
 mod groups;
 mod min_isr;
+mod mirrors;
 mod offline;
 mod overridden;
 mod queues;

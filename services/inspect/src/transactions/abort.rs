@@ -80,6 +80,6 @@ fn to_fence(open: &OpenTransaction) -> Option<&TransactionDescription> {
             known.producer_id == open.producer.producer_id
                 && known.producer_epoch <= open.producer.producer_epoch
         }),
-        Standing::Completing(_) | Standing::Unknown(_) => None,
+        Standing::Completing(_) | Standing::Mirrored(_) | Standing::Unknown(_) => None,
     }
 }

@@ -20,6 +20,7 @@ impl Standing {
             Self::Running(_) => "running",
             Self::Completing(_) => "completing",
             Self::Hanging(_) => "hanging",
+            Self::Mirrored(_) => "mirrored",
             Self::Unknown(_) => "unknown",
         }
     }
@@ -94,6 +95,9 @@ impl OpenTransaction {
                  outcome that is on record. `ottla transactions --abort` aborts it now, even if it \
                  was committed"
                 .to_owned(),
+            Standing::Mirrored(mirror) => {
+                format!("end it in the source; if that is lost, `ottla mirror failover {mirror}`")
+            }
             Standing::Unknown(_) => "start the brokers that are down, then look again".to_owned(),
         }
     }
@@ -126,6 +130,7 @@ pub fn standing(open: &OpenTransaction, now_ms: i64) -> String {
             "it is hanging: its coordinator, broker {}, has no transaction in this partition",
             known.coordinator
         ),
+        Standing::Mirrored(mirror) => format!("it ends when mirror {mirror} copies its marker"),
         Standing::Unknown(why) => format!("whether it will end is unknown: {why}"),
     }
 }

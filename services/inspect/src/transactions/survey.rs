@@ -79,6 +79,8 @@ pub enum Standing {
     Completing(TransactionDescription),
     /// No coordinator will end it. Holds the state of its producer's id, if a coordinator has one.
     Hanging(Option<TransactionDescription>),
+    /// It is copied from the source of the named mirror, whose coordinator ends it.
+    Mirrored(String),
     /// Not every coordinator could be asked. Holds the reason.
     Unknown(String),
 }
@@ -105,7 +107,7 @@ impl Standing {
         match self {
             Self::Running(known) | Self::Completing(known) => Some(known),
             Self::Hanging(known) => known.as_ref(),
-            Self::Unknown(_) => None,
+            Self::Mirrored(_) | Self::Unknown(_) => None,
         }
     }
 }
@@ -224,7 +226,22 @@ pub async fn judge(
         let Some(Ok(producers)) = now.get(&it.partition) else { return true };
         open_in(&it.partition, producers).iter().any(|again| again.is(it))
     });
+    if open.iter().any(|it| matches!(it.standing, Standing::Hanging(_))) {
+        mark_mirrored(admin, &mut open).await;
+    }
     Ok(open)
+}
+
+/// Marks the transactions in mirrored topics, which no coordinator of this cluster knows. If the
+/// mirrors cannot be listed, their leaders still refuse to abort them.
+async fn mark_mirrored(admin: &Admin, open: &mut [OpenTransaction]) {
+    for mirror in crate::mirrors::list(admin).await.unwrap_or_default() {
+        let copies = mirror.topics.iter().filter(|it| it.state.is_copy());
+        let topics: BTreeSet<&str> = copies.map(|it| it.name.as_str()).collect();
+        for transaction in open.iter_mut().filter(|it| topics.contains(&*it.partition.topic)) {
+            transaction.standing = Standing::Mirrored(mirror.name.clone());
+        }
+    }
 }
 
 /// What the coordinators know of some producers.

@@ -38,7 +38,7 @@ struct OpenTransaction {
     producer_id: Int64,
     transactional_id: Option<String>,
     start_time_ms: Option<i64>,
-    /// `running`, `completing`, `hanging` or `unknown`.
+    /// `running`, `completing`, `hanging`, `mirrored` or `unknown`.
     standing: &'static str,
     /// Whether it will not end unless somebody acts.
     stuck: bool,

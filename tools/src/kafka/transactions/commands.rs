@@ -99,7 +99,7 @@ impl Call<'_> {
                         "cannot judge the transaction in {at}: {why}"
                     )));
                 }
-                Standing::Running(_) | Standing::Completing(_) => {}
+                Standing::Running(_) | Standing::Completing(_) | Standing::Mirrored(_) => {}
                 Standing::Hanging(_) => rows.push(json!([
                     &*at.topic,
                     at.partition,

@@ -81,7 +81,7 @@ impl Call<'_> {
         let (chosen, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|it| match it.standing {
             Standing::Hanging(_) => is_named || !it.producer.is_in_doubt,
             Standing::Running(_) => is_named,
-            Standing::Completing(_) | Standing::Unknown(_) => false,
+            Standing::Completing(_) | Standing::Mirrored(_) | Standing::Unknown(_) => false,
         });
         let is_expected = |it: &OpenTransaction| {
             !is_named && !it.is_stuck(now_ms()) && !matches!(it.standing, Standing::Unknown(_))

@@ -1,0 +1,42 @@
+//! Mirrors of other clusters.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `status` | sums up a mirror's lag and finds its problems |
+//! | `capacity` | estimates whether a new mirror fits on the disks |
+//! | `verify` | compares a mirror with its source |
+//! | `compare` | compares the records of one partition |
+
+mod capacity;
+mod compare;
+mod status;
+mod verify;
+
+pub use capacity::Capacity;
+use ottla_client::{Admin, Route};
+use ottla_metadata::mirror::{MirrorRequest, MirrorStatus};
+use serde::de::DeserializeOwned;
+pub use status::{Mirror, MirrorTopic};
+pub use verify::{Verification, verify};
+
+use crate::Error;
+
+/// Sends a request about mirrors. Each [`MirrorRequest`] names the type of its response.
+pub async fn request<T: DeserializeOwned>(
+    admin: &Admin,
+    request: &MirrorRequest,
+) -> Result<T, Error> {
+    Ok(admin.operation(Route::Controller, MirrorRequest::TAG, request).await??)
+}
+
+/// Describes all mirrors.
+pub async fn list(admin: &Admin) -> Result<Vec<MirrorStatus>, Error> {
+    request(admin, &MirrorRequest::Describe { name: None }).await
+}
+
+/// Describes one mirror.
+pub async fn describe(admin: &Admin, name: &str) -> Result<MirrorStatus, Error> {
+    let describe = MirrorRequest::Describe { name: Some(name.to_owned()) };
+    let mut found: Vec<MirrorStatus> = request(admin, &describe).await?;
+    found.pop().ok_or_else(|| Error::NotFound(format!("there is no mirror {name}")))
+}
