@@ -8,6 +8,7 @@ mod clients;
 pub mod cluster;
 pub mod kafka;
 pub mod kit;
+pub mod mirror;
 mod reassignment;
 pub mod schemas;
 pub mod secure;

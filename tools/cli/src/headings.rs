@@ -20,6 +20,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
             "cluster",
             "server-start",
             "server-stop",
+            "mirror",
             "context",
             "install-links",
         ],

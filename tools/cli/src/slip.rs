@@ -15,7 +15,7 @@ const USAGE_ERROR: u8 = 2;
 const ABSENT: [(&str, &str); 3] = [
     ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
     ("delegation-tokens", "delegation tokens are not supported yet"),
-    ("mirror-maker", "run Kafka's MirrorMaker 2 against the cluster"),
+    ("mirror-maker", "use `ottla mirror`, which also keeps offsets"),
 ];
 
 /// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.

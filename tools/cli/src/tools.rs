@@ -61,6 +61,7 @@ pub(crate) const SHORT: &[Tool] = &[
     consume::TOOL,
     groups::TOOL,
     init::TOOL,
+    ottla_tools::mirror::TOOL,
     produce::TOOL,
     queues::TOOL,
     redrive::TOOL,

@@ -3,7 +3,7 @@
 use ottla_inspect::status::{Assessment, NodeStatus, Verdict, assess};
 use serde_json::json;
 
-use crate::kit::{Out, ParsedArgs, Spec, Stop, block_on, left, widest};
+use crate::kit::{Out, ParsedArgs, Spec, Stop, aligned, block_on};
 
 /// The options of `--hosts`, which is optional here, and those of a connection.
 pub(super) fn spec() -> Spec {
@@ -57,8 +57,7 @@ fn level_text(status: &Assessment) -> String {
 
 fn table(nodes: &[NodeStatus]) -> Vec<String> {
     let head = ["ID", "ROLES", "ADDRESS", "VERSION", "MAX-LEVEL", "STATE", "LEADERS", "REPLICAS"];
-    let mut rows = vec![head.map(str::to_owned)];
-    rows.extend(nodes.iter().map(|node| {
+    let rows = nodes.iter().map(|node| {
         [
             node.id.to_string(),
             node.roles.join(","),
@@ -69,12 +68,6 @@ fn table(nodes: &[NodeStatus]) -> Vec<String> {
             node.leaders.to_string(),
             node.replicas.to_string(),
         ]
-    }));
-    let width = |at: usize| widest(rows.iter().filter_map(|row| row.get(at).map(|it| &**it)), 0);
-    let widths: Vec<_> = (0..head.len()).map(width).collect();
-    let line = |row: &[String; 8]| {
-        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, w)| left(cell, *w)).collect();
-        cells.join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
+    });
+    aligned(head, rows)
 }

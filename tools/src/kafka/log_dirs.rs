@@ -157,7 +157,7 @@ fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Resul
 }
 
 /// Formats a byte count with a unit.
-fn format_bytes(bytes: i64) -> String {
+pub(crate) fn format_bytes(bytes: i64) -> String {
     let units =
         [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {

@@ -105,3 +105,18 @@ pub(crate) fn left(text: &str, width: usize) -> String {
 pub(crate) fn widest<'a>(cells: impl IntoIterator<Item = &'a str>, min: usize) -> usize {
     cells.into_iter().map(|cell| cell.chars().count()).max().unwrap_or(0).max(min)
 }
+
+/// Lays out a table, with two spaces between its columns.
+pub(crate) fn aligned<const N: usize>(
+    head: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> Vec<String> {
+    let rows: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let widths: [usize; N] =
+        std::array::from_fn(|at| widest(rows.iter().map(|row| row[at].as_str()), 0));
+    let line = |row: &[String; N]| {
+        let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| left(cell, width)).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}

@@ -29,6 +29,11 @@ impl Progress {
         Self::of(total, "{bar:40} {human_pos}/{human_len} records, {per_sec} {eta}")
     }
 
+    /// Like `of_bytes`, but for a bar over `total` partitions.
+    pub(crate) fn of_partitions(total: u64) -> Option<Self> {
+        Self::of(Some(total), "{bar:40} {human_pos}/{human_len} partitions")
+    }
+
     fn of(total: Option<u64>, template: &str) -> Option<Self> {
         let total = total.filter(|total| *total > 0 && io::stderr().is_terminal())?;
         let bar = ProgressBar::new(total);

@@ -34,7 +34,7 @@ pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
 }
 
 /// Parses `45s`, `30m`, `2h` or `7d` into milliseconds.
-pub(super) fn age_ms(text: &str) -> Option<i64> {
+pub(crate) fn age_ms(text: &str) -> Option<i64> {
     let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
     units.iter().find_map(|(letter, unit)| digits(text.strip_suffix(*letter)?)?.checked_mul(*unit))
 }

@@ -245,8 +245,8 @@ impl fmt::Display for StartupConflict {
             Self::KafkaCluster { partitions } => write!(
                 f,
                 "cannot import a node of a Kafka cluster: other brokers have replicas of {}, \
-                 whose records would be lost. Start Kafka again, and mirror its topics, or \
-                 reassign all partitions to one broker and import that one",
+                 whose records would be lost. Start Kafka again, and copy it with `ottla mirror \
+                 create`, or reassign all partitions to one broker and import that one",
                 summarize_partitions(partitions.iter())
             ),
             Self::ImportWithPeers => f.write_str(

@@ -1,0 +1,99 @@
+//! Makes the topics of a mirror writable.
+//!
+//! Each request is one attempt, which the command repeats. So a promotion that is interrupted while
+//! it waits for the source does not happen later by surprise.
+
+use std::time::{Duration, Instant};
+
+use ottla_inspect::mirrors;
+use ottla_metadata::mirror::{MirrorRequest, Promotion};
+use serde_json::json;
+
+use super::{Command, Report, explained, printable};
+use crate::kit::{Stop, aligned, counted, times};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the command says what it waits for, if that has changed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+impl Command<'_> {
+    pub(super) async fn promote(&self) -> Result<Report, Stop> {
+        let name = self.name.to_owned();
+        self.given.confirm_change(&self.admin, &format!("Promote mirror {name}")).await?;
+        self.repeat(MirrorRequest::Promote { name, topics: self.patterns("topic") }).await
+    }
+
+    pub(super) async fn failover(&self) -> Result<Report, Stop> {
+        let name = self.name.to_owned();
+        self.given.confirm_change(&self.admin, &format!("Fail over mirror {name}")).await?;
+        self.repeat(MirrorRequest::Failover { name, topics: self.patterns("topic") }).await
+    }
+
+    pub(super) async fn delete(&self) -> Result<Report, Stop> {
+        let name = self.name;
+        let question = format!("Delete mirror {name} and make its topics writable as they are");
+        self.given.confirm(&self.admin, &question).await?;
+        let mut report = self.repeat(MirrorRequest::Delete { name: name.to_owned() }).await?;
+        if !report.has_failed {
+            report.lines.push(format!("Deleted mirror {name}."));
+        }
+        Ok(report)
+    }
+
+    fn timeout(&self) -> Result<Duration, Stop> {
+        let Some(text) = self.given.value("timeout")? else { return Ok(DEFAULT_TIMEOUT) };
+        let with_unit = times::age_ms(text).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        with_unit.or_else(|| text.parse().ok().map(Duration::from_secs)).ok_or_else(|| {
+            self.given.usage(&format!("--timeout takes a time such as 30s or 5m, not '{text}'"))
+        })
+    }
+
+    /// Repeats the request until the topics are writable, or the time is up.
+    async fn repeat(&self, request: MirrorRequest) -> Result<Report, Stop> {
+        let timeout = self.timeout()?;
+        let started = Instant::now();
+        let mut reported_at = started;
+        let mut reported = Vec::new();
+        loop {
+            let promotion: Promotion =
+                mirrors::request(&self.admin, &request).await.map_err(explained)?;
+            if promotion.waiting_for.is_empty() {
+                let lines = self.describe_promotion(&promotion);
+                return Ok(Report { value: json!(promotion), lines, has_failed: false });
+            }
+            let mut lines: Vec<String> =
+                promotion.waiting_for.iter().map(|it| format!("Waiting: {it}")).collect();
+            if started.elapsed() >= timeout {
+                lines.push("Timed out. Run the command again to keep waiting.".to_owned());
+                return Ok(Report { value: json!(promotion), lines, has_failed: true });
+            }
+            if reported_at.elapsed() >= REPORT_INTERVAL && lines != reported {
+                eprintln!("{}", printable(&lines));
+                reported_at = Instant::now();
+                reported = lines;
+            }
+            tokio::time::sleep(ATTEMPT_INTERVAL).await;
+        }
+    }
+
+    fn describe_promotion(&self, promotion: &Promotion) -> Vec<String> {
+        let mut aborted = Vec::new();
+        for topic in &promotion.topics {
+            aborted.extend(topic.cut_over.aborted.iter().map(|it| {
+                let partition = format!("{}-{}", topic.name, it.partition);
+                [partition, it.producer_id.to_string(), it.first_offset.to_string()]
+            }));
+        }
+        let mut lines = Vec::new();
+        if !aborted.is_empty() {
+            lines.push("Aborted these open transactions, which the source may commit:".to_owned());
+            lines.extend(aligned(["PARTITION", "PRODUCER-ID", "FIRST-OFFSET"], aborted));
+        }
+        lines.extend(promotion.warnings.iter().map(|it| format!("Warning: {it}")));
+        let topics = counted(promotion.topics.len(), "topic");
+        let place = self.given.context_suffix();
+        lines.push(format!("Writable now: {topics} of mirror {}{place}.", self.name));
+        lines
+    }
+}
