@@ -57,5 +57,6 @@ fn a_cluster_shows_empty_pages_reassignments_read_only_mode_and_an_outage() {
     let mut cluster = OttlaCluster::start_each(&[options.clone(), options, read_only]);
     script.args([1, 3].map(|id| cluster.node(id).http().url()));
     script.arg(cluster.node(3).id().to_string()).arg(binary::ottla());
-    run(script.arg(cluster.node(1).bootstrap()));
+    let source = OttlaOptions::default().start();
+    run(script.arg(cluster.node(1).bootstrap()).arg(source.bootstrap()));
 }

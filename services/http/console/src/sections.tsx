@@ -3,6 +3,7 @@ import {
   ArrowLeftRight,
   Braces,
   Cable,
+  Copy,
   Layers,
   LayoutDashboard,
   type LucideIcon,
@@ -21,6 +22,7 @@ import { ClientsPage } from "./pages/clients";
 import { ConnectorPage, ConnectorsPage } from "./pages/connectors";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
+import { MirrorPage, MirrorsPage } from "./pages/mirrors";
 import { OverviewPage } from "./pages/overview";
 import { RecordPage } from "./pages/records/detail";
 import { SchemasPage, SubjectPage } from "./pages/schemas";
@@ -68,6 +70,12 @@ export const SECTIONS: Section[] = [
     label: "Connectors",
     icon: Cable,
     view: ({ path: [name] }) => (name ? <ConnectorPage name={name} /> : <ConnectorsPage />),
+  },
+  {
+    path: "mirrors",
+    label: "Mirrors",
+    icon: Copy,
+    view: ({ path: [name] }) => (name ? <MirrorPage name={name} /> : <MirrorsPage />),
   },
   { path: "transactions", label: "Transactions", icon: ArrowLeftRight, view: TransactionsPage },
   { path: "clients", label: "Clients", icon: MonitorSmartphone, view: ClientsPage },

@@ -1,5 +1,5 @@
-// Uses the console of a new cluster of three: node cluster.js URL1 URL3 PID3 OTTLA BOOTSTRAP.
-// Node 3 is read-only and forbids exports. The script kills it.
+// Uses the console of a new cluster of three: node cluster.js URL1 URL3 PID3 OTTLA BOOTSTRAP SOURCE.
+// Node 3 is read-only and forbids exports. The script kills it. SOURCE is a broker to mirror.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import {
@@ -16,7 +16,12 @@ import {
   visit,
 } from "./browser.js";
 
-const [first = "", third = "", pid, binary = "", bootstrap = ""] = process.argv.slice(2);
+const [first = "", third = "", pid, binary = "", bootstrap = "", source] = process.argv.slice(2);
+
+/** @type {(words: string, address?: string) => void} */
+function ottla(words, address = bootstrap) {
+  execFileSync(binary, [...words.split(" "), "-b", address], { input: "", timeout: 120_000 });
+}
 
 async function emptyPages() {
   await connect(first);
@@ -27,6 +32,7 @@ async function emptyPages() {
     groups: "No consumer groups",
     schemas: "No schemas yet",
     connectors: "No connectors yet",
+    mirrors: "No mirrors",
     transactions: "No transactional producers",
     brokers: "No partition is moving",
     security: "no authorizer",
@@ -59,9 +65,6 @@ async function replicationFactor() {
 }
 
 async function queue() {
-  /** @param {string} words */
-  const ottla = (words) =>
-    execFileSync(binary, [...words.split(" "), "-b", bootstrap], { input: "", timeout: 120_000 });
   for (const name of ["jobs", "dlq.jobs"])
     await api("POST", "api/topics", { name, partitions: 1, replication_factor: 3 });
   await api("POST", "api/topics/jobs/records", { records: Array(7).fill({ value: "print" }) });
@@ -100,6 +103,17 @@ async function queue() {
   await see("dlq.workers", /^Replicas3$/);
 }
 
+async function mirror() {
+  ottla("topics create invoices", source);
+  ottla(`mirror create old --from ${source} --replication-factor 3`);
+  await visit("mirrors");
+  await main.getByRole("link", { name: "old", exact: true }).click();
+  await see("invoices", "Mirroring", /^Lag0$/);
+  ottla("mirror pause old");
+  await see("ottla mirror resume old");
+  await check("mirror");
+}
+
 async function clients() {
   await visit("clients");
   await main.locator("tr", { hasText: "ottla-http" }).getByText("1, 2, 3").first().waitFor();
@@ -131,4 +145,4 @@ async function outage() {
   await see("Its clients are not listed", "ottla-http");
 }
 
-await run(emptyPages, replicationFactor, queue, clients, readOnly, outage);
+await run(emptyPages, replicationFactor, queue, mirror, clients, readOnly, outage);

@@ -4,6 +4,7 @@
 mod brokers;
 mod groups;
 mod history;
+mod mirrors;
 mod redrive;
 mod security;
 mod topics;
@@ -26,6 +27,7 @@ pub(crate) fn routes() -> Vec<Route> {
         brokers::routes(),
         groups::routes(),
         history::routes(),
+        mirrors::routes(),
         redrive::routes(),
         security::routes(),
         topics::routes(),

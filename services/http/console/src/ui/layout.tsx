@@ -90,7 +90,7 @@ export function Badge({ tone = "plain", children }: { tone?: Tone; children: Chi
 }
 
 const TONES: [Tone, RegExp][] = [
-  ["good", /^(healthy|up|stable|running|ongoing|allow)$/i],
+  ["good", /^(healthy|up|stable|running|mirroring|ongoing|allow)$/i],
   ["bad", /^(unavailable|fenced|unreachable|failed|hanging|offline|deny)$/i],
   [
     "warn",
