@@ -33,6 +33,34 @@ impl KafkaProcess {
         Self::start_on(java, free_ports(1)[0], free_ports(1)[0], properties)
     }
 
+    /// Starts a cluster whose nodes are all brokers and controllers. Each gets one of `listeners`
+    /// beside its plaintext one.
+    pub fn cluster(java: &Java, listeners: &[String], properties: &[(&str, &str)]) -> Vec<Self> {
+        let controllers = free_ports(listeners.len());
+        let voters = controllers.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{port}"));
+        let voters = voters.collect::<Vec<_>>().join(",");
+        let start = &|index: usize| {
+            let port = free_ports(1)[0];
+            let id = (index + 1).to_string();
+            let advertised = format!("PLAINTEXT://127.0.0.1:{port},{}", listeners[index]);
+            let all = format!("{advertised},CONTROLLER://127.0.0.1:{}", controllers[index]);
+            let mut own = vec![
+                ("node.id", id.as_str()),
+                ("controller.quorum.voters", voters.as_str()),
+                ("listeners", all.as_str()),
+                ("advertised.listeners", advertised.as_str()),
+            ];
+            own.extend_from_slice(properties);
+            Self::start_on(java, port, controllers[index], &own)
+        };
+        // No node serves before a majority runs.
+        std::thread::scope(|scope| {
+            let starts: Vec<_> =
+                (0..listeners.len()).map(|index| scope.spawn(move || start(index))).collect();
+            starts.into_iter().map(|it| it.join().expect("Kafka starts")).collect()
+        })
+    }
+
     /// Starts another broker of this one's cluster, without the controller role.
     #[track_caller]
     pub fn add_broker(&self, id: i32) -> Self {

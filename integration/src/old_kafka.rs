@@ -180,6 +180,7 @@ pub struct OldBroker {
 
 impl OldBroker {
     const FILE: &str = "server.properties";
+    const STARTED: &str = "] started (kafka.server.KafkaServer)";
 
     /// Starts broker `id` and waits until it is ready. `properties` are lines that override the
     /// defaults, in which the internal topics have one replica.
@@ -201,9 +202,22 @@ impl OldBroker {
         let mut child = kafka.spawn("kafka.Kafka", &file);
         wait_for("Kafka to start", TIMEOUT, || {
             assert!(child.exit_status().is_none(), "{}", child.tail());
-            child.output().find("] started (kafka.server.KafkaServer)")
+            child.output().find(Self::STARTED)
         });
         Self { child, port, dir }
+    }
+
+    /// Kills the broker with SIGKILL and restarts it with the same data and port.
+    #[track_caller]
+    pub fn crash(&mut self, kafka: &OldKafka) {
+        self.child.kill();
+        wait_for("Kafka to restart", TIMEOUT, || {
+            // It exits as long as ZooKeeper keeps the session of the killed process.
+            if self.child.exit_status().is_some() {
+                self.child = kafka.spawn("kafka.Kafka", &self.properties());
+            }
+            self.child.output().find(Self::STARTED)
+        });
     }
 
     /// The bootstrap address, `127.0.0.1:port`.

@@ -57,6 +57,7 @@ mod kcat;
 mod layers;
 mod logs;
 mod membership;
+mod mirrors;
 mod monitoring;
 mod native_client;
 mod native_consumer;

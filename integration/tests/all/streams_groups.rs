@@ -34,7 +34,7 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     command_output(&format!("configs --alter --group {GROUP} {standby}"), bootstrap);
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
     let [mut first, mut second] =
-        dirs.each_ref().map(|dir| start_streams(java, &cluster, "streams", dir.path()));
+        dirs.each_ref().map(|dir| start_streams(java, &cluster.bootstrap(), "streams", dir.path()));
     wait_for_tasks(bootstrap, &[[2, 1], [2, 1]]);
     count(&cluster, 0..100);
     compare_with_kafkas_tool(java, bootstrap);
@@ -50,7 +50,7 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     first.stop(PROGRESS_TIMEOUT);
     wait_for_tasks(bootstrap, &[[4, 0]]);
     count(&cluster, 200..300);
-    assert_exact(&cluster, 300);
+    assert_exact(&cluster.bootstrap(), 300);
 
     second.stop(PROGRESS_TIMEOUT);
     wait_for_tasks(bootstrap, &[]);
@@ -86,7 +86,7 @@ fn count(cluster: &OttlaCluster, lines: Range<usize>) {
     let input = kcat.stdin.as_mut().expect("a pipe");
     lines.clone().for_each(|at| writeln!(input, "{at}:{}", line(at)).expect("kcat reads"));
     assert!(kcat.wait().expect("kcat ends").success());
-    wait_until_counted(cluster, lines.end);
+    wait_until_counted(&cluster.bootstrap(), lines.end);
 }
 
 fn compare_with_kafkas_tool(java: &Java, bootstrap: &str) {

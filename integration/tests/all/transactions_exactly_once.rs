@@ -50,7 +50,7 @@ fn streams_and_connect_count_exactly_while_brokers_are_killed() {
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut file = File::create(dir.path().join("lines")).expect("a file");
-    let _streams = start_streams(java, &cluster, "classic", dir.path());
+    let _streams = start_streams(java, &cluster.bootstrap(), "classic", dir.path());
     let _connect = start_connect(java, &cluster, dir.path());
 
     let lines = &AtomicUsize::new(0);
@@ -65,7 +65,7 @@ fn streams_and_connect_count_exactly_while_brokers_are_killed() {
             }
         });
         let wait_for_new_line = |cluster: &OttlaCluster| {
-            wait_until_counted(cluster, lines.load(Ordering::Relaxed) + 1);
+            wait_until_counted(&cluster.bootstrap(), lines.load(Ordering::Relaxed) + 1);
         };
         wait_for_new_line(&cluster);
         for victims in schedule(kills) {
@@ -81,10 +81,10 @@ fn streams_and_connect_count_exactly_while_brokers_are_killed() {
         }
     });
     let lines = lines.load(Ordering::Relaxed);
-    wait_until_counted(&cluster, lines);
-    assert_exact(&cluster, lines);
+    wait_until_counted(&cluster.bootstrap(), lines);
+    assert_exact(&cluster.bootstrap(), lines);
     let aborted = [(INPUT, lines), (OUTPUT, lines * WORDS_PER_LINE)].map(|(topic, committed)| {
-        read(&cluster, topic, "read_uncommitted", &["-f", "\n"]).len() - committed
+        read(&cluster.bootstrap(), topic, "read_uncommitted", &["-f", "\n"]).len() - committed
     });
     println!("{kills} kills, {lines} lines, {aborted:?} aborted, slowest round {slowest:?}");
 }
@@ -119,16 +119,15 @@ fn start(java: &Java, class: &str, properties: &str, dir: &Path) -> ChildProcess
 
 pub(crate) fn start_streams(
     java: &Java,
-    cluster: &OttlaCluster,
+    bootstrap: &str,
     protocol: &str,
     dir: &Path,
 ) -> ChildProcess {
     let properties = format!(
-        "bootstrap.servers={}\n\
+        "bootstrap.servers={bootstrap}\n\
          group.protocol={protocol}\n\
          processing.guarantee=exactly_once_v2\n\
-         state.dir=state\n",
-        cluster.bootstrap()
+         state.dir=state\n"
     );
     start(java, "org.apache.kafka.streams.examples.wordcount.WordCountDemo", &properties, dir)
 }
@@ -182,25 +181,25 @@ pub(crate) fn wait_slowly(what: &str, mut check: impl FnMut() -> Option<()>) {
 
 /// Waits until the committed output has as many records as `lines` lines have words.
 #[track_caller]
-pub(crate) fn wait_until_counted(cluster: &OttlaCluster, lines: usize) {
+pub(crate) fn wait_until_counted(bootstrap: &str, lines: usize) {
     wait_slowly(&format!("the words of {lines} lines"), || {
-        let counted = read(cluster, OUTPUT, "read_committed", &["-f", "\n"]).len();
+        let counted = read(bootstrap, OUTPUT, "read_committed", &["-f", "\n"]).len();
         (counted >= lines * WORDS_PER_LINE).then_some(())
     });
 }
 
 /// The lines that kcat prints for a topic. They are incomplete if a broker is unavailable.
-fn read(cluster: &OttlaCluster, topic: &str, isolation: &str, format: &[&str]) -> Vec<String> {
+fn read(bootstrap: &str, topic: &str, isolation: &str, format: &[&str]) -> Vec<String> {
     let mut kcat = tools::kcat().expect("kcat is there");
-    kcat.args(["-b", &cluster.bootstrap(), "-C", "-t", topic, "-e", "-q"]).args(format);
+    kcat.args(["-b", bootstrap, "-C", "-t", topic, "-e", "-q"]).args(format);
     kcat.args(["-X", "fetch.wait.max.ms=10", "-X", &format!("isolation.level={isolation}")]);
     let output = kcat.output().expect("kcat runs");
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-pub(crate) fn assert_exact(cluster: &OttlaCluster, lines: usize) {
+pub(crate) fn assert_exact(bootstrap: &str, lines: usize) {
     let mut written: Vec<String> = (0..lines).map(line).collect();
-    let mut copied = read(cluster, INPUT, "read_committed", &[]);
+    let mut copied = read(bootstrap, INPUT, "read_committed", &[]);
     written.sort();
     copied.sort();
     let differs = written.iter().zip(&copied).find(|(written, copied)| written != copied);
@@ -210,7 +209,7 @@ pub(crate) fn assert_exact(cluster: &OttlaCluster, lines: usize) {
     for word in written.iter().flat_map(|line| line.split(' ')) {
         *expected.entry(word).or_default() += 1;
     }
-    let updates = read(cluster, OUTPUT, "read_committed", &["-s", "value=>Q", "-f", "%k %s\n"]);
+    let updates = read(bootstrap, OUTPUT, "read_committed", &["-s", "value=>Q", "-f", "%k %s\n"]);
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for update in &updates {
         let (word, count) = update.split_once(' ').expect("a word and its count");
