@@ -65,7 +65,7 @@ pub use send::{OfferError, ask, offer, offer_to, tell, tell_to};
 pub use side::SideThread;
 pub use spawn::spawn;
 pub use supervisor::{Child, LastResort, Supervisor};
-pub use timers::{run_interval, run_later, sleep, timeout};
+pub use timers::{pause_until, run_interval, run_later, sleep, timeout};
 pub use times::{BOUNDS, Histogram, HistogramTotals};
 pub use tree_entry::TreeEntry;
 pub use world::{SimulatedWorld, new_id, random, serial};

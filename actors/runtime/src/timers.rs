@@ -39,6 +39,15 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
     ctx.spawn(wrap_future::<_, A>(over).map(|(), actor, ctx| f(actor, ctx)))
 }
 
+/// Suspends the actor's messages and timers until `event`, and then calls `f` before any of them.
+pub fn pause_until<A: Actor<Context = Context<A>>>(
+    ctx: &mut Context<A>,
+    event: impl Future<Output = ()> + Send + 'static,
+    f: impl FnOnce(&mut A, &mut Context<A>) + Send + 'static,
+) {
+    ctx.wait(wrap_future::<_, A>(event).map(|(), actor, ctx| f(actor, ctx)));
+}
+
 /// Calls `f` at every interval; only once if a pause or a clock advance skips several intervals.
 ///
 /// On the system clock the calls are aligned to multiples of the interval, so that the timers of

@@ -31,6 +31,9 @@ impl Handler<Append> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Append, ctx: &mut Context<Self>) {
+        if self.cell.gate.is_closed() {
+            return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
+        }
         if self.schema_checks.holds_appends() && msg.origin != AppendOrigin::Coordinator {
             return self.hold_for_schema_check(msg, ctx);
         }
@@ -59,6 +62,9 @@ impl Handler<TransactionVerified> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: TransactionVerified, ctx: &mut Context<Self>) {
+        if self.cell.gate.is_closed() {
+            return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
+        }
         let mut out = Vec::new();
         self.verifications.on_verdict(msg.ticket, msg.verdict, &mut out);
         self.apply_verifications(out, ctx);

@@ -167,6 +167,9 @@ impl Handler<PruneLog> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: PruneLog, ctx: &mut Context<Self>) {
+        if self.cell.gate.is_closed() {
+            return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
+        }
         let PruneLog { epoch, before: to, if_synced, timeout_ms, reply } = msg;
         if let Err(refusal) = self.machine.check_leader(epoch).and_then(|()| self.log()) {
             return reply.send(Err(refusal));

@@ -13,6 +13,7 @@ mod appends;
 mod extent;
 mod follower_sessions;
 mod following;
+mod gate;
 mod handlers;
 #[cfg(test)]
 mod many_tests;
@@ -21,6 +22,7 @@ mod outputs;
 mod partitions;
 mod relocating;
 mod relocations;
+mod saving;
 mod schema_checks;
 mod sessions;
 mod spec;
@@ -43,6 +45,7 @@ pub(crate) use following::{
     FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch,
     IsrProposalCompleted, IsrProposals, PendingIsrChange, Replicate, ShrinkIsr,
 };
+pub(crate) use gate::ClosedGate;
 use messages::{Append, OpenReply, Stop};
 use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{
@@ -54,6 +57,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use partitions::{Partitions, Refusable};
 pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
 pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
+pub(crate) use saving::LedLog;
 use schema_checks::SchemaChecks;
 pub use sessions::FetchSessionCache;
 pub(crate) use spec::MAX_INTERNAL_SEGMENT_BYTES;

@@ -1,7 +1,7 @@
 //! This broker's partitions: starts and stops their actors, and routes messages to them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::{Handler, Message};
@@ -16,6 +16,7 @@ use ottla_wire::base::{
 };
 
 use super::following::LeaseExpired;
+use super::gate::{ClosedGate, WriteGate};
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
     PruneLog, Read, SpecChanged, Stop, SyncReplica, Unwatch, Watch, WhenOpen,
@@ -135,6 +136,9 @@ pub struct Partitions {
     pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, SeededState>,
     /// The number of partitions that have failed permanently.
     offline: Arc<AtomicUsize>,
+    gate: Arc<WriteGate>,
+    /// Whether retention waits for the backup.
+    keeps_unsaved: AtomicBool,
     proposals: IsrProposals,
     relocations: Relocations,
     validation: Arc<Validation>,
@@ -156,6 +160,8 @@ impl Partitions {
             routes,
             cells,
             offline,
+            gate: Arc::default(),
+            keeps_unsaved: AtomicBool::new(false),
             proposals,
             relocations,
             removed_totals,
@@ -166,6 +172,16 @@ impl Partitions {
     #[must_use]
     pub fn validation(&self) -> &Arc<Validation> {
         &self.validation
+    }
+
+    /// Pauses the writes of all partitions.
+    pub(crate) fn close_gate(&self) -> ClosedGate {
+        self.gate.close()
+    }
+
+    /// Makes retention wait for [`Self::release_saved`]. Call it before any partition starts.
+    pub(crate) fn keep_unsaved(&self) {
+        self.keeps_unsaved.store(true, Ordering::Release);
     }
 
     /// The queue in which leaders put their ISR proposals.
@@ -234,7 +250,10 @@ impl Partitions {
             self.update(spec);
         } else {
             dir.mark_moved_in(&partition);
-            let cell = Arc::new(PartitionCell::new(spec, Arc::clone(dir)));
+            let cell = Arc::new(PartitionCell::new(spec, Arc::clone(dir), Arc::clone(&self.gate)));
+            if self.keeps_unsaved.load(Ordering::Acquire) {
+                cell.high_watermark.holds.allow_retention_below(Offset::ZERO);
+            }
             self.cells.insert(partition.clone(), Arc::clone(&cell));
             self.spawn(partition.clone(), cell);
         }

@@ -14,6 +14,7 @@ use ottla_metadata::InternalTopic;
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
 
+use super::gate::WriteGate;
 use super::tail::Tail;
 use super::traffic::Traffic;
 use crate::storage::{HighWatermark, LogSpec, StorageDir};
@@ -197,16 +198,17 @@ pub(super) struct PartitionCell {
     pub(super) high_watermark: Arc<HighWatermark>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) tail: Tail,
+    pub(super) gate: Arc<WriteGate>,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,
 }
 
 impl PartitionCell {
-    pub(super) fn new(spec: PartitionSpec, dir: Arc<StorageDir>) -> Self {
+    pub(super) fn new(spec: PartitionSpec, dir: Arc<StorageDir>, gate: Arc<WriteGate>) -> Self {
         let (spec, offline) = (ArcSwap::from_pointee(spec), AtomicBool::new(false));
         let dir = ArcSwap::new(dir);
         let (high_watermark, traffic) = (HighWatermark::unknown(), Arc::default());
         let (tail, writable_epoch) = (Tail::default(), AtomicI32::new(-1));
-        Self { spec, dir, offline, high_watermark, traffic, tail, writable_epoch }
+        Self { spec, dir, offline, high_watermark, traffic, tail, gate, writable_epoch }
     }
 }

@@ -43,7 +43,8 @@ impl Slot {
             return Ok(Backlog::default());
         };
         let state = dir.cleaner_state(self.log.log());
-        Backlog::assess(&mut self.log, state, high_watermark, now())
+        let limit = self.high_watermark.holds.limit_compaction(high_watermark);
+        Backlog::assess(&mut self.log, state, limit, now())
     }
 }
 

@@ -22,6 +22,7 @@ use super::replies::{
     AppendReply, BoundariesReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply,
     ListOffsetReply, ReadReply,
 };
+use super::saving::Holds;
 
 /// Identifies an open log of one storage actor. An id from before a restart matches no log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,24 +33,28 @@ pub(crate) struct LogId {
 
 /// A partition's high watermark, written by its actor and read by its storage actor.
 #[derive(Debug)]
-pub(crate) struct HighWatermark(AtomicI64);
+pub(crate) struct HighWatermark {
+    offset: AtomicI64,
+    /// The lower limits that a backup sets for retention and compaction.
+    pub(crate) holds: Holds,
+}
 
 impl HighWatermark {
     /// Creates a high watermark that is not known yet.
     #[must_use]
     pub(crate) fn unknown() -> Arc<Self> {
-        Arc::new(Self(AtomicI64::new(-1)))
+        Arc::new(Self { offset: AtomicI64::new(-1), holds: Holds::none() })
     }
 
     /// Sets the high watermark.
     pub(crate) fn set(&self, offset: Offset) {
-        self.0.store(offset.0, Ordering::Release);
+        self.offset.store(offset.0, Ordering::Release);
     }
 
     /// Returns the high watermark; `None` if unknown.
     #[must_use]
     pub(crate) fn get(&self) -> Option<Offset> {
-        let offset = self.0.load(Ordering::Acquire);
+        let offset = self.offset.load(Ordering::Acquire);
         (offset >= 0).then_some(Offset(offset))
     }
 }

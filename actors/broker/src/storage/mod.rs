@@ -41,6 +41,7 @@ mod ops;
 mod repair;
 mod replace;
 pub mod replies;
+mod saving;
 mod set;
 mod slot;
 #[cfg(test)]
@@ -74,6 +75,7 @@ use ottla_runtime::{ExitNotice, now, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
 pub(crate) use repair::{Install, RepairLog, RepairStep};
 pub(crate) use replace::{CleaningPause, ReplaceSegments};
+pub(crate) use saving::{LogSummary, QueryForUpload, UploadQuery};
 pub(crate) use set::StorageOptions;
 pub use set::{Storage, free_space_rules};
 use slot::{Slot, Slots};

@@ -23,6 +23,7 @@ use super::messages::{
 use super::offload::OffloadTask;
 use super::repair::RepairStep;
 use super::replace::{ReplaceDone, ReplaceSegments};
+use super::saving::UploadQuery;
 use super::slot::{Place, Slot};
 use super::swap::SwapLog;
 
@@ -51,6 +52,7 @@ pub(super) enum LogOp {
     FindBoundaries(FindBoundaries),
     FindEpochEnd(FindEpochEnd),
     FindInDoubt(FindInDoubt),
+    QueryForUpload(UploadQuery),
     /// Report the backlog of compaction.
     Assess(BacklogPort),
     PlanCleaning(PlanCleaning),
@@ -102,6 +104,7 @@ impl LogOp {
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
             | Self::FindInDoubt(_)
+            | Self::QueryForUpload(_)
             | Self::Assess(_)
             | Self::PlanCleaning(_)
             | Self::Retain
@@ -131,6 +134,7 @@ impl LogOp {
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
             | Self::FindInDoubt(_)
+            | Self::QueryForUpload(_)
             | Self::Assess(_)
             | Self::PlanCleaning(_)
             | Self::Retain => true,
@@ -261,6 +265,7 @@ impl StorageActor {
             LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
             LogOp::FindInDoubt(msg) => self.offload(id, OffloadTask::FindInDoubt(msg)),
+            LogOp::QueryForUpload(query) => self.query_for_upload(id, query),
             LogOp::Assess(reply) => self.assess(id, reply),
             LogOp::PlanCleaning(msg) => self.plan_cleaning(msg),
             LogOp::Retain => self.retain_log(id),

@@ -250,6 +250,8 @@ impl Slot {
         self.log.evict_idle_indexes();
         self.log.expire_producers(now);
         let Some(high) = self.high_watermark.get() else { return Ok(()) };
+        let is_disk_full = self.log.log().health().is_rejecting();
+        let high = self.high_watermark.holds.limit_retention(high, is_disk_full);
         let before = self.log.log().log_start_offset();
         let retained = self.log.apply_retention(now, high);
         let after = self.log.log().log_start_offset();

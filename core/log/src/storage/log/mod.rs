@@ -261,7 +261,7 @@ impl Log {
 
     /// The base offset of the segment that contains, or will contain, an offset.
     #[must_use]
-    pub(crate) fn segment_base(&self, offset: Offset) -> Offset {
+    pub fn segment_base(&self, offset: Offset) -> Offset {
         let closed = self.closed.get(self.segment_for(offset));
         closed.map_or(self.active.base_offset(), Segment::base_offset)
     }
@@ -303,7 +303,7 @@ impl Log {
 
     /// The log directory's health, shared by its logs.
     #[must_use]
-    pub(crate) fn health(&self) -> &Arc<DirHealth> {
+    pub fn health(&self) -> &Arc<DirHealth> {
         &self.env.health
     }
 

@@ -41,7 +41,7 @@ impl Log {
 
     /// Like [`Self::read`], but also reads records before the log start offset whose segment still
     /// exists.
-    pub(super) fn read_any(
+    pub(crate) fn read_any(
         &mut self,
         start: Offset,
         max_bytes: u32,

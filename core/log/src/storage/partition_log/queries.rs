@@ -60,6 +60,22 @@ impl PartitionLog {
         self.log.read(start, max_bytes, limit, true)
     }
 
+    /// Like `Self::read`, but `start` may be below the log start offset while its segment exists.
+    ///
+    /// # Errors
+    /// Fails if no segment has `start`, or the file cannot be read.
+    pub fn read_deleted(
+        &mut self,
+        start: Offset,
+        max_bytes: u32,
+        limit: Offset,
+    ) -> Result<LogSlice, StorageError> {
+        match (self.log.first_base_offset()..self.log.log_start_offset()).contains(&start) {
+            true => self.log.read_any(start, max_bytes, limit, true),
+            false => self.read(start, max_bytes, limit),
+        }
+    }
+
     /// Locates the batch of an append that has just completed. `None` for a duplicate, and for a
     /// batch that a transaction overlaps.
     #[must_use]
