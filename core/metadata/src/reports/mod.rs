@@ -4,11 +4,13 @@
 //! ignore, and the report comes back in the same field of the response.
 
 mod actors;
+mod backup;
 mod cleaner;
 mod clients;
 mod damage;
 
 pub use actors::{ActorReport, ReportedActor, ReportedExit, ReportedKind};
+pub use backup::{BackupProgress, BackupReport, BackupRequest, BackupTicket, ReportedPoint};
 pub use cleaner::{CleanerReport, ReportedFailure};
 pub use clients::{ClientIdentity, ClientReport, ReportedClient};
 pub use damage::{DamageReport, ReportedDamage};
