@@ -6,6 +6,7 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_partition::{BACKLOG_EPOCH, EXCLUSIVE_EPOCH, OPEN_EPOCH};
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::messages::share_acknowledge_response::{
     PartitionData, ShareAcknowledgeTopicResponse as TopicData,
 };
@@ -19,7 +20,10 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ShareAcknowledgeRequest>() else { return };
     let key = identify(&request, body.group_id.as_ref(), body.member_id.as_ref());
     let response = ShareAcknowledgeResponse::default();
+    // These two epochs are announcements between brokers. For a client they are invalid.
+    let is_broker = || request.may(Operation::ClusterAction, Resource::CLUSTER);
     if body.share_session_epoch == BACKLOG_EPOCH
+        && is_broker()
         && let Ok(key) = &key
     {
         if let Some(member) = request.node.shares.sessions().member(key) {
@@ -28,6 +32,7 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response);
     }
     if body.share_session_epoch == EXCLUSIVE_EPOCH
+        && is_broker()
         && let Ok(key) = &key
         && let Ok(address) = key.member.parse()
     {
