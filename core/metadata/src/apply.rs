@@ -116,6 +116,10 @@ impl MetadataImage {
             MetadataRecord::Partition(r) => self.set_partition(r, delta)?,
             MetadataRecord::Config(r) => self.set_config(r, delta)?,
             MetadataRecord::PartitionChange(r) => self.change_partition(r, delta)?,
+            MetadataRecord::TieredRange { topic_id, partition, range } => {
+                let key = PartitionKey { topic_id: *topic_id, partition: *partition };
+                self.set_tiered_range(key, *range, delta)?;
+            }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id, delta)?,
             MetadataRecord::Scram(change) => self.apply_scram(change),
             MetadataRecord::FeatureLevel { name, level } => {
@@ -333,6 +337,7 @@ impl MetadataImage {
             self.set_elr(PartitionKey { topic_id, partition }, &[]);
             self.set_recovery(PartitionKey { topic_id, partition }, None);
         }
+        self.remove_tiered_ranges(topic_id);
         if let Some(key) = collision_key(&name) {
             let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();
             names.retain(|other| *other != name);
@@ -365,6 +370,7 @@ impl MetadataImage {
         if settings.is_empty() {
             configs.remove(&resource);
         }
+        self.end_tiering_if_disabled(&resource);
         delta.changed_configs.insert(resource);
         Ok(())
     }

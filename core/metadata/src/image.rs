@@ -12,6 +12,7 @@ use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramUser;
 use super::shared_map::SharedMap;
+use super::tiered::TieredRange;
 
 /// The state built from the metadata log up to one offset.
 ///
@@ -25,6 +26,7 @@ pub struct MetadataImage {
     pub(super) topic_names: SharedMap<TopicId, TopicName>,
     pub(super) collisions: SharedMap<Arc<str>, Vec<TopicName>>,
     pub(super) partition_count: usize,
+    pub(super) tiered: Arc<BTreeMap<PartitionKey, TieredRange>>,
     pub(super) scram_users: Arc<BTreeMap<Arc<str>, Arc<ScramUser>>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<BTreeMap<String, String>>>>,
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,

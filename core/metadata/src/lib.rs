@@ -48,6 +48,7 @@ mod shared_map;
 mod snapshot;
 mod successor;
 mod takeover;
+mod tiered;
 mod update_features;
 mod view;
 
@@ -113,6 +114,7 @@ pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
 pub use successor::{raise_leader_epoch, skip_producer_ids};
 pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
+pub use tiered::{TieredChange, TieredRange, change_tiered_ranges};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{OPERATIONS_OMITTED, PartitionView};
 

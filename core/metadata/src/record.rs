@@ -12,6 +12,7 @@ use super::acl::Acl;
 use super::log_bound::LogBound;
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramChange;
+use super::tiered::TieredRange;
 
 /// A record of the metadata log. The numbers are Kafka's record types.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +34,15 @@ pub enum MetadataRecord {
     Config(ConfigRecord),
     /// A partition changed (5).
     PartitionChange(PartitionChangeRecord),
+    /// The tiered range of a partition was set (10200, an Ottla extension).
+    TieredRange {
+        /// The topic's id.
+        topic_id: TopicId,
+        /// The partition's index.
+        partition: i32,
+        /// The new range.
+        range: TieredRange,
+    },
     /// A topic and all its partitions were deleted (9).
     RemoveTopic {
         /// The topic's id.

@@ -22,8 +22,12 @@ use super::record::{
 };
 use super::recovery::{ReplicaRecovery, ReplicaReport};
 use super::scram::ScramChange;
+use super::tiered::TieredRange;
 
 const FRAME_VERSION: u32 = 1;
+
+/// The type of the record with a tiered range, an Ottla extension.
+const TIERED_RANGE: u32 = 10_200;
 
 /// The tagged field of a partition record that holds `isr_exits`, an Ottla extension. Its number is
 /// far above Kafka's tags, and readers skip tags they do not know.
@@ -108,6 +112,14 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.no_tagged();
         }
         MetadataRecord::PartitionChange(r) => encode_partition_change(r, w),
+        MetadataRecord::TieredRange { topic_id, partition, range } => {
+            head(w, TIERED_RANGE, 0);
+            w.uuid(*topic_id);
+            w.i32(*partition);
+            w.i64(range.start.0);
+            w.i64(range.end.0);
+            w.no_tagged();
+        }
         MetadataRecord::RemoveTopic { topic_id } => {
             head(w, 9, 0);
             w.uuid(*topic_id);
@@ -157,6 +169,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
     let highest = match api_key {
         0 => 4,
         3 | 5 => 2,
+        TIERED_RANGE => 0,
         17 => 3,
         12 => 1,
         11 | 22 => 0,
@@ -199,6 +212,11 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             name: r.string()?,
             value: r.nullable_string()?,
         }),
+        TIERED_RANGE => MetadataRecord::TieredRange {
+            topic_id: r.uuid()?,
+            partition: r.i32()?,
+            range: TieredRange { start: Offset(r.i64()?), end: Offset(r.i64()?) },
+        },
         9 => MetadataRecord::RemoveTopic { topic_id: r.uuid()? },
         12 => {
             let (name, level) = (r.string()?, r.i16()?);
