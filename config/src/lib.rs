@@ -19,6 +19,7 @@ mod provider_tests;
 mod schema_rules;
 mod settings;
 mod table;
+mod tiering;
 mod topic;
 mod value;
 mod values;
@@ -50,6 +51,8 @@ pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,
 };
 pub use table::{broker, definitions, lookup, resource_definitions, topic, topic_definitions};
+#[doc(hidden)]
+pub use tiering::{TieringConfig, validate_tiered_topic, validate_tiering};
 pub use topic::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, topic_config, validate_topic,
 };

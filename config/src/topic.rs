@@ -135,7 +135,11 @@ topic_config! {
 }
 
 /// Resolves one key: the topic's override, then the broker's value, then the default.
-fn read<T: FromValue>(settings: &Settings, overrides: &BTreeMap<String, String>, key: &str) -> T {
+pub(crate) fn read<T: FromValue>(
+    settings: &Settings,
+    overrides: &BTreeMap<String, String>,
+    key: &str,
+) -> T {
     let definition = table::topic(key);
     let parse = |text: &str| T::from_text(key, definition, Some(text)).ok();
     let own = overrides.get(key).and_then(|text| parse(text));
@@ -179,10 +183,6 @@ pub fn validate_topic(
             return Err(SettingError::Unknown { scope: "topic", key: key.clone() });
         };
         definition.parse(text)?;
-        if key == "remote.storage.enable" && text.trim().eq_ignore_ascii_case("true") {
-            let reason = "tiered storage is not supported: segments stay in log.dirs";
-            return Err(SettingError::conflict(key, text.trim(), reason));
-        }
     }
     let config = topic_config(settings, overrides);
     let (least, most) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);

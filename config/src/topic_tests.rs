@@ -46,8 +46,26 @@ fn settings_of_topics_are_checked_as_kafkas() {
     );
     let both = refused(&[("min.compaction.lag.ms", "10"), ("max.compaction.lag.ms", "5")]);
     assert!(both.contains("it exceeds max.compaction.lag.ms, which is 5"), "{both}");
-    let tiered = refused(&[("remote.storage.enable", "true")]);
-    assert!(tiered.contains("tiered storage is not supported"), "{tiered}");
     let fits = [("retention.ms", "-1"), ("leader.replication.throttled.replicas", "0:1,1:2")];
     assert!(validate_topic(&settings, &own(&fits)).is_ok());
+}
+
+#[test]
+fn tiering_needs_a_bucket_and_consistent_retention() {
+    let on = ("remote.storage.enable", "true");
+    let plain = Settings::defaults();
+    let refusal = crate::validate_tiering(&plain, &own(&[on]), &own(&[])).expect_err("no bucket");
+    assert!(refusal.to_string().contains("ottla.remote.url"), "{refusal}");
+    let inherited = own(&[on, ("cleanup.policy", "compact")]);
+    assert!(crate::validate_tiering(&plain, &inherited, &own(&[on])).is_ok());
+
+    let settings = Settings::with([("ottla.remote.url", "file:///bucket")]).expect("valid");
+    let accepts =
+        |pairs: &[(&str, &str)]| crate::validate_tiering(&settings, &own(pairs), &own(&[])).is_ok();
+    assert!(accepts(&[on, ("local.retention.ms", "5"), ("retention.ms", "-1")]));
+    assert!(accepts(&[on, ("remote.log.copy.disable", "true")]));
+    assert!(!accepts(&[on, ("cleanup.policy", "compact,delete")]));
+    assert!(!accepts(&[on, ("local.retention.ms", "-1")]));
+    assert!(!accepts(&[on, ("local.retention.bytes", "6"), ("retention.bytes", "5")]));
+    assert!(!accepts(&[on, ("local.retention.ms", "5"), ("remote.log.copy.disable", "true")]));
 }

@@ -7,8 +7,8 @@ pub(super) const NO_ASSERTIONS: &str =
 pub(super) const NO_SCOPES: &str = "no effect; rights come from ACLs, not from a token's scope.";
 pub(super) const OWN_TOKEN_TIMING: &str =
     "no effect; a token is requested when a login needs one, within the connection's timeout.";
-pub(super) const NO_TIERED_STORAGE: &str =
-    "no effect yet; tiered storage is not supported, segments stay in log.dirs.";
+pub(super) const BUILT_IN_TIERING: &str =
+    "no effect; tiered storage is built in, and uses the bucket at ottla.remote.url.";
 pub(super) const ONE_BROKER: &str = "no effect yet; Ottla's brokers do not use it in a cluster.";
 pub(super) const ONE_VOTER: &str =
     "no effect; controllers need only their addresses and a listener.";

@@ -1,17 +1,11 @@
 //! Keys about tiered storage (KIP-405).
 
-use super::notes::NO_TIERED_STORAGE;
+use super::notes::BUILT_IN_TIERING;
 use crate::definition::{Definition, Kind, Rule, key};
 
-pub(super) static KEYS: &[&[Definition]] = &[noted!(
-    NO_TIERED_STORAGE,
-    key(
-        "follower.fetch.last.tiered.offset.enable",
-        Kind::Boolean,
-        "Whether a new follower starts at the last offset in tiered storage.",
-    )
-    .default("false")
-    .cluster_wide(),
+pub(super) static KEYS: &[&[Definition]] = &[HONOURED, WITHOUT_EFFECT];
+
+const HONOURED: &[Definition] = &[
     key("log.local.retention.bytes", Kind::Long, "How much of a tiered log stays on this broker.")
         .default("-2")
         .at_least(-2)
@@ -35,6 +29,46 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("30000")
     .at_least(1)
+    .cluster_wide(),
+    key(
+        "remote.log.manager.fetch.max.bytes.per.second",
+        Kind::Long,
+        "Fetch rate limit from tiered storage, in bytes per second.",
+    )
+    .default("9223372036854775807")
+    .at_least(1)
+    .cluster_wide(),
+    key(
+        "remote.log.manager.task.interval.ms",
+        Kind::Long,
+        "Interval between tiered storage tasks.",
+    )
+    .default("30000")
+    .at_least(1)
+    .low(),
+    key(
+        "remote.log.storage.system.enable",
+        Kind::Boolean,
+        "Whether topics may be tiered. If it is not set, ottla.remote.url turns it on.",
+    )
+    .default("false"),
+    key(
+        "ottla.remote.read.cache.bytes",
+        Kind::Long,
+        "Memory for records that were downloaded from tiered storage, including read-ahead.",
+    )
+    .default("41943040")
+    .at_least(8_388_608),
+];
+
+const WITHOUT_EFFECT: &[Definition] = noted!(
+    BUILT_IN_TIERING,
+    key(
+        "follower.fetch.last.tiered.offset.enable",
+        Kind::Boolean,
+        "Whether a new follower starts at the last offset in tiered storage.",
+    )
+    .default("false")
     .cluster_wide(),
     key(
         "remote.log.index.file.cache.total.size.bytes",
@@ -93,14 +127,6 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .at_least(1)
     .cluster_wide(),
     key(
-        "remote.log.manager.fetch.max.bytes.per.second",
-        Kind::Long,
-        "Fetch rate limit from tiered storage, in bytes per second.",
-    )
-    .default("9223372036854775807")
-    .at_least(1)
-    .cluster_wide(),
-    key(
         "remote.log.manager.fetch.quota.window.num",
         Kind::Int,
         "Sample count for the tiered storage fetch quota.",
@@ -122,14 +148,6 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .default("2")
     .at_least(1)
     .cluster_wide(),
-    key(
-        "remote.log.manager.task.interval.ms",
-        Kind::Long,
-        "Interval between tiered storage tasks.",
-    )
-    .default("30000")
-    .at_least(1)
-    .low(),
     key(
         "remote.log.manager.task.retry.backoff.max.ms",
         Kind::Long,
@@ -228,6 +246,4 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("rsm.config.")
     .rule(Rule::NonEmptyText),
-    key("remote.log.storage.system.enable", Kind::Boolean, "Whether tiered storage is on.")
-        .default("false"),
-)];
+);

@@ -1,6 +1,6 @@
 //! Topic keys, and the broker keys that they fall back on.
 
-use super::notes::{GROWING_FILES, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
+use super::notes::{GROWING_FILES, ONE_LZ4_LEVEL};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, minutes, same};
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
@@ -143,14 +143,12 @@ pub(super) static KEYS: &[Definition] = &[
         .default("-2")
         .at_least(-2)
         .scope(Scope::Topic)
-        .synonyms(&[same("log.local.retention.bytes")])
-        .noted(NO_TIERED_STORAGE),
+        .synonyms(&[same("log.local.retention.bytes")]),
     key("local.retention.ms", Kind::Long, "How long records of a tiered log stay on the broker.")
         .default("-2")
         .at_least(-2)
         .scope(Scope::Topic)
-        .synonyms(&[same("log.local.retention.ms")])
-        .noted(NO_TIERED_STORAGE),
+        .synonyms(&[same("log.local.retention.ms")]),
     key(
         "max.compaction.lag.ms",
         Kind::Long,
@@ -254,20 +252,17 @@ pub(super) static KEYS: &[Definition] = &[
     .noted(GROWING_FILES),
     key("remote.log.copy.disable", Kind::Boolean, "Whether copying to tiered storage is stopped.")
         .default("false")
-        .scope(Scope::Topic)
-        .noted(NO_TIERED_STORAGE),
+        .scope(Scope::Topic),
     key(
         "remote.log.delete.on.disable",
         Kind::Boolean,
         "Whether tiered data is deleted when tiering is switched off.",
     )
     .default("false")
-    .scope(Scope::Topic)
-    .noted(NO_TIERED_STORAGE),
+    .scope(Scope::Topic),
     key("remote.storage.enable", Kind::Boolean, "Whether the topic uses tiered storage.")
         .default("false")
-        .scope(Scope::Topic)
-        .noted(NO_TIERED_STORAGE),
+        .scope(Scope::Topic),
     key(
         "retention.bytes",
         Kind::Long,

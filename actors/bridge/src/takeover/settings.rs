@@ -16,7 +16,7 @@ use crate::machine::is_public;
 const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 
 /// Parts of the names of the settings that decide whether records are kept.
-const GUARDS: [&str; 5] = ["retention", "cleanup", "compaction", "insync", "remote.storage"];
+const GUARDS: [&str; 4] = ["retention", "cleanup", "compaction", "insync"];
 
 /// Parts of the names of the broker settings that decide who may connect, and how.
 const PROTECTIONS: [&str; 6] =
@@ -97,6 +97,13 @@ fn import(
     {
         *size = MIN_SEGMENT_BYTES.to_string();
         plan.warnings.push(format!("{path}: {prefix}segment.bytes is raised to {size}"));
+    }
+    let tiering = config.remove("remote.storage.enable");
+    if tiering.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        plan.refusals.push(format!(
+            "{path}: Kafka's tiered storage cannot be taken over; mirror the topic instead, or \
+             remove remote.storage.enable there"
+        ));
     }
     let is_supported = |key: &str| if is_topic { topic(key).is_some() } else { has_effect(key) };
     let (mut kept, mut lost): (Config, Config) =
