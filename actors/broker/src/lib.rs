@@ -30,6 +30,7 @@ mod share;
 pub mod share_state;
 pub mod storage;
 mod throttle;
+mod tier;
 pub mod tls;
 pub mod transaction;
 pub mod validation;

@@ -36,6 +36,7 @@ use crate::request_time::RequestTime;
 use crate::share::Shares;
 use crate::share_state::Persister;
 use crate::storage::Storage;
+use crate::tier::TierHandles;
 use crate::tls::Tls;
 use crate::transaction::TransactionsHandle;
 
@@ -247,6 +248,19 @@ impl Node {
             storage: Arc::clone(&self.storage),
             shared: self.cleaner.clone(),
         }
+    }
+
+    /// `None` without a bucket.
+    pub(crate) fn tier_handles(&self) -> Option<TierHandles> {
+        Some(TierHandles {
+            bucket: self.bucket.clone()?,
+            broker_id: self.broker_id,
+            cluster_id: Arc::clone(&self.cluster_id),
+            settings: Arc::clone(&self.dynamic),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            controller: self.controller.clone(),
+        })
     }
 
     pub(crate) fn repair_handles(&self) -> RepairHandles {

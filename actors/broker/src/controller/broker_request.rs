@@ -3,9 +3,9 @@
 
 use ottla_metadata::{
     BoundReport, DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage,
-    MetadataRecord, PendingMerge, alter_isr, assign_directories, controlled_shutdown,
-    elect_preferred_leaders, end_merges, hand_over, record_log_bounds, recover_replicas,
-    resign_in_dirs, resign_user_topics_in_dirs,
+    MetadataRecord, PendingMerge, TieredChange, alter_isr, assign_directories,
+    change_tiered_ranges, controlled_shutdown, elect_preferred_leaders, end_merges, hand_over,
+    record_log_bounds, recover_replicas, resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -26,6 +26,8 @@ pub(crate) enum BrokerRequest {
     },
     /// Records how far the logs of fenced replicas can reach, in partitions that this broker leads.
     RecordLogBounds(Vec<BoundReport>),
+    /// Raises the tiered ranges of partitions that this broker leads.
+    ChangeTieredRanges(Vec<TieredChange>),
     /// Starts to lead the partitions whose logs this broker has merged.
     EndMerges(Vec<PendingMerge>),
     /// Gives up leadership of the partitions in log directories that reject writes.
@@ -65,6 +67,7 @@ impl BrokerRequest {
                 recover_replicas(image, broker, *incarnation, reports)
             }
             Self::RecordLogBounds(reports) => record_log_bounds(image, reports),
+            Self::ChangeTieredRanges(changes) => change_tiered_ranges(image, broker, changes),
             Self::EndMerges(merges) => end_merges(image, merges),
             Self::ResignInDirs { full, low } => {
                 let mut records = resign_in_dirs(image, broker, full);

@@ -82,6 +82,9 @@ impl ConfigRules for SettingsRules {
         let effective_settings = self.dynamic.load_full();
         match resource.kind {
             ResourceType::Topic => ottla_config::validate_topic(&effective_settings, settings)
+                .and_then(|()| {
+                    ottla_config::validate_tiering(&effective_settings, settings, existing)
+                })
                 .map_err(|error| invalid_config(&error)),
             ResourceType::Group => validate_group(&effective_settings, settings),
             ResourceType::ClientMetrics => validate_client_metrics(settings),
@@ -102,6 +105,9 @@ impl ConfigRules for SettingsRules {
         }
         if settings.keys().any(|key| SchemaRules::has_key(key)) {
             image.require_level(MetadataLevel::SCHEMAS, "the settings of schema validation")?;
+        }
+        if resource.kind == ResourceType::Topic {
+            check_tiering(&self.settings, image, &resource.name, settings)?;
         }
         let reason = match SchemaRules::of(settings) {
             Some(_) if self.validation.as_ref().is_some_and(|it| it.is_unsupported()) => {
@@ -136,6 +142,28 @@ impl ConfigRules for SettingsRules {
         });
         effective.collect()
     }
+}
+
+/// The rules of tiered storage that depend on the topic and the cluster.
+fn check_tiering(
+    settings: &Settings,
+    image: &MetadataImage,
+    topic: &str,
+    wanted: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    if image.asks_for_tiering(topic) {
+        if settings.is_tiering_enabled() || image.has_tiered_logs() {
+            let checked = ottla_config::validate_tiered_topic(settings, wanted);
+            checked.map_err(|error| invalid_config(&error))?;
+        }
+    } else if ottla_config::TieringConfig::of(settings, wanted).copies {
+        image.require_level(MetadataLevel::BUCKET, "tiered topics")?;
+        if InternalTopic::find(topic).is_some() {
+            let reason = "an internal topic cannot be tiered";
+            return Err(ApiError::new(ResponseError::InvalidConfig, reason));
+        }
+    }
+    Ok(())
 }
 
 fn internal_setting(settings: &Settings, topic: &InternalTopic, suffix: &str) -> i32 {

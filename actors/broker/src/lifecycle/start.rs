@@ -120,6 +120,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     }
     watch_log_dirs(node);
     legacy_loss::start(node);
+    crate::tier::start(node.tier_handles(), &node.image.load(), supervisor);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
     compare_min_in_sync(node);

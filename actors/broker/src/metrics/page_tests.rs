@@ -86,6 +86,7 @@ fn large() -> MetricsSnapshot {
         longest_hold: 0.0,
         cleaner: Default::default(),
         repair: Default::default(),
+        tier: Default::default(),
         is_cleaner_paused: false,
         dirs: Vec::new(),
         requests: Vec::new(),

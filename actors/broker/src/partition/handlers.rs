@@ -11,7 +11,7 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
     DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, PruneLog, Read,
-    RecordsDeleted, SpecChanged, Stop, SyncReplica, Unwatch, Watch, WhenOpen,
+    RecordsDeleted, SpecChanged, Stop, SyncReplica, TryRead, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
@@ -24,25 +24,43 @@ use crate::storage::{
 impl Handler<Read> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: Read, _: &mut Context<Self>) {
-        let Read { request, max_bytes, allows_follower, reply } = msg;
-        let plan = match allows_follower {
-            true => self.machine.plan_follower_read(&request),
-            false => self.machine.plan_read(&request),
-        };
-        match plan {
-            Ok(plan) if plan.lookup => {
-                let (start, last_fetched_epoch) =
-                    (request.fetch_offset, request.last_fetched_epoch);
-                self.read_log(start, last_fetched_epoch, max_bytes, plan, reply);
-            }
-            Ok(plan) => reply.send(self.log().map(|_| ReadOutcome::of(&plan))),
-            Err(refusal) => reply.send(Err(refusal)),
-        }
+    fn handle(&mut self, msg: Read, ctx: &mut Context<Self>) {
+        self.read(msg, true, ctx);
+    }
+}
+
+impl Handler<TryRead> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, TryRead(msg): TryRead, ctx: &mut Context<Self>) {
+        self.read(msg, false, ctx);
     }
 }
 
 impl PartitionActor {
+    /// `waits` says whether the reply waits for a download from tiered storage.
+    fn read(&mut self, msg: Read, waits: bool, ctx: &mut Context<Self>) {
+        match self.plan_read(&msg) {
+            Ok(plan) if !plan.lookup => msg.reply.send(self.log().map(|_| ReadOutcome::of(&plan))),
+            Ok(plan) if plan.is_consumer && self.machine.tiered().is_some() => {
+                self.read_tiered(msg, plan, waits, ctx);
+            }
+            Ok(plan) => {
+                let Read { request, max_bytes, reply, .. } = msg;
+                let start = request.fetch_offset;
+                self.read_log(start, request.last_fetched_epoch, max_bytes, plan, reply);
+            }
+            Err(refusal) => msg.reply.send(Err(refusal)),
+        }
+    }
+
+    pub(super) fn plan_read(&self, msg: &Read) -> Result<ReadPlan, PartitionError> {
+        match msg.allows_follower {
+            true => self.machine.plan_follower_read(&msg.request),
+            false => self.machine.plan_read(&msg.request),
+        }
+    }
+
     /// Asks the storage actor to read from an offset, checking the leader epoch of the preceding
     /// record.
     pub(super) fn read_log(
@@ -99,7 +117,7 @@ mod special {
 impl Handler<ListOffset> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: ListOffset, _: &mut Context<Self>) {
+    fn handle(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {
         let has_end = !matches!(msg.timestamp, special::EARLIEST | special::EARLIEST_LOCAL);
         let checked = self.machine.check_leader(msg.current_leader_epoch);
         let checked = checked
@@ -108,21 +126,32 @@ impl Handler<ListOffset> for PartitionActor {
             return msg.reply.send(Err(refusal));
         }
         let limit = self.machine.limit(msg.isolation);
+        let local_start = self.machine.bounds().log_start;
         let found =
             |offset, leader_epoch| Some(FoundOffset { timestamp: -1, offset, leader_epoch });
         let query = match msg.timestamp {
             special::LATEST => {
                 return msg.reply.send(Ok(found(limit, self.machine.leader_epoch())));
             }
-            // There is no tiered storage.
-            special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => {
-                return msg.reply.send(Ok(found(Offset::NONE, LeaderEpoch::NONE)));
+            special::LATEST_TIERED => {
+                let tiered = self.machine.tiered().filter(|it| !it.is_empty());
+                let offset = tiered.map_or(Offset::NONE, |it| it.end.plus(-1));
+                return msg.reply.send(Ok(found(offset, LeaderEpoch::NONE)));
+            }
+            special::EARLIEST_PENDING_UPLOAD => {
+                let tiered = self.machine.tiered();
+                let offset = tiered.map_or(Offset::NONE, |it| it.end.max(local_start));
+                return msg.reply.send(Ok(found(offset, LeaderEpoch::NONE)));
+            }
+            special::EARLIEST if self.machine.tiered().is_some() => {
+                return msg.reply.send(Ok(found(self.machine.earliest(), LeaderEpoch::NONE)));
             }
             special::EARLIEST | special::EARLIEST_LOCAL => OffsetQuery::Earliest,
             special::MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
             timestamp => OffsetQuery::Timestamp(timestamp),
         };
-        self.tell_log(move |log| FindOffset { log, query, limit, reply: msg.reply });
+        let reply = self.across_tiers(query, msg.reply, ctx);
+        self.tell_log(move |log| FindOffset { log, query, limit, reply });
     }
 }
 
@@ -139,6 +168,9 @@ impl Handler<ListBoundaries> for PartitionActor {
             return reply.send(Err(refusal));
         }
         let before = match timestamp {
+            special::EARLIEST if self.machine.tiered().is_some() => {
+                return reply.send(Ok(vec![self.machine.earliest(); max_count.min(1)]));
+            }
             special::EARLIEST => None,
             special::LATEST => Some(i64::MAX),
             timestamp => Some(timestamp),
@@ -170,10 +202,13 @@ impl Handler<PruneLog> for PartitionActor {
         if self.cell.gate.is_closed() {
             return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
         }
-        let PruneLog { epoch, before: to, if_synced, timeout_ms, reply } = msg;
-        if let Err(refusal) = self.machine.check_leader(epoch).and_then(|()| self.log()) {
-            return reply.send(Err(refusal));
+        if let Err(refusal) = self.machine.check_leader(msg.epoch).and_then(|()| self.log()) {
+            return msg.reply.send(Err(refusal));
         }
+        if let Some(log) = self.tiered_log().filter(|it| it.range.start < msg.before) {
+            return self.prune_tiered(&log, msg, ctx);
+        }
+        let PruneLog { epoch, before: to, if_synced, timeout_ms, reply } = msg;
         let me = ctx.address();
         let deadline_ms = monotonic_ms().saturating_add(u64::from(timeout_ms));
         let reply = ReplyPort::new(move |moved| match moved {
@@ -189,7 +224,8 @@ impl Handler<RecordsDeleted> for PartitionActor {
 
     fn handle(&mut self, msg: RecordsDeleted, ctx: &mut Context<Self>) {
         let RecordsDeleted { epoch, log_start, deadline_ms, reply } = msg;
-        let port = ParkedAck::Delete { reply, log_start };
+        let earliest = self.machine.tiered().map_or(log_start, |it| it.log_start(log_start));
+        let port = ParkedAck::Delete { reply, log_start: earliest };
         let ack = PendingAck { required: log_start, deadline_ms, port };
         self.machine.on_records_deleted(epoch, ack, &mut self.out);
         self.run(ctx);
@@ -243,6 +279,12 @@ impl Handler<SpecChanged> for PartitionActor {
         if self.log().is_ok() {
             let (config, rules) = (Arc::clone(&spec.log), spec.records.clone());
             self.tell_log(move |log| Reconfigure { log, config, rules });
+            if self.machine.serves() && self.machine.earliest() > self.machine.bounds().log_start {
+                // Retention has raised the tiered start, and lookups by time must not go below it.
+                let to = self.machine.earliest();
+                let reply = ReplyPort::new(drop);
+                self.tell_log(move |log| MoveLogStart { log, to, if_synced: Offset::NONE, reply });
+            }
             if must_sync {
                 self.tell_log(|log| SyncLog { log, reply: ReplyPort::new(drop) });
             }

@@ -83,8 +83,8 @@ pub trait TransactionVerifier: Send + Sync {
     );
 }
 
-/// Sent by a request handler to the partition actor: read records. Replies immediately, with or
-/// without any.
+/// Sent by a request handler to the partition actor: read records. Replies without waiting for new
+/// ones, but waits for a download from tiered storage.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Read {
@@ -97,6 +97,12 @@ pub struct Read {
     /// The reply port.
     pub reply: ReplyPort<ReadReply>,
 }
+
+/// Sent by the handler of Fetch to the partition actor: a [`Read`] that only starts a download from
+/// tiered storage, so that it does not hold up the other partitions of the fetch.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct TryRead(pub Read);
 
 /// Sent by a request handler to the partition actor: wake the watcher when there are records beyond
 /// `seen`, and drop it at its deadline.

@@ -31,6 +31,8 @@ mod tail;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+mod tier_handle;
+mod tiering;
 mod traffic;
 #[cfg(test)]
 mod transaction_tests;
@@ -65,6 +67,11 @@ use spec::PartitionCell;
 pub use spec::PartitionSpec;
 pub(crate) use spec::TopicSpec;
 pub(crate) use tail::{Tail, TailRead};
+pub(crate) use tier_handle::{
+    FindRemoteOffset, RaiseTieredStart, ReadRemote, ReaderInbox, TierHandle, TierUsage, TierView,
+    TieredLog,
+};
+pub(crate) use tiering::ReadLocalTier;
 pub(crate) use traffic::{PartitionView, Totals};
 use wait::Watcher;
 pub use wait::{FetchWait, FetchWatcher, WaitOutcome};

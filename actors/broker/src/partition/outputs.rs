@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use actix::Context;
-use ottla_log::partition::{Isolation, Output, PartitionError, WakeReason};
+use ottla_log::partition::{Isolation, LogBounds, Output, PartitionError, WakeReason};
 use ottla_log::storage::WrittenBatch;
 use ottla_wire::base::{LeaderEpoch, Offset};
 
@@ -57,7 +57,7 @@ impl PartitionActor {
         self.machine.validate();
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
-        self.cell.traffic.set_bounds(bounds);
+        self.cell.traffic.set_bounds(LogBounds { log_start: self.machine.earliest(), ..bounds });
         let (stable, open) = (self.machine.last_stable_offset(), self.machine.first_open_offset());
         self.cell.traffic.set_transactions(stable, open);
         let writable = self.machine.admit(1).map_or(-1, |epoch| epoch.0);

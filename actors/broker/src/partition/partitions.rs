@@ -19,9 +19,11 @@ use super::following::LeaseExpired;
 use super::gate::{ClosedGate, WriteGate};
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
-    PruneLog, Read, SpecChanged, Stop, SyncReplica, Unwatch, Watch, WhenOpen,
+    PruneLog, Read, SpecChanged, Stop, SyncReplica, TryRead, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
+use super::tier_handle::{FindRemoteOffset, RaiseTieredStart, TierHandle};
+use super::tiering::ReadLocalTier;
 use super::traffic::RemovedTotals;
 use super::{
     FindReadReplicas, FollowerFetched, FollowerRead, FollowerWatch, IsrProposals, PartitionActor,
@@ -88,6 +90,9 @@ refusable!(
     FindReadReplicas,
     FollowerRead,
     ReadForFutureReplica,
+    ReadLocalTier,
+    FindRemoteOffset,
+    RaiseTieredStart,
     Replicate,
     ListBoundaries,
     ListOffset,
@@ -102,6 +107,12 @@ impl Refusable for Relocate {
     /// retried.
     fn refuse(self, _: PartitionError) {
         self.reply.send(Some(Relocated::RetryLater(self.copy)));
+    }
+}
+
+impl Refusable for TryRead {
+    fn refuse(self, refusal: PartitionError) {
+        self.0.refuse(refusal);
     }
 }
 
@@ -132,6 +143,7 @@ impl Refusable for Unwatch {
 pub struct Partitions {
     local: BrokerId,
     supervisor: Supervisor,
+    tier: Arc<TierHandle>,
     routes: Arc<Registry<TopicPartition, PartitionActor>>,
     pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, SeededState>,
     /// The number of partitions that have failed permanently.
@@ -157,6 +169,7 @@ impl Partitions {
             validation: Validation::new(supervisor.cores().count()),
             local,
             supervisor,
+            tier: Arc::default(),
             routes,
             cells,
             offline,
@@ -187,6 +200,11 @@ impl Partitions {
     /// The queue in which leaders put their ISR proposals.
     pub(crate) fn proposals(&self) -> &IsrProposals {
         &self.proposals
+    }
+
+    /// The way to the actors of tiered storage.
+    pub(crate) fn tier(&self) -> &TierHandle {
+        &self.tier
     }
 
     /// The replicas that are moving to other log directories.
@@ -250,7 +268,12 @@ impl Partitions {
             self.update(spec);
         } else {
             dir.mark_moved_in(&partition);
-            let cell = Arc::new(PartitionCell::new(spec, Arc::clone(dir), Arc::clone(&self.gate)));
+            let cell = Arc::new(PartitionCell::new(
+                spec,
+                Arc::clone(dir),
+                Arc::clone(&self.gate),
+                Arc::clone(&self.tier),
+            ));
             if self.keeps_unsaved.load(Ordering::Acquire) {
                 cell.high_watermark.holds.allow_retention_below(Offset::ZERO);
             }

@@ -6,16 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32};
 
 use arc_swap::ArcSwap;
-use ottla_config::{CompressionType, SchemaRules, Settings, TopicConfig, delays_delivery};
+use ottla_config::{
+    CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
+};
 use ottla_log::partition::{Leadership, PartitionRules};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
-use ottla_metadata::InternalTopic;
+use ottla_metadata::{InternalTopic, TieredRange};
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
 
 use super::gate::WriteGate;
 use super::tail::Tail;
+use super::tier_handle::TierHandle;
 use super::traffic::Traffic;
 use crate::storage::{HighWatermark, LogSpec, StorageDir};
 
@@ -73,6 +76,7 @@ impl TopicSpec {
         let rules = PartitionRules {
             min_insync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1),
             deletes: topic.cleanup_policy.delete,
+            tiered: None,
             internal: internal.is_some(),
             unclean_election: topic.unclean_leader_election_enable,
         };
@@ -113,6 +117,17 @@ impl TopicSpec {
 }
 
 impl PartitionSpec {
+    /// Makes the partition a tiered one, whose log applies only the local retention.
+    pub(crate) fn set_tiered(&mut self, range: TieredRange, config: TieringConfig) {
+        self.rules.tiered = Some(range);
+        let log = Arc::make_mut(&mut self.log);
+        log.tiered = Some(range);
+        log.retention_ms = config.local_retention_ms;
+        log.retention_bytes = config.local_retention_bytes;
+        // The brokers' default policy may have changed since the topic's settings were validated.
+        log.compact = false;
+    }
+
     pub(crate) fn future_log_spec(&self) -> FutureLogSpec<'_> {
         FutureLogSpec {
             partition: &self.partition,
@@ -147,6 +162,7 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
         index_interval_bytes: size(topic.index_interval_bytes),
         retention_ms: topic.retention_ms,
         retention_bytes: topic.retention_bytes,
+        tiered: None,
         file_delete_delay_ms: positive(topic.file_delete_delay_ms),
         flush_messages: positive(topic.flush_messages),
         flush_ms: positive(topic.flush_ms),
@@ -199,16 +215,22 @@ pub(super) struct PartitionCell {
     pub(super) traffic: Arc<Traffic>,
     pub(super) tail: Tail,
     pub(super) gate: Arc<WriteGate>,
+    pub(super) tier: Arc<TierHandle>,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,
 }
 
 impl PartitionCell {
-    pub(super) fn new(spec: PartitionSpec, dir: Arc<StorageDir>, gate: Arc<WriteGate>) -> Self {
+    pub(super) fn new(
+        spec: PartitionSpec,
+        dir: Arc<StorageDir>,
+        gate: Arc<WriteGate>,
+        tier: Arc<TierHandle>,
+    ) -> Self {
         let (spec, offline) = (ArcSwap::from_pointee(spec), AtomicBool::new(false));
         let dir = ArcSwap::new(dir);
         let (high_watermark, traffic) = (HighWatermark::unknown(), Arc::default());
         let (tail, writable_epoch) = (Tail::default(), AtomicI32::new(-1));
-        Self { spec, dir, offline, high_watermark, traffic, tail, gate, writable_epoch }
+        Self { spec, dir, offline, high_watermark, traffic, tail, gate, tier, writable_epoch }
     }
 }

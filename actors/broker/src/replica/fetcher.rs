@@ -59,8 +59,8 @@ impl FetcherRequest for FetchRequest {
 }
 
 impl FetcherRequest for ListOffsetsRequest {
-    /// Version 4 added the leader epoch.
-    const USABLE: RangeInclusive<i16> = 4..=7;
+    /// Version 8 added the local log start offset.
+    const USABLE: RangeInclusive<i16> = 8..=8;
 }
 
 /// Identifies a fetcher: its leader, and its index among the `num.replica.fetchers` of that leader.

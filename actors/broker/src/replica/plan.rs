@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::{Settings, topic_config};
+use ottla_config::{Settings, TieringConfig, topic_config};
 use ottla_log::partition::Leadership;
 use ottla_metadata::{ImageDelta, MetadataImage, ResourceType, TopicImage};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
@@ -155,6 +155,10 @@ impl Planner<'_> {
             let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));
             let has_elr = !self.image.elr(topic.id, index).is_empty();
             spec.rules = spec.rules.while_adding_to(present.count(), has_elr);
+        }
+        if let Some(range) = self.image.tiered_range(topic.id, index) {
+            let overrides = self.image.topic_config(&topic.name);
+            spec.set_tiered(range, TieringConfig::of(self.settings, &overrides));
         }
         Some(Hosted { spec, directory: image.directories.get(at).copied().unwrap_or_default() })
     }

@@ -283,7 +283,7 @@ impl SharePartitionActor {
         self.needs_state &= queue.store.is_in_doubt();
         queue.account_memory(env);
         queue.machine.on_time(now);
-        queue.machine.on_log_start(now, view.bounds.log_start);
+        queue.machine.on_log_start(now, view.earliest);
         queue.check_epoch(env, now, !self.claims.is_empty());
         queue.serve(env, now, view, &mut self.claims);
         queue.write_letters(env, now);

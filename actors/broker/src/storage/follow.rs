@@ -82,6 +82,11 @@ impl Handler<BeginEpoch> for StorageActor {
 
 impl StorageActor {
     pub(super) fn begin_epoch(&mut self, msg: &BeginEpoch) {
+        if let Some(end) = self.slots.get_mut(msg.log).and_then(|it| it.log.unreached_tiered_end())
+            && self.close_later.is_none()
+        {
+            return self.offload(msg.log, OffloadTask::RestartAtTieredEnd(end));
+        }
         self.write_epoch_start(msg);
         let Some(Slot { log, .. }) = self.slots.get_mut(msg.log) else { return };
         // Without a power loss, an operator may yet restore the file that is missing.
@@ -324,7 +329,7 @@ impl Slot {
         Ok(())
     }
 
-    fn truncate_fully(
+    pub(super) fn truncate_fully(
         &mut self,
         dir: &LogDir,
         start: Offset,

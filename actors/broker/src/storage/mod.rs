@@ -48,6 +48,7 @@ mod slot;
 pub(crate) mod slow_disk;
 mod swap;
 mod sweep;
+mod tiering;
 mod verification;
 mod write_back;
 
@@ -80,6 +81,7 @@ pub(crate) use set::StorageOptions;
 pub use set::{Storage, free_space_rules};
 use slot::{Slot, Slots};
 pub(crate) use swap::{PendingSwap, SwapLog};
+pub(crate) use tiering::{FindLocalTier, LocalTierReply};
 
 use self::events::{LogLost, LogOwner};
 

@@ -92,6 +92,8 @@ pub(super) enum OffloadTask {
     /// Give up the pending batches of a log that leads without them. With a leader epoch, also
     /// fill its lost tail.
     FinishRecovery(Option<LeaderEpoch>),
+    /// Restart a new leader's log at the end of the tiered range.
+    RestartAtTieredEnd(Offset),
     /// Find the transactions in doubt.
     FindInDoubt(FindInDoubt),
     /// Replace the log with its future replica in another directory.
@@ -158,7 +160,9 @@ impl OffloadJob {
         let syncs = match &task {
             OffloadTask::Write => self.slot.has_queued_abort(),
             OffloadTask::Follow(message) => self.slot.may_sync(message),
-            OffloadTask::FinishRecovery(_) | OffloadTask::FindInDoubt(_) => true,
+            OffloadTask::FinishRecovery(_)
+            | OffloadTask::RestartAtTieredEnd(_)
+            | OffloadTask::FindInDoubt(_) => true,
             _ => false,
         };
         let work = (!syncs).then(|| self.claim.dir.slow_disk_detector().begin(begun));
@@ -174,6 +178,10 @@ impl OffloadJob {
                 let (log, dir) = (&mut self.slot.log, self.claim.dir.log_dir());
                 let filled = epoch.map_or(Ok(()), |epoch| log.fill_lost_tail(dir, begun, epoch));
                 OffloadResult::Recovered(filled.and_then(|()| log.settle_pending(true)))
+            }
+            OffloadTask::RestartAtTieredEnd(end) => {
+                let dir = self.claim.dir.log_dir();
+                OffloadResult::Recovered(self.slot.restart_at_tiered_end(dir, end))
             }
             OffloadTask::FindInDoubt(msg) => {
                 OffloadResult::Searched(self.slot.find_in_doubt(self.claim.dir.log_dir(), msg))

@@ -26,6 +26,7 @@ use super::replace::{ReplaceDone, ReplaceSegments};
 use super::saving::UploadQuery;
 use super::slot::{Place, Slot};
 use super::swap::SwapLog;
+use super::tiering::FindLocalTier;
 
 /// An operation on one log.
 pub(super) enum LogOp {
@@ -50,6 +51,7 @@ pub(super) enum LogOp {
     ReadWarmed(Box<ColdRange>, Box<ReadLog>),
     FindOffset(FindOffset),
     FindBoundaries(FindBoundaries),
+    FindLocalTier(FindLocalTier),
     FindEpochEnd(FindEpochEnd),
     FindInDoubt(FindInDoubt),
     QueryForUpload(UploadQuery),
@@ -102,6 +104,7 @@ impl LogOp {
             | Self::ReadWarmed(..)
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
+            | Self::FindLocalTier(_)
             | Self::FindEpochEnd(_)
             | Self::FindInDoubt(_)
             | Self::QueryForUpload(_)
@@ -126,12 +129,14 @@ impl LogOp {
             Self::Read(read) => read.start < range.end,
             Self::ReadWarmed(_, read) => read.start < range.end,
             Self::Follow(follow) => slot.may_truncate(follow),
+            Self::BeginEpoch(_) => slot.log.unreached_tiered_end().is_some(),
             Self::Replace(_)
             | Self::Repair(_)
             | Self::Swap(_)
             | Self::Release { .. }
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
+            | Self::FindLocalTier(_)
             | Self::FindEpochEnd(_)
             | Self::FindInDoubt(_)
             | Self::QueryForUpload(_)
@@ -140,7 +145,6 @@ impl LogOp {
             | Self::Retain => true,
             Self::Attach(_)
             | Self::Append(_)
-            | Self::BeginEpoch(_)
             | Self::FindExtent(_)
             | Self::ListProducers(_)
             | Self::MoveLogStart(_)
@@ -263,6 +267,7 @@ impl StorageActor {
             LogOp::ReadWarmed(range, msg) => self.read_warmed(&range, *msg),
             LogOp::FindOffset(msg) => self.find(msg),
             LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
+            LogOp::FindLocalTier(msg) => self.find_local_tier(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
             LogOp::FindInDoubt(msg) => self.offload(id, OffloadTask::FindInDoubt(msg)),
             LogOp::QueryForUpload(query) => self.query_for_upload(id, query),

@@ -92,6 +92,8 @@ pub struct ReadOutcome {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The removed tombstones and markers, if any of them was at or after the fetch offset.
     pub expired: Option<Expired>,
+    /// Set if the records are yet to come from tiered storage. It signals when to read again.
+    pub download: Option<tokio::sync::watch::Receiver<()>>,
 }
 
 impl ReadOutcome {
@@ -107,6 +109,7 @@ impl ReadOutcome {
             more: false,
             diverging: None,
             expired: None,
+            download: None,
         }
     }
 }

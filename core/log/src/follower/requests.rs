@@ -10,8 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::machine::{FollowerMachine, Partition, Phase, RETRY_MS, State};
 use super::{FollowerOutput, FollowerPosition, PartitionId};
 
-/// The timestamp with which ListOffsets asks for the log start offset.
-const EARLIEST: i64 = -2;
+/// The timestamp that asks for the local log start offset: a follower copies no tiered records.
+const EARLIEST_LOCAL: i64 = -4;
 
 /// How often the leader's log start offset is requested for a log that rejects writes.
 const LIST_INTERVAL_MS: u64 = 1_000;
@@ -127,7 +127,7 @@ impl FollowerMachine {
             let requested = ListOffsetsPartition::default()
                 .with_partition_index(id.index)
                 .with_current_leader_epoch(partition.assignment.epoch.0)
-                .with_timestamp(EARLIEST);
+                .with_timestamp(EARLIEST_LOCAL);
             let name = &*partition.assignment.partition.topic;
             match topics.last_mut().filter(|topic| topic.name.as_str() == name) {
                 Some(topic) => topic.partitions.push(requested),

@@ -9,6 +9,7 @@
 //! The machine asserts invariants of the state that it derives itself. A [`Leadership`] is decided
 //! by whichever node is the controller, so an inconsistent one must not cause a panic here.
 
+use ottla_metadata::TieredRange;
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
 use super::error::PartitionError;
@@ -136,6 +137,8 @@ pub struct PartitionRules {
     pub min_insync_replicas: usize,
     /// Whether `cleanup.policy` contains `delete`.
     pub deletes: bool,
+    /// The records that can be read from tiered storage.
+    pub tiered: Option<TieredRange>,
     /// Whether the topic is internal, such as `__consumer_offsets`.
     pub internal: bool,
     /// `unclean.leader.election.enable`.
@@ -160,14 +163,20 @@ impl PartitionRules {
 
 impl Default for PartitionRules {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, deletes: true, internal: false, unclean_election: false }
+        Self {
+            min_insync_replicas: 1,
+            deletes: true,
+            tiered: None,
+            internal: false,
+            unclean_election: false,
+        }
     }
 }
 
 /// The offset bounds of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
-    /// The log start offset: the first offset that can be read.
+    /// The log start offset: the first offset that can be read from the local log.
     pub log_start: Offset,
     /// The log end offset: the next offset to be written.
     pub log_end: Offset,
@@ -185,16 +194,23 @@ impl LogBounds {
         }
     }
 
-    /// The plan of a read that has been admitted.
-    pub(super) fn plan(self, last_stable_offset: Offset, request: &ReadRequest) -> ReadPlan {
+    /// The plan of a read that has been admitted. Consumers are told the `earliest` offset of both
+    /// tiers, and replicas the local log start offset.
+    pub(super) fn plan(
+        self,
+        earliest: Offset,
+        last_stable_offset: Offset,
+        request: &ReadRequest,
+    ) -> ReadPlan {
+        let is_consumer = request.isolation != Isolation::LogEnd;
         let limit = self.limit(last_stable_offset, request.isolation);
         ReadPlan {
             limit,
             high_watermark: self.high_watermark,
             last_stable_offset,
-            log_start: self.log_start,
+            log_start: if is_consumer { earliest } else { self.log_start },
             lists_aborted: request.isolation == Isolation::ReadCommitted,
-            is_consumer: request.isolation != Isolation::LogEnd,
+            is_consumer,
             lookup: request.fetch_offset < limit || request.last_fetched_epoch.0 >= 0,
         }
     }
@@ -345,6 +361,19 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds
     }
 
+    /// The records that can be read from tiered storage.
+    #[must_use]
+    pub fn tiered(&self) -> Option<TieredRange> {
+        self.rules.tiered
+    }
+
+    /// The first offset that a consumer can read from either tier.
+    #[must_use]
+    pub fn earliest(&self) -> Offset {
+        let LogBounds { log_start, high_watermark, .. } = self.bounds;
+        self.rules.tiered.map_or(log_start, |it| it.log_start(log_start).min(high_watermark))
+    }
+
     /// The current leader epoch.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
@@ -483,6 +512,8 @@ impl<A, W> PartitionMachine<A, W> {
     pub fn on_log_start(&mut self, log_start: Offset, out: &mut Vec<Output<A, W>>) {
         self.bounds.log_start = self.bounds.log_start.max(log_start);
         self.bounds.high_watermark = self.bounds.high_watermark.max(log_start);
+        // A leader restarts its log at the end of the tiered range, if that is further.
+        self.bounds.log_end = self.bounds.log_end.max(log_start);
         self.bounds.check();
         // Wake the long polls that wait below the new log start offset: their offset is now out of
         // range.
@@ -612,11 +643,17 @@ impl<A, W> PartitionMachine<A, W> {
             // A newer leader may have the offset, and out of range would reset the consumer.
             return Err(PartitionError::LEADER_UNKNOWN);
         }
-        if from < self.bounds.log_start || is_past_end {
-            let log_start = self.bounds.log_start;
+        let plan = self.bounds.plan(self.earliest(), self.last_stable_offset(), request);
+        let may_be_tiered = self.rules.tiered.is_some() && from < self.bounds.log_start;
+        if may_be_tiered && plan.is_consumer && !self.is_leader() {
+            // A follower may have deleted its segments before it has the range that allowed it.
+            return Err(self.not_leader());
+        }
+        if from < plan.log_start || is_past_end {
+            let log_start = plan.log_start;
             return Err(PartitionError::OffsetOutOfRange { requested: from, log_start });
         }
-        Ok(self.bounds.plan(self.last_stable_offset(), request))
+        Ok(plan)
     }
 
     /// The first offset a reader may not see.
@@ -670,7 +707,7 @@ impl<A, W> PartitionMachine<A, W> {
         let high_watermark = self.bounds.high_watermark;
         let target = if offset == Offset::NONE { high_watermark } else { offset };
         if target.0 < 0 || target > high_watermark {
-            let log_start = self.bounds.log_start;
+            let log_start = self.earliest();
             return Err(PartitionError::OffsetOutOfRange { requested: offset, log_start });
         }
         Ok(target)

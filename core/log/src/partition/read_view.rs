@@ -15,6 +15,8 @@ pub struct ReadView {
     pub is_leader: bool,
     /// The offset bounds of the log.
     pub bounds: LogBounds,
+    /// The first offset that a consumer can read from either tier.
+    pub earliest: Offset,
     last_stable_offset: Offset,
 }
 
@@ -31,6 +33,7 @@ impl<A, W> PartitionMachine<A, W> {
             epoch: self.leadership.epoch,
             is_leader,
             bounds: self.bounds,
+            earliest: self.earliest(),
             last_stable_offset: self.last_stable_offset(),
         })
     }
@@ -44,8 +47,8 @@ impl ReadView {
         let (from, epoch) = (request.fetch_offset, request.current_leader_epoch);
         let is_admitted = (self.is_leader || allows_follower)
             && (epoch.0 < 0 || epoch == self.epoch)
-            && (log_start..=log_end).contains(&from);
-        is_admitted.then(|| self.bounds.plan(self.last_stable_offset, request))
+            && (log_start.max(self.earliest)..=log_end).contains(&from);
+        is_admitted.then(|| self.bounds.plan(self.earliest, self.last_stable_offset, request))
     }
 
     /// The first offset a reader may not see.

@@ -1,5 +1,7 @@
 //! The topic-level settings that apply to a log, under Kafka's names.
 
+use ottla_metadata::TieredRange;
+
 /// Settings of one log; each field is the topic configuration of that name.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
@@ -17,6 +19,9 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// `retention.bytes`: how many bytes are retained; -1 means no limit.
     pub retention_bytes: i64,
+    /// The tiered range. With one, the two retention settings are the local ones, and delete
+    /// nothing beyond its end.
+    pub tiered: Option<TieredRange>,
     /// `file.delete.delay.ms`: how long a deleted segment's files remain.
     pub file_delete_delay_ms: u64,
     /// `flush.messages`: the number of records after which a flush is due.
@@ -49,6 +54,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: 604_800_000,
             retention_bytes: -1,
+            tiered: None,
             file_delete_delay_ms: 60_000,
             flush_messages: u64::MAX,
             flush_ms: u64::MAX,

@@ -103,9 +103,9 @@ pub use metadata::{
     quarantine_metadata,
 };
 pub use partition_log::{
-    AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
-    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated, TransactionInDoubt,
-    has_abort_marker,
+    AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LocalTier,
+    LogRead, OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
+    TransactionInDoubt, has_abort_marker,
 };
 pub use pending::PendingBatches;
 pub use real_disk::RealDisk;

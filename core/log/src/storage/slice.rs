@@ -26,6 +26,14 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
+    /// A slice of batches that are in memory, the first of which begins at `base_offset`.
+    #[must_use]
+    pub fn in_memory(batches: Bytes, base_offset: Offset) -> Self {
+        let length = u32::try_from(batches.len()).unwrap_or(u32::MAX);
+        let file = Arc::new(MemoryFile(batches));
+        Self { file, position: 0, length, segment_base_offset: base_offset }
+    }
+
     /// Whether there is nothing to read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -57,5 +65,42 @@ impl LogSlice {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
         }
         Ok(())
+    }
+}
+
+/// A read-only file that is not on any disk.
+#[derive(Debug)]
+struct MemoryFile(Bytes);
+
+impl DiskFile for MemoryFile {
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        let rest = usize::try_from(position).ok().and_then(|at| self.0.get(at..));
+        io::Read::read(&mut rest.unwrap_or_default(), buf)
+    }
+
+    fn write_at(&self, _: &[io::IoSlice<'_>], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.len() as u64)
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    fn held(&self, position: u64, len: usize) -> Option<Bytes> {
+        let at = usize::try_from(position).ok()?;
+        let end = at.checked_add(len)?;
+        (end <= self.0.len()).then(|| self.0.slice(at..end))
     }
 }

@@ -10,6 +10,7 @@ mod groups;
 mod queues;
 mod repair;
 mod replication;
+mod tier;
 mod tls;
 mod topics;
 mod transactions;
@@ -51,6 +52,7 @@ impl Collector for MetricsSnapshot {
         page.queues(&broker.queues)?;
         page.topics(broker)?;
         page.partitions(broker)?;
+        page.tier(&broker.tier)?;
         page.replication(broker)?;
         page.transactions(broker)?;
         page.cleaner(broker)?;

@@ -73,6 +73,7 @@ mod tests {
             more: false,
             diverging: None,
             expired: None,
+            download: None,
         };
         let mut found = vec![Ok(idle.clone()); requested.len()];
         let records = Some(LogSlice { file, position: 0, length, segment_base_offset: zero });

@@ -9,13 +9,15 @@ use ottla_log::partition::{FetchRequestPartition, PartitionError, ReadRequest};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, monotonic_ms, timeout};
 use ottla_wire::base::BrokerId;
+use tokio::sync::watch;
 
 use super::super::targets::{self, Target};
 use super::{Limits, Request};
 use crate::node::Node;
-use crate::partition::messages::{Read, Unwatch, Watch};
+use crate::partition::messages::{Read, TryRead, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerFetched, FollowerRead, Tail, TailRead};
 use crate::storage::replies::{ReadOutcome, ReadReply};
+use crate::tier;
 
 /// The maximum number of times that one fetch waits for data. A fetch waits again if it is woken
 /// with less than `min_bytes`. That can happen because an append between reading a partition and
@@ -39,7 +41,30 @@ impl<'a> FetchRead<'a> {
         targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
     ) -> Option<Self> {
-        Self::begin_with(node, requested, targets, limits, |_| true).await
+        let mut reading = Self::begin_with(node, requested, targets, limits, |_| true).await?;
+        if node.bucket.is_some() && reading.found.iter().any(|it| download(it).is_some()) {
+            Box::pin(reading.await_downloads()).await?;
+        }
+        Some(reading)
+    }
+
+    /// Waits for downloads from tiered storage until any partition has records. The others go on
+    /// meanwhile, and serve the next fetch.
+    async fn await_downloads(&mut self) -> Option<()> {
+        let max_wait_ms = tier::setting(&self.node.dynamic.load(), "remote.fetch.max.wait.ms");
+        let deadline_ms = monotonic_ms().saturating_add(max_wait_ms);
+        while self.found.iter().flatten().all(|it| it.records.is_none()) {
+            let mut signals = self.found.iter().filter_map(download).peekable();
+            let Some(mut first) = signals.peek().map(|it| (*it).clone()) else { break };
+            // All signals have one sender, but each has begun to listen at another moment.
+            let has_news = signals.any(|it| it.has_changed().unwrap_or(true));
+            let left = Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms()));
+            if left.is_zero() || !has_news && timeout(left, first.changed()).await.is_none() {
+                break;
+            }
+            self.read(0..self.requested.len(), |_| true).await?;
+        }
+        Some(())
     }
 
     /// Reads every partition once. `is_reported` says by index which partitions already know this
@@ -231,7 +256,7 @@ impl<'a> FetchRead<'a> {
             targets::deliver(
                 self.node,
                 target,
-                Read { request, max_bytes, allows_follower, reply },
+                TryRead(Read { request, max_bytes, allows_follower, reply }),
             );
         }
     }
@@ -247,6 +272,10 @@ impl<'a> FetchRead<'a> {
         };
         (request, u32::try_from(requested.max_bytes).unwrap_or(0).min(self.limits.max_bytes))
     }
+}
+
+fn download(found: &ReadReply) -> Option<&watch::Receiver<()>> {
+    found.as_ref().ok()?.download.as_ref()
 }
 
 /// How a wait ended.

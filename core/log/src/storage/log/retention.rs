@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{Bug, Offset, Tick};
 
-use super::Log;
+use super::{Log, SegmentInfo};
 use crate::storage::segment::Segment;
 use crate::storage::{DirHealth, Disk, StorageError};
 
@@ -121,7 +121,7 @@ impl Log {
         if self.config.delete {
             let too_much = self.count_over_size(settled);
             self.retire_first(now, too_much, Reason::Size, &mut retired)?;
-            let too_old = self.count_too_old(now, high_watermark)?;
+            let too_old = self.count_too_old(now, self.config.retention_ms, high_watermark)?;
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
         }
         Ok(retired)
@@ -166,12 +166,26 @@ impl Log {
             .count()
     }
 
-    fn count_too_old(&mut self, now: Tick, high_watermark: Offset) -> Result<usize, StorageError> {
-        if self.config.retention_ms < 0 {
+    /// All segments, the active one last.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = SegmentInfo> {
+        self.spans().map(|(segment, end_offset, _)| SegmentInfo {
+            base_offset: segment.base_offset(),
+            end_offset,
+            size: segment.size(),
+        })
+    }
+
+    /// Counts the first segments whose records are all older than `retention` milliseconds.
+    pub(crate) fn count_too_old(
+        &mut self,
+        now: Tick,
+        retention: i64,
+        high_watermark: Offset,
+    ) -> Result<usize, StorageError> {
+        if retention < 0 {
             return Ok(0);
         }
         let ends: Vec<Offset> = self.spans().map(|(_, end, _)| end).collect();
-        let retention = self.config.retention_ms;
         let mut count = 0;
         for (at, end) in ends.iter().enumerate() {
             if *end > high_watermark {

@@ -20,6 +20,7 @@ mod queries;
 mod repair;
 mod replace;
 mod replay;
+mod tiered;
 mod transactions;
 mod validate;
 
@@ -34,6 +35,7 @@ pub use in_doubt::TransactionInDoubt;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{BatchIter, Marker, ValidationRules};
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
+pub use tiered::LocalTier;
 
 use super::{
     Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, Log, LogConfig, PendingBatches,
@@ -162,6 +164,10 @@ impl PartitionLog {
     /// # Errors
     /// Fails on a log directory error.
     pub fn apply_retention(&mut self, now: Tick, high: Offset) -> Result<Retired, StorageError> {
+        let high = match self.log.config().tiered {
+            Some(range) => self.prepare_local_retention(now, range, high)?,
+            None => high,
+        };
         let before = self.log.active_base_offset();
         let settled = if self.awaits_snapshot() { high.min(self.synced.reached) } else { high };
         let retired = self.log.retain(now, high, settled)?;

@@ -1,0 +1,180 @@
+//! The tier manager: proposes the tiered ranges of the partitions that this broker leads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use futures_util::future::join_all;
+use ottla_bucket::tiering::{Retention, next_range};
+use ottla_bucket::{LogKey, SavedLog};
+use ottla_config::{TieringConfig, topic_config};
+use ottla_log::partition::PartitionError;
+use ottla_log::storage::LocalTier;
+use ottla_metadata::{
+    MetadataImage, MetadataLevel, TieredChange, TieredRange, TopicImage, is_internal_topic,
+};
+use ottla_runtime::{
+    Child, ExitNotice, LastResort, ReplyPort, Route, Supervisor, monotonic_ms, now, run_later,
+    timeout,
+};
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
+
+use super::{TierHandles, setting};
+use crate::controller::{BrokerRequest, CONTROL_CORE};
+use crate::partition::{RaiseTieredStart, ReadLocalTier, TierUsage};
+
+/// The logs that are examined at once, so that thousands do not stall their cores.
+const SLICE: usize = 64;
+/// How long a round waits for a log, so that a hung disk does not hold up the others.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// The mailbox holds one deletion for each partition of a large request.
+const MAILBOX: usize = 16_384;
+
+pub(super) fn start(handles: Arc<TierHandles>, supervisor: &Supervisor) {
+    let partitions = Arc::clone(&handles.partitions);
+    let factory = move |_: &mut Context<TierManager>, exit_notice| TierManager {
+        handles: Arc::clone(&handles),
+        _exit_notice: exit_notice,
+    };
+    let publish = move |route: Route<TierManager>| {
+        partitions.tier().manager.store(Some(Arc::new(route.addr.as_ref().clone().recipient())));
+    };
+    let child = Child::new("tier manager", CONTROL_CORE, LastResort::KeepTrying, factory);
+    supervisor.start(child.mailbox(MAILBOX).publish(publish));
+}
+
+/// Runs on the control core and never blocks. It has no state: each round compares the metadata,
+/// the logs and the catalog anew. After a panic, pending deletions get a retriable error.
+struct TierManager {
+    handles: Arc<TierHandles>,
+    _exit_notice: ExitNotice,
+}
+
+impl Actor for TierManager {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.start_round(ctx);
+    }
+}
+
+impl TierManager {
+    fn start_round(&mut self, ctx: &mut Context<Self>) {
+        ctx.spawn(round(Arc::clone(&self.handles)).into_actor(self).map(|(), actor, ctx| {
+            let settings = actor.handles.settings.load();
+            let interval_ms = setting(&settings, "remote.log.manager.task.interval.ms");
+            run_later(ctx, Duration::from_millis(interval_ms), Self::start_round);
+        }));
+    }
+}
+
+impl Handler<RaiseTieredStart> for TierManager {
+    type Result = ();
+
+    fn handle(&mut self, msg: RaiseTieredStart, _: &mut Context<Self>) {
+        let RaiseTieredStart { change, deadline_ms, reply } = msg;
+        let handles = Arc::clone(&self.handles);
+        ottla_runtime::spawn(async move {
+            let request = BrokerRequest::ChangeTieredRanges(vec![change]);
+            let left = Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms()));
+            if timeout(left, handles.controller.request(request)).await != Some(true) {
+                return reply.send(Err(PartitionError::TimedOut));
+            }
+            // The change of a deposed leader is ignored.
+            let range = handles.image.load().tiered_range(change.topic_id, change.partition);
+            let is_raised = range.is_none_or(|it| it.start >= change.range.start);
+            reply.send(if is_raised { Ok(()) } else { Err(PartitionError::LEADER_UNKNOWN) });
+        });
+    }
+}
+
+async fn round(handles: Arc<TierHandles>) {
+    let image = handles.image.load_full();
+    let is_tiered = |name: &str| image.asks_for_tiering(name) && !is_internal_topic(name);
+    let mut topics: Vec<_> = image.topics().filter(|topic| is_tiered(&topic.name)).collect();
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    if !topics.is_empty()
+        && handles.bucket.catalog().is_none()
+        && let Err(error) = handles.refresh_catalog().await
+    {
+        // The uploader reports an unreachable bucket.
+        tracing::debug!(%error, "tiered storage has no catalog yet");
+    }
+    let mut changes = Vec::new();
+    let mut usage = Vec::new();
+    for topic in topics {
+        usage.extend(review_topic(&handles, &image, topic, &mut changes).await);
+    }
+    handles.partitions.tier().set_usage(usage);
+    if !changes.is_empty() {
+        // After a failure, the next round decides again.
+        let request = handles.controller.request(BrokerRequest::ChangeTieredRanges(changes));
+        timeout(MAX_WAIT, request).await;
+    }
+}
+
+/// Adds the changes that are due in a topic. Returns `None` if no partition is led here.
+async fn review_topic(
+    handles: &TierHandles,
+    image: &MetadataImage,
+    topic: &TopicImage,
+    changes: &mut Vec<TieredChange>,
+) -> Option<TierUsage> {
+    let settings = handles.settings.load_full();
+    let overrides = image.topic_config(&topic.name);
+    let config = topic_config(&settings, &overrides);
+    let copies = TieringConfig::of(&settings, &overrides).copies;
+    let may_begin =
+        copies && !config.cleanup_policy.compact && image.metadata_level() >= MetadataLevel::BUCKET;
+    let retention = match config.cleanup_policy.delete {
+        true => Retention { ms: config.retention_ms, bytes: config.retention_bytes },
+        false => Retention { ms: -1, bytes: -1 },
+    };
+    let led = topic.partitions.iter().zip(0..).filter(|(it, _)| it.leader == handles.broker_id);
+    let led: Vec<(i32, LeaderEpoch)> = led.map(|(it, index)| (index, it.leader_epoch)).collect();
+    let mut usage = TierUsage { topic: Arc::clone(&topic.name), ..TierUsage::default() };
+    let name = |index| TopicPartition::new(Arc::clone(&topic.name), index);
+    for slice in led.chunks(SLICE) {
+        let logs = join_all(slice.iter().map(|&(index, epoch)| {
+            let (reply, local) = ReplyPort::oneshot();
+            let message = ReadLocalTier { epoch, retention_ms: retention.ms, reply };
+            handles.partitions.send(&name(index), message);
+            timeout(MAX_WAIT, local)
+        }));
+        let logs = logs.await;
+        let catalog = handles.bucket.catalog();
+        for (&(partition, leader_epoch), local) in slice.iter().zip(logs) {
+            let Some(Ok(local)) = local else { continue };
+            let topic_id = topic.id;
+            let saved = catalog.as_ref().and_then(|it| it.log(LogKey { topic_id, partition }));
+            let before = image.tiered_range(topic_id, partition);
+            // Without backup, the copy from an earlier period of tiering is about to be removed.
+            let has_old_copy = saved.is_some() && !settings.is_backup_enabled();
+            let range = match before {
+                Some(range) => next_range(range, &local, saved, retention, copies, now().wall_ms),
+                None if may_begin && !has_old_copy => TieredRange::empty_at(local.start),
+                None => continue,
+            };
+            add_usage(&mut usage, &local, saved, copies.then_some(range));
+            if before != Some(range) {
+                let is_first = before.is_none();
+                changes.push(TieredChange { topic_id, partition, leader_epoch, is_first, range });
+            }
+        }
+    }
+    (!led.is_empty()).then_some(usage)
+}
+
+/// `copied` is the tiered range, unless copying is disabled.
+fn add_usage(
+    usage: &mut TierUsage,
+    local: &LocalTier,
+    saved: Option<&SavedLog>,
+    copied: Option<TieredRange>,
+) {
+    let closed = local.segments.iter().rev().skip(1);
+    let pending = closed.filter(|it| copied.is_some_and(|range| it.end_offset > range.end));
+    usage.pending_bytes += pending.map(|it| u64::from(it.size)).sum::<u64>();
+    usage.local_bytes += local.segments.iter().map(|it| u64::from(it.size)).sum::<u64>();
+    usage.remote_bytes += saved.map_or(0, SavedLog::bytes);
+}

@@ -1,0 +1,77 @@
+//! The local tier of a tiered log. It knows only the offsets of the other tier, not the bucket.
+
+use ottla_metadata::TieredRange;
+use ottla_wire::base::{Offset, Tick};
+
+use super::{PartitionLog, StorageError};
+use crate::partition::LeaderEpochCache;
+use crate::storage::SegmentInfo;
+
+/// What a leader needs to know of its log to move the tiered range.
+#[derive(Clone, Debug, Default)]
+pub struct LocalTier {
+    /// The local log start offset.
+    pub start: Offset,
+    /// The log end offset.
+    pub end: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The segments in offset order, the active one last.
+    pub segments: Vec<SegmentInfo>,
+    /// How many of the first segments are older than the total retention.
+    pub expired_segments: usize,
+    /// The leader epochs.
+    pub epochs: LeaderEpochCache,
+}
+
+impl PartitionLog {
+    /// Describes the log. `retention_ms` is that of both tiers.
+    ///
+    /// # Errors
+    /// Fails if a time index cannot be read.
+    pub fn local_tier(
+        &mut self,
+        now: Tick,
+        retention_ms: i64,
+        high_watermark: Offset,
+    ) -> Result<LocalTier, StorageError> {
+        Ok(LocalTier {
+            start: self.log.log_start_offset(),
+            end: self.log.log_end_offset(),
+            high_watermark,
+            segments: self.log.segments().collect(),
+            expired_segments: self.log.count_too_old(now, retention_ms, high_watermark)?,
+            epochs: self.epochs.clone(),
+        })
+    }
+
+    /// The end of the tiered range, if this log ends below it. A leader must then restart its log
+    /// there, or local retention would take new records for ones that the bucket has.
+    #[must_use]
+    pub fn unreached_tiered_end(&self) -> Option<Offset> {
+        let end = self.log.config().tiered?.end;
+        (self.log.log_end_offset() < end).then_some(end)
+    }
+
+    /// Returns the offset up to which local retention may delete. First drops the records that
+    /// are no longer read locally, and closes an active segment that is due to be copied.
+    pub(super) fn prepare_local_retention(
+        &mut self,
+        now: Tick,
+        range: TieredRange,
+        high_watermark: Offset,
+    ) -> Result<Offset, StorageError> {
+        let limit = range.end.min(high_watermark);
+        // The bucket has an intact copy of these ranges, which no replica can repair.
+        let lost = self.log.damage().into_iter().filter(|it| !it.awaits_repair);
+        let lost_ends = lost.map(|it| it.offsets.end).filter(|end| *end <= limit);
+        self.advance_log_start(lost_ends.fold(range.start.min(limit), Offset::max))?;
+        let config = self.log.config();
+        let max_age_ms = if config.retention_bytes == 0 { 0 } else { config.retention_ms };
+        if config.delete && max_age_ms >= 0 {
+            let rolled = self.roll_if_older(now, max_age_ms).map(drop);
+            rolled.or_else(StorageError::ignore_if_transient)?;
+        }
+        Ok(limit)
+    }
+}
