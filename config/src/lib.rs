@@ -47,6 +47,8 @@ pub use log_level::{log_filter, log_level};
 pub use offset_reset::{ShareOffsetReset, iso_duration_ms};
 #[doc(hidden)]
 pub use schema_rules::{SchemaRule, SchemaRules, SubjectStrategy};
+#[doc(hidden)]
+pub use settings::RemoteUrl;
 pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,
 };

@@ -81,6 +81,7 @@ impl Derived {
             max_connections_per_ip_overrides: per_ip_overrides(values)?,
         };
         derived.check(values)?;
+        super::remote::check(values)?;
         Ok(derived)
     }
 

@@ -7,6 +7,7 @@ mod derive;
 mod listener_keys;
 mod listeners;
 mod quorum;
+mod remote;
 mod secured_listeners;
 mod security;
 mod zookeeper;
@@ -18,6 +19,7 @@ pub use authorizer::AuthorizerSettings;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
+pub use remote::RemoteUrl;
 pub(crate) use secured_listeners::{is_unused_security_key, secured_protocols};
 use security::unsupported_security;
 pub use zookeeper::ZooKeeperSettings;
@@ -143,6 +145,9 @@ settings! {
         offsets_topic_num_partitions: i32 = "offsets.topic.num.partitions",
         offsets_topic_replication_factor: i16 = "offsets.topic.replication.factor",
         offsets_topic_segment_bytes: i32 = "offsets.topic.segment.bytes",
+        ottla_backup_enable: bool = "ottla.backup.enable",
+        ottla_backup_interval_ms: i64 = "ottla.backup.interval.ms",
+        ottla_backup_retention_ms: i64 = "ottla.backup.retention.ms",
         ottla_cluster_id: Option<String> = "ottla.cluster.id",
         ottla_cores: i32 = "ottla.cores",
         ottla_cores_min_active: i32 = "ottla.cores.min.active",
@@ -163,6 +168,8 @@ settings! {
         ottla_metadata_level_auto_upgrade: bool = "ottla.metadata.level.auto.upgrade",
         ottla_metrics_partitions: i32 = "ottla.metrics.partitions",
         ottla_missing_logs: String = "ottla.missing.logs",
+        ottla_remote_instance_credentials_enable: bool = "ottla.remote.instance.credentials.enable",
+        ottla_remote_url: Option<String> = "ottla.remote.url",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
         ottla_scrub_bytes_per_second: i64 = "ottla.scrub.bytes.per.second",
         ottla_scrub_interval_ms: i64 = "ottla.scrub.interval.ms",
@@ -178,6 +185,8 @@ settings! {
         queued_max_request_bytes: i64 = "queued.max.request.bytes",
         queued_max_requests: i32 = "queued.max.requests",
         quota_window_size_seconds: i32 = "quota.window.size.seconds",
+        remote_log_manager_task_interval_ms: i64 = "remote.log.manager.task.interval.ms",
+        remote_log_storage_system_enable: bool = "remote.log.storage.system.enable",
         replica_fetch_max_bytes: i32 = "replica.fetch.max.bytes",
         replica_fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes",
         replica_fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms",

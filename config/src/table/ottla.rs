@@ -4,6 +4,27 @@ use crate::definition::{Definition, Kind, Rule, key};
 
 pub(super) static KEYS: &[Definition] = &[
     key(
+        "ottla.backup.enable",
+        Kind::Boolean,
+        "Whether all topics and the metadata are continuously copied to ottla.remote.url. Give all \
+         nodes the same value.",
+    )
+    .default("false"),
+    key(
+        "ottla.backup.interval.ms",
+        Kind::Long,
+        "How often a restore point is taken, if anything has changed.",
+    )
+    .default("10000")
+    .between(100, 86_400_000),
+    key(
+        "ottla.backup.retention.ms",
+        Kind::Long,
+        "How far back a restore is possible. While backup is on, the newest point never expires.",
+    )
+    .default("604800000")
+    .at_least(1000),
+    key(
         "ottla.cluster.id",
         Kind::String,
         "The cluster id, used when a data directory is new. If not set: a random id. The \
@@ -191,6 +212,19 @@ pub(super) static KEYS: &[Definition] = &[
          their reassignments have completed.",
     )
     .cluster_wide(),
+    key(
+        "ottla.remote.instance.credentials.enable",
+        Kind::Boolean,
+        "Whether the EC2 instance metadata service is asked for credentials if the environment \
+         names none.",
+    )
+    .default("false"),
+    key(
+        "ottla.remote.url",
+        Kind::String,
+        "The store for backups and tiered storage, the same on all nodes: s3://bucket/prefix or \
+         file:///directory. Credentials, region and endpoint come from the AWS variables.",
+    ),
     key(
         "ottla.request.memory.bytes",
         Kind::Long,
