@@ -134,6 +134,7 @@ impl MetadataImage {
                 delta.quotas_changed = true;
                 self.set_quota(r);
             }
+            MetadataRecord::Timeline(timeline) => self.timeline = *timeline,
             MetadataRecord::ProducerIds { next_producer_id, .. } => {
                 self.next_producer_id = *next_producer_id;
             }

@@ -33,6 +33,7 @@ pub struct MetadataImage {
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) acls: Arc<Acls>,
+    pub(super) timeline: super::Timeline,
     pub(super) next_producer_id: ProducerId,
     pub(super) min_producer_id: ProducerId,
     pub(super) min_unrotated_producer_id: ProducerId,

@@ -49,6 +49,7 @@ mod snapshot;
 mod successor;
 mod takeover;
 mod tiered;
+mod timeline;
 mod update_features;
 mod view;
 
@@ -104,9 +105,7 @@ pub use record::{
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
     TopicRecord,
 };
-pub use record_codec::decode_records;
-#[cfg(test)]
-pub(crate) use record_codec::encode_records;
+pub use record_codec::{decode_records, encode_records};
 pub use recovery::{
     AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
@@ -115,6 +114,7 @@ pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap
 pub use successor::{raise_leader_epoch, skip_producer_ids};
 pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
 pub use tiered::{TieredChange, TieredRange, change_tiered_ranges};
+pub use timeline::Timeline;
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{OPERATIONS_OMITTED, PartitionView};
 

@@ -79,6 +79,8 @@ pub enum MetadataRecord {
         /// The first id of the next block. No starting producer may get a lower one.
         below: ProducerId,
     },
+    /// The cluster was restored, or has chosen its timeline id (10300, a record of Ottla).
+    Timeline(super::Timeline),
     /// A broker's state changed (17).
     BrokerRegistrationChange(BrokerRegistrationChangeRecord),
     /// An ACL was created (18).

@@ -22,6 +22,7 @@ use super::record::{
 };
 use super::recovery::{ReplicaRecovery, ReplicaReport};
 use super::scram::ScramChange;
+use super::timeline::Timeline;
 use super::tiered::TieredRange;
 
 const FRAME_VERSION: u32 = 1;
@@ -57,7 +58,7 @@ const ROTATES_TAG: u32 = 10_001;
 
 /// Encodes `records` as consecutive frames.
 #[must_use]
-pub(crate) fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
+pub fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
     let mut w = Writer::default();
     for record in records {
         w.varint(FRAME_VERSION);
@@ -137,6 +138,7 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.i16(*level);
             w.no_tagged();
         }
+        MetadataRecord::Timeline(timeline) => encode_timeline(timeline, w),
         MetadataRecord::ClientQuota(r) => encode_client_quota(r, w),
         MetadataRecord::ProducerIds { broker_id, broker_epoch, next_producer_id } => {
             head(w, 15, 0);
@@ -171,6 +173,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         3 | 5 => 2,
         TIERED_RANGE => 0,
         17 => 3,
+        Timeline::API_KEY => 0,
         12 => 1,
         11 | 22 => 0,
         1 | 2 | 4 | 9 | 14 | 15 | 18 | 19 | 20 => 0,
@@ -227,8 +230,14 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
         }
         18 => MetadataRecord::Acl { id: r.uuid()?, acl: decode_acl(r)?.into() },
         19 => MetadataRecord::RemoveAcl { id: r.uuid()? },
+        Timeline::API_KEY => MetadataRecord::Timeline(Timeline::decode(r)?),
         _ => MetadataRecord::NoOp,
     })
+}
+
+fn encode_timeline(timeline: &Timeline, w: &mut Writer) {
+    head(w, Timeline::API_KEY, 0);
+    timeline.encode(w);
 }
 
 fn encode_acl(id: Uuid, acl: &Acl, w: &mut Writer) {

@@ -55,6 +55,9 @@ impl MetadataImage {
         if self.min_unrotated_producer_id() != self.min_producer_id() {
             out.push(MetadataRecord::RotateProducerIds { below: self.min_unrotated_producer_id() });
         }
+        if self.timeline != super::Timeline::default() {
+            out.push(MetadataRecord::Timeline(self.timeline));
+        }
         if self.next_producer_id() != ProducerId(0) {
             out.push(MetadataRecord::ProducerIds {
                 broker_id: BrokerId(-1),
