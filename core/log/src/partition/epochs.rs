@@ -32,7 +32,7 @@ impl LeaderEpochCache {
 
     /// Records that `epoch` starts at `start_offset`. Returns true if the cache changed and must be
     /// persisted.
-    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
+    pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         if epoch.0 < 0 || start_offset.0 < 0 {
             return false;
         }
@@ -76,7 +76,7 @@ impl LeaderEpochCache {
 
     /// Returns the epoch that contains `offset`.
     #[must_use]
-    pub(crate) fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start_offset <= offset);
         after.checked_sub(1).and_then(|i| self.entries.get(i)).map(|entry| entry.epoch)
     }

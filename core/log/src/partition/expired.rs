@@ -15,7 +15,7 @@ pub struct Expired {
     /// The offset after the last of the batches.
     pub end: Offset,
     /// The sum of the hashes of their offsets, so that the order of removal does not matter.
-    pub(crate) digest: u64,
+    pub digest: u64,
 }
 
 impl Expired {

@@ -1,0 +1,135 @@
+//! Commits: the changes of the catalog.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_log::partition::{AbortedTxn, Expired};
+use ottla_wire::base::Offset;
+use uuid::Uuid;
+
+use crate::{Extent, Location, LogKey, PackId, SavedLog};
+
+/// A restore point: a commit after which the saved logs are one instant of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The sequence number of the commit.
+    pub sequence: u64,
+    /// The instant, in milliseconds since the Unix epoch.
+    pub time_ms: i64,
+    /// The number of its timeline, from 1.
+    pub timeline: u32,
+    /// Where the cluster's metadata is.
+    pub metadata: Location,
+}
+
+/// The start of a timeline: from here on, only the cluster with this timeline id commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The timeline's id.
+    pub id: Uuid,
+    /// The sequence number of the commit.
+    pub sequence: u64,
+    /// The restore point that the timeline continues; 0 for the first timeline.
+    pub restored_point: u64,
+}
+
+/// Replaces a saved log from an offset on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogChange {
+    /// The log.
+    pub key: LogKey,
+    /// The new [`SavedLog::start`].
+    pub start: Offset,
+    /// The saved log is truncated to this offset. The upload starts with its batch.
+    pub from: Offset,
+    /// The upload must get this far, because replicas may have deleted the records below.
+    pub min_end: Offset,
+    /// The new [`SavedLog::end`].
+    pub end: Offset,
+    /// The new [`SavedLog::stable`].
+    pub stable: Offset,
+    /// The new [`SavedLog::expired`].
+    pub expired: Expired,
+    /// The uploaded extents.
+    pub extents: Vec<Extent>,
+}
+
+impl LogChange {
+    /// Records that the upload has `reached` an offset. `aborted` must include the transactions
+    /// that begin below it and are aborted at or after it.
+    pub fn finish(&mut self, reached: Offset, aborted: &[AbortedTxn]) {
+        self.end = reached;
+        let unsaved = aborted.iter().filter(|it| it.last_offset >= reached);
+        self.stable = unsaved.map(|it| it.first_offset).fold(self.stable.min(reached), Offset::min);
+    }
+}
+
+/// What the brokers have uploaded in one round.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The new packs, with their sizes in bytes.
+    pub packs: Vec<(PackId, u32)>,
+    /// At most one change for each log.
+    pub logs: Vec<LogChange>,
+    /// The logs that are no longer saved.
+    pub removed: Vec<LogKey>,
+}
+
+impl Changes {
+    /// Whether no log changes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.logs.is_empty() && self.removed.is_empty()
+    }
+
+    /// Adds the changes of another broker, except for logs that already have one.
+    pub fn merge(&mut self, other: Self) {
+        let mut changed: BTreeSet<LogKey> = self.logs.iter().map(|it| it.key).collect();
+        self.logs.extend(other.logs.into_iter().filter(|it| changed.insert(it.key)));
+        self.packs.extend(other.packs);
+        self.removed.extend(other.removed);
+    }
+}
+
+/// What a commit does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Starts a timeline, and replaces all logs with those of its restore point.
+    Claim {
+        /// The cluster's id.
+        cluster_id: String,
+        /// The timeline.
+        claim: Claim,
+        /// The logs.
+        logs: BTreeMap<LogKey, Arc<SavedLog>>,
+        /// Their packs, with sizes in bytes.
+        packs: BTreeMap<PackId, u32>,
+    },
+    /// Changes logs.
+    Save(Changes),
+    /// Moves what is still in use of old packs to a new one.
+    Repack {
+        /// The new pack, with its size in bytes.
+        pack: (PackId, u32),
+        /// The new location for each old one.
+        moves: BTreeMap<Location, Location>,
+    },
+    /// Gives up the history before the checkpoint with this sequence number.
+    RaiseFloor(u64),
+}
+
+/// One link of the chain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// Its position in the chain, from 1.
+    pub sequence: u64,
+    /// A random number, which tells it from other attempts at the same position.
+    pub nonce: u64,
+    /// The nonce of the previous commit.
+    pub parent: u64,
+    /// The newest restore point, which may be this commit. Every commit repeats it, so that a
+    /// binary search finds a point by its time.
+    pub point: Option<Point>,
+    /// The change.
+    pub action: Action,
+}
