@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 29] = [
+const CRATES: [&str; 31] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -17,12 +17,14 @@ const CRATES: [&str; 29] = [
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",
+    "ottla-bucket",
     "ottla-coordinator",
     "ottla-schema",
     "ottla-streams-core",
     "ottla-runtime",
     "ottla-tls",
     "ottla-client",
+    "ottla-remote",
     "ottla-registry",
     "ottla-connect",
     "ottla-postgres",
@@ -50,7 +52,7 @@ const FOLDERS: [&str; 9] =
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 9] = [
+const PURE: [&str; 10] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -58,6 +60,7 @@ const PURE: [&str; 9] = [
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",
+    "ottla-bucket",
     "ottla-coordinator",
     "ottla-streams-core",
 ];

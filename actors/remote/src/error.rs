@@ -1,0 +1,104 @@
+//! The errors of a bucket.
+
+use ottla_bucket::FormatError;
+use ottla_runtime::BlockingError;
+use time::OffsetDateTime;
+
+use crate::StoreError;
+
+/// Why an operation on a bucket failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BucketError {
+    /// The URL, the environment or the kind of store is unusable.
+    #[error("{0}")]
+    Config(String),
+    /// A request failed.
+    #[error("cannot {action} {url}: {source}")]
+    Store {
+        /// What was tried.
+        action: &'static str,
+        /// The bucket's URL.
+        url: String,
+        /// The last attempt's error.
+        source: StoreError,
+    },
+    /// An object that should exist does not.
+    #[error("the object {key} is missing from the bucket")]
+    Missing {
+        /// Its key.
+        key: String,
+    },
+    /// An object cannot be decoded.
+    #[error("the object {key} is damaged or unreadable: {error}")]
+    Damaged {
+        /// Its key.
+        key: String,
+        /// What is wrong with it.
+        error: FormatError,
+    },
+    /// No cluster has written under the URL.
+    #[error("there is no backup at this URL: check the bucket and the prefix")]
+    Empty,
+    /// There are commits, but none is a restore point.
+    #[error(
+        "the bucket has no restore point: ottla.backup.enable is off, or the first backup has not \
+         finished"
+    )]
+    NoPoint,
+    /// All restore points are later than the requested time.
+    #[error("there is no restore point that early: the oldest is from {}", rfc3339(*oldest_ms))]
+    TooEarly {
+        /// The time of the oldest, in milliseconds since the Unix epoch.
+        oldest_ms: i64,
+    },
+    /// The history at a commit is no longer kept.
+    #[error("restore point {sequence} has expired: restore a later one")]
+    Expired {
+        /// The commit.
+        sequence: u64,
+    },
+    /// The bucket has been claimed by a cluster that this one does not continue.
+    #[error(
+        "the bucket holds the data of another cluster, with id {cluster_id}: restore that with \
+         `ottla restore`, or give ottla.remote.url another prefix"
+    )]
+    OtherCluster {
+        /// Its id, which is this cluster's if that was set up again with empty disks.
+        cluster_id: String,
+    },
+    /// Another timeline has been claimed since.
+    #[error(
+        "a cluster that was restored from the bucket has taken it over: stop this one, or give \
+         its ottla.remote.url another prefix"
+    )]
+    Superseded,
+    /// The cluster is a drill.
+    #[error("this cluster was restored as a drill, so it does not write to the bucket")]
+    ReadOnly,
+    /// The catalog was outdated. The operation can be planned again.
+    #[error("the bucket's catalog has changed in the meantime")]
+    Conflict,
+    /// A commit would break an invariant of the catalog.
+    #[error("cannot commit to the bucket: {0}")]
+    Invalid(FormatError),
+    /// A worker thread did not finish.
+    #[error(transparent)]
+    Interrupted(#[from] BlockingError),
+}
+
+impl BucketError {
+    /// Whether an object is damaged or missing.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Damaged { .. })
+    }
+}
+
+fn rfc3339(time_ms: i64) -> String {
+    let Ok(time) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000)
+    else {
+        return format!("{time_ms} ms after 1970");
+    };
+    let (hour, minute, second, milli) = time.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", time.date())
+}

@@ -1,0 +1,182 @@
+//! Reads the chain of commits: catalogs of the present and the past, and restore points.
+
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt, stream};
+use ottla_bucket::keys::{self, CHECKPOINTS, COMMITS, CheckpointId};
+use ottla_bucket::{Catalog, Commit, Point};
+use ottla_runtime::blocking;
+
+use crate::bucket::PARALLEL_READS;
+use crate::{Bucket, BucketError};
+
+impl Bucket {
+    /// Reads the newest catalog, whichever cluster wrote it.
+    ///
+    /// # Errors
+    /// [`BucketError::Empty`] if there is none.
+    pub async fn head(&self) -> Result<Catalog, BucketError> {
+        let head = self.load_head(&self.checkpoints_from(0).await?, None).await?;
+        if head.sequence == 0 { Err(BucketError::Empty) } else { Ok(head) }
+    }
+
+    /// Reads the catalog after a commit.
+    ///
+    /// # Errors
+    /// [`BucketError::Expired`] if it is no longer kept.
+    pub async fn catalog_at(&self, sequence: u64) -> Result<Catalog, BucketError> {
+        let mut checkpoints = self.checkpoints_from(0).await?;
+        checkpoints.retain(|it| it.sequence <= sequence);
+        match self.replay(self.newest_intact(&checkpoints).await?, sequence).await {
+            Err(BucketError::Missing { .. }) if checkpoints.is_empty() => {
+                Err(BucketError::Expired { sequence })
+            }
+            other => other,
+        }
+    }
+
+    /// Finds the newest restore point that is not after a time.
+    ///
+    /// # Errors
+    /// [`BucketError::NoPoint`] or [`BucketError::TooEarly`] if there is none.
+    pub async fn find_point(
+        &self,
+        head: &Catalog,
+        not_after_ms: Option<i64>,
+    ) -> Result<Point, BucketError> {
+        let newest = head.point.ok_or(BucketError::NoPoint)?;
+        let Some(limit) = not_after_ms.filter(|it| *it < newest.time_ms) else { return Ok(newest) };
+        let next = self.first_point_after(head, limit).await?;
+        let point = self.point_at(head, next.sequence - 1).await?;
+        point.ok_or(BucketError::TooEarly { oldest_ms: next.time_ms })
+    }
+
+    /// Finds the oldest restore point.
+    ///
+    /// # Errors
+    /// [`BucketError::NoPoint`] if there is none.
+    pub async fn oldest_point(&self, head: &Catalog) -> Result<Point, BucketError> {
+        self.first_point_after(head, i64::MIN).await
+    }
+
+    /// Lists up to `limit` restore points from `newest` back, with one request for each.
+    pub async fn points(
+        &self,
+        head: &Catalog,
+        newest: Point,
+        limit: usize,
+    ) -> Result<Vec<Point>, BucketError> {
+        let mut points = Vec::new();
+        let mut next = Some(newest);
+        while let Some(point) = next.filter(|_| points.len() < limit) {
+            points.push(point);
+            next = self.point_at(head, point.sequence - 1).await?;
+        }
+        Ok(points)
+    }
+
+    /// A binary search for a time before the newest point. Even if a clock was set back, the point
+    /// before the result is not after `time_ms`.
+    async fn first_point_after(&self, head: &Catalog, time_ms: i64) -> Result<Point, BucketError> {
+        let mut found = head.point.ok_or(BucketError::NoPoint)?;
+        let mut low = head.floor;
+        while low < found.sequence {
+            let middle = low.midpoint(found.sequence);
+            match self.point_at(head, middle).await? {
+                Some(point) if point.time_ms > time_ms => found = point,
+                _ => low = middle + 1,
+            }
+        }
+        Ok(found)
+    }
+
+    /// The newest point at a commit, unless it has expired.
+    async fn point_at(&self, head: &Catalog, sequence: u64) -> Result<Option<Point>, BucketError> {
+        let kept = head.floor.max(1)..=sequence;
+        if kept.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.read_commit(sequence).await?.point.filter(|it| kept.contains(&it.sequence)))
+    }
+
+    pub(crate) async fn checkpoints_from(
+        &self,
+        sequence: u64,
+    ) -> Result<BTreeSet<CheckpointId>, BucketError> {
+        let keys = self.requests.list(CHECKPOINTS, &keys::prefix(CHECKPOINTS, sequence)).await?;
+        Ok(keys.iter().filter_map(|key| CheckpointId::parse(key)).collect())
+    }
+
+    /// Reads the newest catalog, starting from `known` if that saves work.
+    pub(crate) async fn load_head(
+        &self,
+        checkpoints: &BTreeSet<CheckpointId>,
+        known: Option<&Catalog>,
+    ) -> Result<Catalog, BucketError> {
+        let newest = checkpoints.last().map_or(1, |it| it.sequence);
+        let start = match known {
+            Some(known) if known.sequence >= newest && self.is_in_chain(known).await? => {
+                known.clone()
+            }
+            _ => self.newest_intact(checkpoints).await?,
+        };
+        // Reading until a commit is absent would take a lost commit for the end of the chain.
+        let later = self.requests.list(COMMITS, &keys::commit(start.sequence)).await?;
+        let last = later.iter().filter_map(|key| keys::sequence_of(key)).max();
+        self.replay(start, last.unwrap_or(0)).await
+    }
+
+    async fn is_in_chain(&self, catalog: &Catalog) -> Result<bool, BucketError> {
+        match self.read_commit(catalog.sequence).await {
+            Err(error) if error.is_damage() => Ok(false),
+            other => other.map(|commit| commit.nonce == catalog.nonce),
+        }
+    }
+
+    /// Applies the commits after `catalog`, up to and including `last`.
+    pub(crate) async fn replay(
+        &self,
+        mut catalog: Catalog,
+        last: u64,
+    ) -> Result<Catalog, BucketError> {
+        let reads = (catalog.sequence + 1..=last).map(|sequence| self.read_commit(sequence));
+        let mut commits = stream::iter(reads).buffered(PARALLEL_READS);
+        while let Some(commit) = commits.next().await {
+            let commit = commit?;
+            let key = keys::commit(catalog.sequence + 1);
+            let applied = blocking(move || catalog.apply(&commit)).await?;
+            catalog = applied.map_err(|error| BucketError::Damaged { key, error })?;
+        }
+        Ok(catalog)
+    }
+
+    /// A checkpoint only saves a replay, so an earlier one can stand in for it.
+    async fn newest_intact(
+        &self,
+        checkpoints: &BTreeSet<CheckpointId>,
+    ) -> Result<Catalog, BucketError> {
+        for id in checkpoints.iter().rev() {
+            let has_substitute = id.sequence == 1 || Some(id) != checkpoints.first();
+            match self.read_checkpoint(*id).await {
+                Err(error) if error.is_damage() && has_substitute => {
+                    tracing::warn!(%error, "replaying commits in place of a checkpoint");
+                }
+                other => return other,
+            }
+        }
+        Ok(Catalog::default())
+    }
+
+    pub(crate) async fn read_checkpoint(&self, id: CheckpointId) -> Result<Catalog, BucketError> {
+        let key = id.key();
+        let bytes = self.requests.get(&key, None).await?;
+        let decoded = blocking(move || Catalog::decode(&bytes)).await?;
+        decoded.map_err(|error| BucketError::Damaged { key, error })
+    }
+
+    pub(crate) async fn read_commit(&self, sequence: u64) -> Result<Commit, BucketError> {
+        let key = keys::commit(sequence);
+        let bytes = self.requests.get(&key, None).await?;
+        Commit::decode(&bytes).map_err(|error| BucketError::Damaged { key, error })
+    }
+}

@@ -1,0 +1,29 @@
+//! Access to the bucket of backups and tiered logs.
+//!
+//! Internal to Ottla: nothing here is a stable API.
+//!
+//! A [`Store`] is S3, a directory or the simulator's memory. A [`Bucket`] reads and writes the
+//! format of `ottla-bucket` in one. It runs no task of its own: the broker's actors and the
+//! commands drive it.
+
+mod bucket;
+mod chain;
+mod error;
+mod file;
+mod history;
+mod maintenance;
+mod memory;
+mod requests;
+#[cfg(feature = "s3")]
+mod s3;
+mod store;
+
+pub use bucket::Bucket;
+pub use chain::{Identity, NewPoint};
+pub use error::BucketError;
+pub use memory::MemoryStore;
+pub use requests::Stats;
+pub use store::{Store, StoreError, StoreFuture};
+
+#[cfg(test)]
+mod tests;

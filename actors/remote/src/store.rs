@@ -1,0 +1,43 @@
+//! The seam to an object store.
+
+use std::fmt::Debug;
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+/// The result of a request. The request may take effect even if it fails or is dropped.
+pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
+
+/// A strongly consistent store of immutable objects, with keys of the form `folder/name`. Timeouts
+/// and retries are the caller's.
+pub trait Store: Debug + Send + Sync {
+    /// Stores the concatenation of `parts` atomically and durably, unless the key exists.
+    fn create(&self, key: &str, parts: Vec<Bytes>) -> StoreFuture<()>;
+
+    /// Reads an object, or as much of a range as it has.
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes>;
+
+    /// Returns the first `limit` keys in `folder` that sort after `after`, in ascending order.
+    fn list(&self, folder: &str, after: &str, limit: usize) -> StoreFuture<Vec<String>>;
+
+    /// Deletes those of the objects that exist, in any order.
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()>;
+}
+
+/// Why a request to a store failed. No text holds a credential.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// No object has the key.
+    #[error("the object does not exist")]
+    NotFound,
+    /// An object has the key.
+    #[error("the object already exists")]
+    AlreadyExists,
+    /// The request will fail until an operator acts.
+    #[error("{0}")]
+    Refused(String),
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+}
