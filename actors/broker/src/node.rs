@@ -15,6 +15,7 @@ use ottla_coordinator::transaction::{
 };
 use ottla_log::storage::Disk;
 use ottla_metadata::{ApiError, MetadataImage};
+use ottla_remote::Bucket;
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
@@ -64,6 +65,8 @@ pub struct Node {
     pub supervisor: Supervisor,
     /// The file system.
     pub disk: Arc<dyn Disk>,
+    /// The bucket of backups and tiered logs, if `ottla.remote.url` is set.
+    pub bucket: Option<Bucket>,
     /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
     /// The log directories that were found lost at the start.

@@ -57,6 +57,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         image_changes: Default::default(),
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
+        bucket: None,
         quota_buckets: Default::default(),
         request_time: Arc::default(),
         is_rack_aware: crate::replica::is_rack_aware(&settings),

@@ -41,7 +41,6 @@ use self::startup::Startup;
 use crate::controller::ControllerHandle;
 use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
-use crate::login::Logins;
 use crate::metrics::{Metrics, Phase};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -54,7 +53,6 @@ use crate::requests;
 use crate::share::Shares;
 use crate::share_state::{Persister, PersisterHost};
 use crate::storage::{Storage, StorageOptions};
-use crate::tls::Tls;
 use crate::transaction::{TransactionHost, TransactionsHandle};
 
 /// How long in-flight requests may take to finish at shutdown.
@@ -304,14 +302,12 @@ fn request_memory(settings: &Settings) -> usize {
 }
 
 fn make_node(
-    settings: Arc<Settings>,
-    disk: Arc<dyn Disk>,
+    startup: &Startup,
     opened: dirs::Opened,
     files: usize,
     cores: Arc<Cores>,
-    tls: Arc<Tls>,
-    logins: Arc<Logins>,
 ) -> Arc<Node> {
+    let Startup { settings, disk, tls, logins, bucket, .. } = startup.clone();
     let memory = request_memory(&settings) as u64;
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let requests = settings.metrics_listener.as_ref().map(|_| {
@@ -374,6 +370,7 @@ fn make_node(
         supervisor,
         cores,
         disk,
+        bucket,
         metadata_dir: opened.metadata_dir,
         lost_dirs: opened.lost_dirs,
         groups,

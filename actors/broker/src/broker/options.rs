@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_client::{Tcp, Transport};
+use ottla_config::{SettingError, Settings};
+use ottla_remote::{Bucket, Store};
 use ottla_runtime::Clock;
 
 use crate::protocol::{Listener, Server};
@@ -39,6 +41,11 @@ pub enum Network {
 pub trait VirtualNetwork: Transport {
     /// Routes all further connections to `listener` to `server`.
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>);
+
+    /// The object store that stands in for the one at `ottla.remote.url`.
+    fn store(&self) -> Option<Arc<dyn Store>> {
+        None
+    }
 }
 
 impl Network {
@@ -48,6 +55,19 @@ impl Network {
             Self::Transport(transport) => Arc::clone(transport),
             Self::Simulated(network) => Arc::clone(network) as Arc<dyn Transport>,
         }
+    }
+
+    /// Opens the bucket that the settings name. It sends no request, so a start never waits for it.
+    pub(super) fn open_bucket(&self, settings: &Settings) -> Result<Option<Bucket>, SettingError> {
+        let Some(url) = settings.remote_url() else { return Ok(None) };
+        if let Some(network) = self.simulated() {
+            return Ok(network.store().map(|store| Bucket::new(store, url)));
+        }
+        Bucket::open(url, Some(settings)).map(Some).map_err(|error| SettingError::Conflict {
+            key: "ottla.remote.url".to_owned(),
+            value: url.to_owned(),
+            reason: error.to_string(),
+        })
     }
 
     pub(super) fn simulated(&self) -> Option<&dyn VirtualNetwork> {

@@ -11,6 +11,7 @@ use ottla_bridge::Newcomer;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
 use ottla_log::storage::{Disk, StorageError, base64_uuid};
 use ottla_metadata::MetadataImage;
+use ottla_remote::Bucket;
 use ottla_runtime::{SideThread, log_panics};
 use ottla_wire::base::{BrokerId, host_and_port};
 use tokio::sync::mpsc;
@@ -44,12 +45,14 @@ const CLIENT_GRACE: Duration = Duration::from_secs(1);
 const SIMULATED_BACKLOG: usize = 64;
 
 /// The inputs of a start.
+#[derive(Clone)]
 pub(super) struct Startup {
     pub(super) settings: Arc<Settings>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: StartOptions,
     pub(super) tls: Arc<Tls>,
     pub(super) logins: Arc<Logins>,
+    pub(super) bucket: Option<Bucket>,
     pub(super) transports: Transports,
     pub(super) progress: StartupProgress,
     /// When the start began; the patience with ZooKeeper counts from then.
@@ -90,8 +93,9 @@ impl Startup {
         let logins = security::load_logins(&settings, &disk).await?;
         let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
         crate::protocol::resolve_overrides(&settings).await.map_err(StartError::Setting)?;
+        let bucket = options.network.open_bucket(&settings).map_err(StartError::Setting)?;
         let (progress, began) = (StartupProgress::default(), Instant::now());
-        Ok(Self { settings, disk, options, tls, logins, transports, progress, began })
+        Ok(Self { settings, disk, options, tls, logins, bucket, transports, progress, began })
     }
 
     /// Gets an id from ZooKeeper, if neither the settings nor the log directories have one.
@@ -289,8 +293,7 @@ impl Startup {
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
         let old_metadata = opened.pending.take();
-        let (cores, tls) = (placement.start(clock, &settings)?, Arc::clone(&self.tls));
-        let node = make_node(settings, disk, opened, files, cores, tls, Arc::clone(&self.logins));
+        let node = make_node(self, opened, files, placement.start(clock, &settings)?);
         self.logins.start_key_refresh(&node.supervisor);
         if let Some(metrics) = &metrics {
             metrics.watch(&node);

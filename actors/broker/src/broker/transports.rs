@@ -15,6 +15,7 @@ use crate::login::Logins;
 use crate::tls::{FALLBACK, Tls, falls_back};
 
 /// How a node reaches the others.
+#[derive(Clone)]
 pub(super) struct Transports {
     pub(super) controllers: Arc<dyn Transport>,
     pub(super) brokers: Arc<dyn Transport>,
