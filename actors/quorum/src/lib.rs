@@ -48,6 +48,7 @@ use ottla_log::storage::StorageError;
 use ottla_metadata::{EntryError, ImageDelta, MetadataImage, MetadataRecord};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use raft::{RaftConsensus, RaftSettings};
+pub use snapshots::write_first_snapshot;
 pub use wire::{QuorumStatus, ReplicaProgress};
 pub use write::ProposeError;
 

@@ -1,12 +1,14 @@
 //! Snapshot files of the metadata log: `<end offset>-<epoch>.checkpoint`, as KRaft names them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::storage::{Disk, StorageError};
-use ottla_metadata::{SnapshotContent, decode_snapshot, encode_snapshot};
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_metadata::{
+    Membership, MetadataRecord, SnapshotContent, decode_snapshot, encode_snapshot,
+};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::log_lock::LogGuard;
 use super::quorum_state::replace;
@@ -65,6 +67,35 @@ pub(super) fn meta(last: SnapshotId, content: &SnapshotContent) -> SnapshotMeta 
         last_log_id: Some(log_id(last.offset, last.epoch)),
         last_membership: stored_membership(content.membership_at, &content.membership),
     }
+}
+
+/// Durably creates a metadata log in `dir` that starts with `records`, before its first election.
+/// All nodes of a quorum must be given the same `voters` and `records`. Blocks.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn write_first_snapshot(
+    disk: &dyn Disk,
+    dir: &Path,
+    voters: Vec<BrokerId>,
+    records: Vec<MetadataRecord>,
+    wall_ms: i64,
+) -> Result<(), StorageError> {
+    // As in any new log, the first entry is the membership. The records stand for the second.
+    let last = SnapshotId { offset: Offset(1), epoch: LeaderEpoch(0) };
+    let content = SnapshotContent {
+        membership_at: Some((Offset::ZERO, last.epoch)),
+        membership: Membership { voters: vec![voters.clone()], nodes: voters },
+        records,
+    };
+    let created = disk.create_dir_all(dir);
+    let created = created.and_then(|()| dir.parent().map_or(Ok(()), |it| disk.sync_dir(it)));
+    created.map_err(|error| io_error("create", dir, error))?;
+    // Some file systems have no permissions. The node warns of that when it starts.
+    drop(disk.restrict_to_owner(dir));
+    let path = dir.join(file_name(last));
+    let bytes = encode_snapshot(&content, last.epoch, wall_ms);
+    replace(disk, &path, &[&bytes]).map_err(|error| io_error("write", &path, error))
 }
 
 impl Snapshots {

@@ -42,6 +42,7 @@ mod record;
 mod record_codec;
 mod recovery;
 pub mod reports;
+mod restored;
 mod rules;
 mod scram;
 mod shared_map;
@@ -109,6 +110,7 @@ pub use record_codec::{decode_records, encode_records};
 pub use recovery::{
     AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
+pub use restored::MetadataRestore;
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
 pub use successor::{raise_leader_epoch, skip_producer_ids};
