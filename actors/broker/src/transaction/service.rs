@@ -81,6 +81,7 @@ impl Service for TransactionService {
             max_batch_bytes: self.max_batch_bytes(&image),
             min_unrotated_producer_id: image.min_unrotated_producer_id(),
             min_producer_id: image.min_producer_id(),
+            first_id_after_restore: image.timeline().first_producer_id,
             has_legacy_loss: image.has_legacy_loss(),
         };
         TransactionCoordinator::new(settings, Arc::clone(&self.stats))

@@ -21,6 +21,9 @@ impl TransactionCoordinator {
         let id = &add.transactional_id;
         let known = self.transaction(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         known.check_producer(add.producer)?;
+        if self.predates_restore(add.producer.id) {
+            return Err(ResponseError::ProducerFenced);
+        }
         // The log may have lost an abort of this epoch, or a partition the marker of a transaction
         // that the next would join.
         if add.mode == AddMode::Add(TransactionVersion::V1) && self.is_retired(add.producer.id) {

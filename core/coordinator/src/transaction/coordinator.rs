@@ -51,6 +51,8 @@ pub struct TransactionSettings {
     pub min_unrotated_producer_id: ProducerId,
     /// Producer ids below this one are retired, because even their fsynced records may be lost.
     pub min_producer_id: ProducerId,
+    /// Producer ids below this one were handed out before the cluster was restored.
+    pub first_id_after_restore: ProducerId,
     /// Whether partitions may have lost markers under Kafka or version 0.1.0.
     pub has_legacy_loss: bool,
 }

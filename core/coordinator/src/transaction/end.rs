@@ -29,6 +29,9 @@ impl TransactionCoordinator {
     ) -> Result<Step, ResponseError> {
         let id = &end.transactional_id;
         let known = self.transaction(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
+        if end.commit && self.predates_restore(end.producer.id) {
+            return Err(ResponseError::ProducerFenced);
+        }
         let outcome = known.state.is_committed();
         if outcome.is_some() && known.predecessor() == Some(end.producer) {
             check_retry(known, end)?;

@@ -28,7 +28,10 @@ impl TransactionCoordinator {
     /// Arms the timeout of the ongoing transaction of `id`, which has just started or been loaded.
     pub(super) fn start_timeout(&mut self, now: Tick, id: &TransactionalId) {
         let known = self.transaction(id).expect("the transaction is ongoing");
-        if known.timeout_ms != NO_TIMEOUT {
+        if self.predates_restore(known.producer.id) {
+            let timer = self.timers.insert(now.monotonic_ms, Timer::Timeout(Arc::clone(id)));
+            self.set_timer(id, Some(timer));
+        } else if known.timeout_ms != NO_TIMEOUT {
             let left = known.deadline_ms().saturating_sub(now.wall_ms).min(known.timeout_ms.into());
             let deadline = now.monotonic_ms + u64::try_from(left).unwrap_or(0);
             let timer = self.timers.insert(deadline, Timer::Timeout(Arc::clone(id)));
@@ -38,6 +41,14 @@ impl TransactionCoordinator {
 
     pub(super) fn time_out(&mut self, now: Tick, id: &TransactionalId, out: &mut Outbox<Self>) {
         let known = self.transaction(id).expect("the transaction is ongoing");
+        if self.predates_restore(known.producer.id) {
+            tracing::info!(
+                transactional_id = ?id,
+                "aborting a transaction that was open at the restore point"
+            );
+            let aborted = self.force_abort(now, id, TransactionVersion::V2, out);
+            return aborted.expect("a record with these partitions has been written before");
+        }
         tracing::info!(
             transactional_id = ?id,
             producer_id = %known.producer.id,

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | rotated | what was not fsynced | it gets a new id in place of its next epoch |
 //! | retired | anything | before transaction version 2, it also has to ask for that id |
+//! | older than a restore | all since the restore point | it can only abort, or ask for a new id |
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::ProducerId;
@@ -25,6 +26,12 @@ impl TransactionCoordinator {
     /// Whether even the fsynced records of this producer id may be lost.
     pub(super) fn is_retired(&self, id: ProducerId) -> bool {
         id < self.settings.min_producer_id
+    }
+
+    /// Whether this id is older than a restore. Its producer may be in a transaction whose first
+    /// records came after the restore point, and must not commit the rest.
+    pub(super) fn predates_restore(&self, id: ProducerId) -> bool {
+        (0..self.settings.first_id_after_restore.0).contains(&id.0)
     }
 
     /// Whether a partition may have lost an abort marker of the current epoch, so that the next

@@ -15,6 +15,29 @@ fn after_loss(before: &Harness) -> Harness {
 }
 
 #[test]
+fn a_restore_aborts_an_open_transaction_and_no_later_epoch_of_its_id_commits() {
+    for version in [V1, V2] {
+        let (before, old) = Harness::ongoing(version);
+        let mut h = Harness::with(TransactionSettings {
+            first_id_after_restore: ProducerId(500),
+            min_unrotated_producer_id: ProducerId(500),
+            ..settings()
+        });
+        h.last_id = 500;
+        h.seed(&before.records());
+        h.fail_over();
+        h.advance(100);
+        assert!(!h.write_markers().commit);
+        for producer in [old, old.bumped().unwrap()] {
+            h.rejects(add(producer, &[0], AddMode::Add(version)), E::ProducerFenced);
+            h.rejects(end(producer, true, version), E::ProducerFenced);
+        }
+        let new = h.producer(init(ID, None));
+        assert_eq!(h.ask(add(new, &[0], AddMode::Add(version))), ADDED);
+    }
+}
+
+#[test]
 fn no_request_gets_another_epoch_of_a_retired_id() {
     let commit: fn(Producer) -> Request = |it| end(it, true, V2);
     let abort: fn(Producer) -> Request = |it| end(it, false, V2);

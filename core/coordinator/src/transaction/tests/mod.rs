@@ -33,6 +33,7 @@ fn settings() -> TransactionSettings {
         max_batch_bytes: 1 << 20,
         min_unrotated_producer_id: ProducerId(0),
         min_producer_id: ProducerId(0),
+        first_id_after_restore: ProducerId(0),
     }
 }
 
