@@ -218,6 +218,7 @@ impl Node {
             node_id: self.broker_id,
             incarnation_id: self.incarnation_id,
             cluster_id: Arc::clone(&self.cluster_id),
+            restore_id: Arc::default(),
         }
     }
 

@@ -152,6 +152,7 @@ fn activate(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
         node.controller.failure.note(&error);
         ControllerError::StorageFailed
     })?;
+    cluster.adopt_restore_id(&node.image.load());
     cluster.renew_lease();
     cluster.status.update(|lifecycle| lifecycle.on_registered(&node.image.load()));
     cluster.compare_voters();

@@ -14,7 +14,8 @@ use super::directory::Directory;
 use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
 use super::wire::{
-    DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, Sender, rejection,
+    DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, RESTORE_MISMATCH, Sender,
+    rejection,
 };
 use crate::protocol::ConnectionInfo;
 
@@ -54,6 +55,9 @@ impl Inbound {
         if cluster_id != self.identity.cluster_id.as_bytes() {
             self.log_foreign(cluster_id);
             return now(rejection(ResponseError::InconsistentClusterId));
+        }
+        if self.identity.is_other_restore(request) {
+            return now(rejection(RESTORE_MISMATCH));
         }
         let sender = Sender::of(request);
         if let Some(sender) = sender.filter(|sender| sender.node_id == self.identity.node_id) {

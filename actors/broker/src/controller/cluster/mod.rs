@@ -123,6 +123,9 @@ impl Cluster {
     pub(crate) fn start(parts: ClusterParts, supervisor: &Supervisor) -> Arc<Self> {
         let ClusterParts { identity, settings, transport, broker_transport, .. } = parts;
         let node_id = identity.node_id;
+        if let Some(image) = parts.remembered.as_ref().filter(|it| it.brokers().next().is_some()) {
+            identity.restore_id.get_or_init(|| image.timeline().restore_id());
+        }
         let voter = ConsensusSlot::default();
         let contacts = Arc::new(Contacts::new(node_id, settings.session_timeout_ms));
         let status = Arc::new(NodeStatus::new(&identity, supervisor.fatal_error().clone()));
@@ -197,6 +200,11 @@ impl Cluster {
             );
         }
         self.voter.store(voter);
+    }
+
+    /// Makes a node that started without metadata reject the nodes of other restores from now on.
+    pub(crate) fn adopt_restore_id(&self, image: &MetadataImage) {
+        self.identity.restore_id.get_or_init(|| image.timeline().restore_id());
     }
 
     /// Responds to another node.

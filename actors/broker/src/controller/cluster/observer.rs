@@ -15,7 +15,10 @@ use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
 use super::status::NodeStatus;
-use super::wire::{Address, DENIED, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, PollIntent};
+use super::wire::{
+    Address, DENIED, DUPLICATE, NodeIdentity, OTHER_CLUSTER, OTHER_RESTORE, Poll, PollIntent,
+    RESTORE_MISMATCH,
+};
 use crate::controller::CONTROL_CORE;
 
 /// The pause before another controller is tried.
@@ -230,6 +233,7 @@ impl ObserverHandles {
             let data = response.response_data.unwrap_or_default();
             match ResponseError::try_from_code(response.error_code) {
                 None => self.status.update(Lifecycle::on_accepted),
+                Some(RESTORE_MISMATCH) => return Ended::Rejected(OTHER_RESTORE),
                 Some(DUPLICATE) => return Ended::Duplicate,
                 Some(ResponseError::InconsistentClusterId) => {
                     return Ended::Rejected(OTHER_CLUSTER);

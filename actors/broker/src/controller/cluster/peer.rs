@@ -19,7 +19,10 @@ use uuid::Uuid;
 use super::connection::PeerConnection;
 use super::contacts::Contacts;
 use super::directory::Directory;
-use super::wire::{Address, DENIED, DUPLICATE, ITSELF, NodeIdentity, OTHER_CLUSTER, wrong_node};
+use super::wire::{
+    Address, DENIED, DUPLICATE, ITSELF, NodeIdentity, OTHER_CLUSTER, OTHER_RESTORE,
+    RESTORE_MISMATCH, wrong_node,
+};
 
 /// The most requests that are queued or in flight to one node.
 pub(super) const MAX_IN_FLIGHT: usize = 64;
@@ -249,6 +252,7 @@ pub(super) async fn open(
     let trouble = match (ResponseError::try_from_code(code), &connection.peer) {
         (Some(ResponseError::InconsistentClusterId), _) => Some(OTHER_CLUSTER.to_owned()),
         (Some(ResponseError::ClusterAuthorizationFailed), _) => Some(DENIED.to_owned()),
+        (Some(RESTORE_MISMATCH), _) => Some(OTHER_RESTORE.to_owned()),
         (Some(DUPLICATE), _) => Some("it has the same node.id as this node".to_owned()),
         (Some(ITSELF), _) => Some(wrong_node("this node itself")),
         (Some(ResponseError::NotController), _) => return Err(ConnectError::NotReady),

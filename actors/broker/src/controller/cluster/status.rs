@@ -98,6 +98,7 @@ mod tests {
             node_id: BrokerId(1),
             incarnation_id: uuid::Uuid::nil(),
             cluster_id: "cluster".into(),
+            restore_id: Default::default(),
         };
         let fatal_error = FatalError::default();
         let status = NodeStatus::new(&identity, fatal_error.clone());

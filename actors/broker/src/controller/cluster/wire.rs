@@ -2,18 +2,19 @@
 //! releases, which skip unknown tagged fields.
 //!
 //! ```text
-//! Envelope     principal: cluster id · client host address: node id i32, incarnation id · data
+//! Envelope     principal: cluster id · client host address: sender · data
 //!   no principal   asks for an introduction
 //!   no data        handshake
 //!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
 //!   other data     a quorum request
+//! sender           node id i32 · incarnation id · restore id, if it has metadata
 //! introduction     cluster id · formed bool · tag 0: the candidacy i8 of a node without metadata
 //! leader hint      host · port u16; comes with NOT_CONTROLLER
 //! identity         node id i32 · incarnation id · cluster id; a tagged field of ApiVersions
 //! ```
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -40,6 +41,14 @@ pub(super) const OTHER_CLUSTER: &str = "it belongs to another cluster: cluster.i
      meta.properties must be the same on all nodes, and CLUSTER_ID set on all or none; a node that \
      has never served can start over with empty log directories";
 
+/// The response to a node whose metadata comes from another restore, or from none.
+pub(super) const RESTORE_MISMATCH: ResponseError = ResponseError::InconsistentVoterSet;
+
+/// What is wrong with such a node.
+pub(super) const OTHER_RESTORE: &str = "it was not restored from the same point as this node: \
+     restore all nodes with the same --time and ottla.backup.enable, or start the node that \
+     differs with empty log directories";
+
 /// What is wrong with a node whose authorizer rejects this one.
 pub(super) const DENIED: &str = "its authorizer denies this node ClusterAction: add the principal \
      that its log names to super.users on every node";
@@ -61,6 +70,9 @@ pub(crate) struct NodeIdentity {
     pub(crate) node_id: BrokerId,
     pub(crate) incarnation_id: Uuid,
     pub(crate) cluster_id: Arc<str>,
+    /// Tells apart the clusters that restores have left with one cluster id. It is unset while the
+    /// node has no metadata, and so may join any of them.
+    pub(crate) restore_id: Arc<OnceLock<Uuid>>,
 }
 
 impl NodeIdentity {
@@ -80,6 +92,7 @@ impl NodeIdentity {
             node_id: BrokerId(fields.i32().ok()?),
             incarnation_id: fields.uuid().ok()?,
             cluster_id: fields.string().ok()?.into(),
+            restore_id: Arc::default(),
         })
     }
 
@@ -93,11 +106,24 @@ impl NodeIdentity {
 
     /// A request signed by this process.
     pub(super) fn envelope(&self, data: Bytes) -> EnvelopeRequest {
-        let sender = [&self.node_id.0.to_be_bytes()[..], self.incarnation_id.as_bytes()].concat();
+        let restore_id = self.restore_id.get().map_or(&[][..], |id| id.as_bytes().as_slice());
+        let sender =
+            [&self.node_id.0.to_be_bytes()[..], self.incarnation_id.as_bytes(), restore_id]
+                .concat();
         EnvelopeRequest::default()
             .with_request_data(data)
             .with_request_principal(Some(Bytes::copy_from_slice(self.cluster_id.as_bytes())))
             .with_client_host_address(sender.into())
+    }
+
+    /// Whether the metadata of the sender of `request` comes from another restore than this node's.
+    pub(super) fn is_other_restore(&self, request: &EnvelopeRequest) -> bool {
+        let theirs = || {
+            let mut fields: Reader<'_> = Reader::new(&request.client_host_address);
+            fields.take(size_of::<i32>() + size_of::<Uuid>()).ok()?;
+            fields.uuid().ok()
+        };
+        self.restore_id.get().zip(theirs()).is_some_and(|(own, theirs)| *own != theirs)
     }
 
     /// A request that only presents this identity.
