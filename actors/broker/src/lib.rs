@@ -26,6 +26,7 @@ pub mod repair;
 pub mod replica;
 pub mod request_time;
 mod requests;
+pub mod restore;
 mod share;
 pub mod share_state;
 pub mod storage;

@@ -162,6 +162,9 @@ fn open_blocking(
         ..startup_settings(settings)
     };
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
+    if scan.metadata.as_ref().is_some_and(|it| it.image.is_drill()) {
+        super::check_drill(settings).map_err(StartError::Setting)?;
+    }
     if takeover.is_none() {
         takeover::check_without_znodes(settings, &scan)?;
     }
@@ -408,7 +411,7 @@ fn notes(disk: &dyn Disk, seen: &Inventory, dirs: &[LogDir]) -> Vec<DirLocation>
 
 /// Like Kafka's `Uuid.randomUuid`: skips ids whose text begins with a dash, which a command line
 /// would parse as an option.
-pub(super) fn fresh_id() -> Uuid {
+pub(crate) fn fresh_id() -> Uuid {
     loop {
         let id = new_id();
         if !base64_uuid(id).starts_with('-') {

@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the file descriptor limit to the hard limit, as Java does: every segment and connection
 /// needs one. Returns the resulting limit.
-pub(super) fn raise_file_limit() -> usize {
+pub(crate) fn raise_file_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let count = |limit: Option<u64>| {
         limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)

@@ -2,6 +2,7 @@
 
 mod cluster_id;
 mod dirs;
+mod drill;
 mod dry_run;
 mod early;
 mod error;
@@ -22,13 +23,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+pub(crate) use dirs::fresh_id;
 pub use dirs::{startup_settings, with_stored_id};
+pub(crate) use drill::check_drill;
 pub use dry_run::dry_run;
 pub use error::StartError;
 use futures_util::future::LocalBoxFuture;
 pub use gateway::{Gateway, HttpTls};
 pub use in_process::InProcess;
 use kafka_protocol::error::ResponseError;
+pub(crate) use limits::raise_file_limit;
 pub use options::{Network, StartOptions, VirtualNetwork};
 use ottla_bridge::BridgeHandle;
 use ottla_config::Settings;

@@ -94,6 +94,12 @@ impl TopicSpec {
         Self { topic_id, rules, log: Arc::new(log), replicated_log, records, schemas }
     }
 
+    /// What it takes to open the log of one of the topic's partitions.
+    pub(crate) fn log_spec(&self, partition: TopicPartition) -> LogSpec {
+        let config = Arc::clone(&self.log);
+        LogSpec { partition, topic_id: self.topic_id, config, rules: self.records.clone() }
+    }
+
     /// Builds the spec of one of the topic's partitions.
     #[must_use]
     pub(crate) fn partition(

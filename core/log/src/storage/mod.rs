@@ -76,8 +76,9 @@ mod unsynced;
 pub use config::LogConfig;
 pub use dir::{
     Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
-    ReplicaEvidence, ReplicaHistory, RunState, Trust, base64_uuid, complete_interrupted_moves,
-    create_dir_durably, parse_base64_uuid, read_partition_metadata, write_partition_metadata,
+    ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, Trust, base64_uuid,
+    complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
+    write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

@@ -363,6 +363,15 @@ impl PartitionLog {
         Ok(Ok(review))
     }
 
+    /// Fills the offsets up to `end` with empty batches of the latest leader epoch.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn pad_to(&mut self, now: Tick, end: Offset) -> Result<(), StorageError> {
+        let epoch = self.epochs.latest_epoch().unwrap_or(LeaderEpoch(0));
+        self.skip_to(now, end, epoch, &Markers::new()).map(drop)
+    }
+
     /// Fills the offsets up to `end` with `markers` and empty batches, and returns their number.
     fn skip_to(
         &mut self,

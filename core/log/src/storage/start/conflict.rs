@@ -125,6 +125,18 @@ pub enum StartupConflict {
     },
     /// Logs were to be imported into a new cluster, whose other nodes may have more of them.
     ImportWithPeers,
+    /// A restore has begun in a directory, and has not finished.
+    UnfinishedRestore {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// A directory that is to be restored is not empty.
+    RestoreIntoUsed {
+        /// The directory.
+        dir: PathBuf,
+        /// Whether a broker has used it, and it does not just hold other files.
+        has_data: bool,
+    },
 }
 
 /// The expected location of missing partitions.
@@ -241,6 +253,18 @@ impl fmt::Display for StartupConflict {
                 f.write_str(": move the other one out of log.dirs")
             }
             Self::Missing { partitions, place: location } => missing(f, partitions, location),
+            Self::UnfinishedRestore { dir } => write!(
+                f,
+                "the restore of {} has not finished: if it was interrupted, run `ottla restore` \
+                 again",
+                dir.display()
+            ),
+            Self::RestoreIntoUsed { dir, .. } => write!(
+                f,
+                "{} is not empty, and a restore overwrites nothing: move it aside, or choose \
+                 another directory",
+                dir.display()
+            ),
             Self::Takeover { reason } => write!(f, "cannot take over from Kafka: {reason}"),
             Self::KafkaCluster { partitions } => write!(
                 f,

@@ -11,7 +11,9 @@ use super::{
     choose_metadata_dir, read_dir_locations,
 };
 use crate::partition::decode_snapshot;
-use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, has_segments, read_checkpoint, read_move_target};
+use crate::storage::dir::{
+    CLEAN_SHUTDOWN, LOCK, check_not_restoring, has_segments, read_checkpoint, read_move_target,
+};
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::{
@@ -49,6 +51,9 @@ fn inspect_dirs(
     settings: &StartupSettings,
     tests_locks: bool,
 ) -> Result<Inventory, StorageError> {
+    for path in settings.log_dirs.iter().chain(&settings.metadata_dir) {
+        check_not_restoring(disk, path)?;
+    }
     let mut dirs = Vec::new();
     for path in &settings.log_dirs {
         dirs.push(dir(disk, path, settings, tests_locks)?);

@@ -1,0 +1,140 @@
+//! Copies logs from the bucket to the log directories, one after the other. Reading, writing and
+//! syncing overlap, each within a fixed limit.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, RemoteHandle};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use ottla_bucket::Extent;
+use ottla_log::storage::LogDir;
+use ottla_remote::{Bucket, BucketError};
+use ottla_runtime::{blocking, spawn};
+
+use super::RestoreError;
+use super::plan::PlannedLog;
+use super::writer::LogWriter;
+
+/// No further read starts while this many bytes are requested and not yet taken.
+const READ_AHEAD_BYTES: u64 = 32 << 20;
+/// The most reads in flight. Small extents need many to hide the store's latency.
+const MAX_READS: usize = 64;
+/// The most write-backs and fsyncs in flight.
+const MAX_SYNCS: usize = 8;
+/// With at least this many logs, each file system is synced once instead of each file.
+const SYNCFS_THRESHOLD: usize = 1_000;
+
+/// Writes `logs` durably.
+pub(super) async fn download(
+    bucket: &Bucket,
+    mut logs: Vec<PlannedLog>,
+    dirs: &[Arc<LogDir>],
+    progress: &mut dyn FnMut(u64),
+) -> Result<(), RestoreError> {
+    logs.sort_by_cached_key(|log| Reverse(log.bytes()));
+    let places = place(&logs, dirs)?;
+    let syncs_at_once =
+        logs.len() >= SYNCFS_THRESHOLD && dirs.iter().all(|dir| dir.env().disk.syncs_file_system());
+    let waiting = logs.iter().flat_map(|log| &log.extents).copied().collect();
+    let mut reader = Reader { bucket, waiting, reads: VecDeque::new(), bytes: 0 };
+    let mut syncs = Syncs::default();
+    let copy = async {
+        for (log, dir) in logs.into_iter().zip(places) {
+            let extents = log.extents.len();
+            let mut writer = Box::new(LogWriter::new(log, dir));
+            for _ in 0..extents {
+                let batches = reader.next().await?;
+                let bytes = batches.len() as u64;
+                let append = move || writer.append(&batches).map(|job| (writer, job));
+                let write_back;
+                (writer, write_back) = blocking(append).await??;
+                if let Some(job) = write_back {
+                    syncs.start(move || Ok(job.run().map(drop)?)).await?;
+                }
+                progress(bytes);
+            }
+            syncs.start(move || writer.close(syncs_at_once)).await?;
+        }
+        Ok::<(), RestoreError>(())
+    };
+    let copied = copy.await;
+    // The jobs hold the locks of the directories, which the next attempt needs.
+    copied.and(syncs.finish().await)?;
+    if syncs_at_once {
+        let dirs = dirs.to_vec();
+        blocking(move || dirs.iter().try_for_each(|dir| dir.sync_file_system())).await??;
+    }
+    Ok(())
+}
+
+/// Gives each log, largest first, the directory that has the fewest bytes so far.
+fn place(logs: &[PlannedLog], dirs: &[Arc<LogDir>]) -> Result<Vec<Arc<LogDir>>, RestoreError> {
+    let mut loads: Vec<_> = dirs.iter().map(|dir| (dir, 0)).collect();
+    let mut places = Vec::new();
+    for log in logs {
+        let emptiest = loads.iter_mut().min_by_key(|(_, bytes)| *bytes);
+        let (dir, bytes) = emptiest.expect("a node has a log directory");
+        *bytes += log.bytes().max(1);
+        places.push(Arc::clone(dir));
+    }
+    for (dir, needed) in loads {
+        if let Some(space) = dir.env().disk.space(dir.path()).filter(|it| it.free < needed) {
+            return Err(RestoreError::Space { dir: dir.path().to_owned(), needed, space });
+        }
+    }
+    Ok(places)
+}
+
+/// Reads extents in order. Dropping it cancels its reads.
+struct Reader<'a> {
+    bucket: &'a Bucket,
+    waiting: VecDeque<Extent>,
+    reads: VecDeque<(Extent, RemoteHandle<Result<Bytes, BucketError>>)>,
+    /// The size of `reads`.
+    bytes: u64,
+}
+
+impl Reader<'_> {
+    async fn next(&mut self) -> Result<Bytes, BucketError> {
+        while self.bytes < READ_AHEAD_BYTES
+            && self.reads.len() < MAX_READS
+            && let Some(extent) = self.waiting.pop_front()
+        {
+            let bucket = self.bucket.clone();
+            // Each read is a task, so that it goes on while the caller waits for the disk.
+            let (task, read) = async move { bucket.read(&extent).await }.remote_handle();
+            drop(spawn(task));
+            self.reads.push_back((extent, read));
+            self.bytes += u64::from(extent.batches.length);
+        }
+        let (extent, read) = self.reads.pop_front().expect("each extent is taken once");
+        self.bytes -= u64::from(extent.batches.length);
+        read.await
+    }
+}
+
+/// The jobs that wait for the disk on worker threads.
+#[derive(Default)]
+struct Syncs(FuturesUnordered<BoxFuture<'static, Result<(), RestoreError>>>);
+
+impl Syncs {
+    async fn start(
+        &mut self,
+        job: impl FnOnce() -> Result<(), RestoreError> + Send + 'static,
+    ) -> Result<(), RestoreError> {
+        if self.0.len() >= MAX_SYNCS {
+            self.0.next().await.transpose()?;
+        }
+        let running = blocking(job);
+        self.0.push(Box::pin(async move { running.await? }));
+        Ok(())
+    }
+
+    /// Waits for all jobs, also after one has failed.
+    async fn finish(self) -> Result<(), RestoreError> {
+        self.0.collect::<Vec<_>>().await.into_iter().collect()
+    }
+}

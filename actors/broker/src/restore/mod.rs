@@ -1,0 +1,203 @@
+//! Prepares the directories of one node from a restore point, before its broker starts.
+//!
+//! A restore only reads the bucket, and contacts no other node. It leaves the directories as after
+//! a clean shutdown, with a metadata snapshot that is the same on all nodes. What the logs left
+//! unfinished, such as a commit whose markers are missing, is completed as after any crash.
+//!
+//! | file | job |
+//! |---|---|
+//! | `plan` | Chooses the point, and decides the metadata and this node's logs |
+//! | `nodes` | Fits the saved cluster to the nodes that the settings name |
+//! | `download` | Reads ahead from the bucket while worker threads write and sync |
+//! | `writer` | Writes one log |
+//! | `connectors` | Stops the connectors of a drill |
+
+mod connectors;
+mod download;
+mod nodes;
+mod plan;
+mod writer;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures_util::future::LocalBoxFuture;
+use ottla_bucket::Point;
+use ottla_config::Settings;
+use ottla_log::storage::names::METADATA_LOG_DIR;
+use ottla_log::storage::{Disk, DiskSpace, Owner, RestoreTarget, StartupConflict, StorageError};
+use ottla_quorum::write_first_snapshot;
+use ottla_remote::{Bucket, BucketError};
+use ottla_runtime::{BlockingError, blocking, now};
+use ottla_wire::base::{BrokerId, TopicPartition};
+
+use self::plan::Plan;
+use crate::broker::{fresh_id, raise_file_limit};
+
+/// Why a node was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The bucket cannot be read, or has no such point.
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    /// A directory is in use, or cannot be written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The settings do not fit the backup, for this reason.
+    #[error("{0}")]
+    Settings(String),
+    /// The saved metadata cannot be continued, for this reason.
+    #[error("the metadata of the restore point is unusable: {0}")]
+    Metadata(String),
+    /// A saved log does not have the batches that the catalog lists.
+    #[error("the backup of {0} is damaged: its batches do not match the catalog")]
+    Batches(TopicPartition),
+    /// A log directory is too small.
+    #[error("{} needs {} MB, but has {space}", dir.display(), needed.div_ceil(1_000_000))]
+    Space {
+        /// The directory.
+        dir: PathBuf,
+        /// The bytes that it is to hold.
+        needed: u64,
+        /// The space of its file system.
+        space: DiskSpace,
+    },
+    /// A task has panicked.
+    #[error(transparent)]
+    Interrupted(#[from] BlockingError),
+}
+
+/// What a restore puts on a node.
+#[derive(Clone, Debug)]
+pub struct RestoreSummary {
+    /// The restore point.
+    pub point: Point,
+    /// The cluster id, which a restore keeps.
+    pub cluster_id: String,
+    /// The other nodes of the restored cluster.
+    pub other_nodes: Vec<BrokerId>,
+    /// The number of this node's partitions.
+    pub partitions: usize,
+    /// The bytes to download.
+    pub bytes: u64,
+    /// Whether the restored cluster leaves the bucket to the original one.
+    pub is_drill: bool,
+}
+
+/// A restore that is planned, and has changed nothing yet.
+#[derive(Debug)]
+pub struct Restore {
+    bucket: Bucket,
+    target: RestoreTarget,
+    owner: Owner,
+    plan: Plan,
+}
+
+impl Restore {
+    /// Plans the restore of the newest point that is not after `not_after_ms`.
+    ///
+    /// # Errors
+    /// A directory is in use, there is no such point, or the settings do not fit it.
+    pub fn plan(
+        bucket: &Bucket,
+        settings: Arc<Settings>,
+        disk: Arc<dyn Disk>,
+        not_after_ms: Option<i64>,
+    ) -> LocalBoxFuture<'static, Result<Self, RestoreError>> {
+        let bucket = bucket.clone();
+        Box::pin(async move {
+            let target = RestoreTarget {
+                disk,
+                log_dirs: settings.log_dirs.clone(),
+                metadata_dir: settings.metadata_log_dir.clone(),
+            };
+            let target = blocking(move || target.check().map(|()| target)).await??;
+            let plan = Plan::new(&bucket, &settings, not_after_ms).await?;
+            let cluster_id = plan.summary.cluster_id.clone();
+            let owner = Owner { node_id: settings.node_id, cluster_id };
+            Ok(Self { bucket, target, owner, plan })
+        })
+    }
+
+    /// What the restore will do.
+    #[must_use]
+    pub fn summary(&self) -> &RestoreSummary {
+        &self.plan.summary
+    }
+
+    /// Fills the directories, and passes the size of each written part to `progress`.
+    ///
+    /// # Errors
+    /// The bucket cannot be read, or a directory cannot be written. No broker starts on the
+    /// directories until another restore has finished.
+    pub fn run(
+        self,
+        progress: &mut dyn FnMut(u64),
+    ) -> LocalBoxFuture<'_, Result<RestoreSummary, RestoreError>> {
+        let Self { bucket, target, owner, plan } = self;
+        let Plan { summary, image, voters, logs } = plan;
+        Box::pin(async move {
+            raise_file_limit();
+            let opening = target.clone();
+            let dirs = blocking(move || opening.begin(&owner, fresh_id, now())).await??;
+            let dirs: Vec<_> = dirs.into_iter().map(Arc::new).collect();
+            download::download(&bucket, logs, &dirs, progress).await?;
+            let finish = move || {
+                let path = target.metadata_dir.join(METADATA_LOG_DIR);
+                let records = image.to_records();
+                write_first_snapshot(&*target.disk, &path, voters, records, now().wall_ms)?;
+                for dir in &dirs {
+                    // The snapshot registers this incarnation, so the logs count as complete.
+                    dir.record_incarnation(image.timeline().restore_id())?;
+                    dir.mark_clean(-1)?;
+                }
+                target.finish()
+            };
+            blocking(finish).await??;
+            Ok(summary)
+        })
+    }
+}
+
+/// Plans a [`Restore`] and runs it.
+///
+/// # Errors
+/// Those of [`Restore::plan`] and [`Restore::run`].
+pub fn restore(
+    bucket: &Bucket,
+    settings: Arc<Settings>,
+    disk: Arc<dyn Disk>,
+    not_after_ms: Option<i64>,
+) -> LocalBoxFuture<'static, Result<RestoreSummary, RestoreError>> {
+    let planning = Restore::plan(bucket, settings, disk, not_after_ms);
+    Box::pin(async move {
+        let restore = planning.await?;
+        let RestoreSummary { point, partitions, bytes, is_drill, .. } = restore.summary();
+        tracing::info!(point = point.sequence, partitions, bytes, is_drill, "restoring a backup");
+        restore.run(&mut |_| {}).await
+    })
+}
+
+/// Restores from `ottla.remote.url`, unless the node has data. Without `not_after_ms`, an empty
+/// bucket means a new node.
+///
+/// # Errors
+/// Those of [`restore`], and a missing URL.
+pub async fn restore_if_empty(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+    not_after_ms: Option<i64>,
+) -> Result<(), RestoreError> {
+    let missing = || RestoreError::Settings("ottla.remote.url is not set".to_owned());
+    let bucket = Bucket::open(settings.remote_url().ok_or_else(missing)?, Some(settings))?;
+    match restore(&bucket, Arc::clone(settings), Arc::clone(disk), not_after_ms).await {
+        Err(RestoreError::Bucket(BucketError::Empty)) if not_after_ms.is_none() => Ok(()),
+        // Other files are no reason to start without the records.
+        Err(RestoreError::Storage(StorageError::Refused(conflict)))
+            if matches!(*conflict, StartupConflict::RestoreIntoUsed { has_data: true, .. }) =>
+        {
+            Ok(())
+        }
+        result => result.map(drop),
+    }
+}
