@@ -25,6 +25,9 @@ pub enum Failure {
     /// Dynamic settings could not be reset.
     #[error("cannot reset the settings: {0}")]
     Reset(String),
+    /// A restore point cannot be taken, read or restored.
+    #[error("{0}")]
+    Backup(String),
     /// A benchmark produced no result.
     #[error("{0}")]
     Bench(BenchError),
@@ -60,6 +63,7 @@ impl Failure {
             Self::Settings(_) | Self::LogLevel { .. } => ExitCode::from(2),
             Self::Bench(BenchError::Options { .. }) => ExitCode::from(2),
             Self::Bench(_)
+            | Self::Backup(_)
             | Self::Start { .. }
             | Self::Fatal { .. }
             | Self::Client(_)

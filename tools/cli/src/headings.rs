@@ -18,6 +18,8 @@ const HEADINGS: [(&str, &[&str]); 8] = [
             "config",
             "init",
             "cluster",
+            "backup",
+            "restore",
             "server-start",
             "server-stop",
             "mirror",

@@ -33,7 +33,7 @@ use ottla_tools::cat;
 pub use self::failure::Failure;
 pub use self::library::{DemoArguments, Library, RunningEngine, StartingEngine};
 pub use self::output::print;
-use self::own::{bench, connect, context, doctor, install_links, scrub, sim, top, version};
+use self::own::{backup, bench, connect, context, doctor, install_links, scrub, sim, top, version};
 pub use self::server::start::Signals;
 use self::server::{dry_run, logs, start, status, stop};
 
@@ -68,6 +68,15 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla config --changed server.properties\n  \
                             ottla config --all")]
     Config(config::Arguments),
+    /// Take, list and verify the restore points in a bucket
+    #[command(after_help = "Examples:\n  ottla backup now\n  \
+                            ottla backup list s3://backups/shop\n  \
+                            ottla backup verify s3://backups/shop")]
+    Backup(backup::Arguments),
+    /// Prepare an empty node from the backup in a bucket
+    #[command(after_help = "Examples:\n  ottla restore s3://backups/shop server.properties\n  \
+                            ottla restore s3://backups/shop --time 2026-01-31T18:30:00Z")]
+    Restore(backup::restore::Arguments),
     /// Benchmark a broker
     Bench(Box<bench::Arguments>),
     /// Diagnose a cluster, a config file or a data directory
@@ -127,6 +136,8 @@ pub fn run(begun: Instant, library: Library) -> ExitCode {
         Command::Scrub(arguments) => scrub::run(&arguments),
         Command::Logs(arguments) => logs::run(&arguments).map(done),
         Command::Config(arguments) => config::run(&arguments).map(done),
+        Command::Backup(arguments) => backup::run(&arguments),
+        Command::Restore(arguments) => backup::restore::run(&arguments).map(done),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Doctor(arguments) => doctor::run(&arguments),
         Command::Top(arguments) => top::run(&arguments),

@@ -85,7 +85,8 @@ pub(crate) fn duration(text: &str) -> Result<i64, String> {
 }
 
 /// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.
-pub(crate) fn date(format: &str, ms: i64) -> String {
+#[must_use]
+pub fn date(format: &str, ms: i64) -> String {
     let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
     let (year, month, day) = EPOCH.saturating_add(Duration::days(days)).to_calendar_date();
     let (year, month, day) = (i64::from(year), i64::from(u8::from(month)), i64::from(day));

@@ -1,5 +1,6 @@
 //! Commands that have no counterpart among Kafka's tools.
 
+pub(super) mod backup;
 pub(super) mod bench;
 pub(super) mod connect;
 mod connection;
