@@ -44,6 +44,11 @@ struct Manual;
 #[doc = include_str!("../docs/applications.md")]
 struct ApplicationManual;
 
+/// Compiles the code of the backup page.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/backup.md")]
+struct BackupManual;
+
 /// Runs the code of the engine's reference page.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/reference/embed.md")]

@@ -1,10 +1,12 @@
 //! Starts an engine from settings under Kafka's names.
 
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_broker::broker::{Broker, StartError, StartOptions};
+use ottla_broker::restore::{RestoreError, restore_if_empty};
 use ottla_config::{Notice, Scope, SettingError, Settings, Sources, Standing, lookup};
-use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
+use ottla_log::storage::{Disk, RealDisk, ScratchDisk, StorageError};
 use ottla_runtime::Clock;
 use ottla_wire::base::Principal;
 use tempfile::TempDir;
@@ -48,6 +50,8 @@ pub struct EngineBuilder {
     on_current_arbiter: bool,
     time: Time,
     principal: Option<Principal>,
+    restores: bool,
+    restore_time_ms: Option<i64>,
 }
 
 /// The kind of clock for an engine. Each start creates its own.
@@ -77,6 +81,8 @@ impl EngineBuilder {
             on_current_arbiter: false,
             time: Time::System,
             principal: None,
+            restores: false,
+            restore_time_ms: None,
         }
     }
 
@@ -161,6 +167,25 @@ impl EngineBuilder {
         self
     }
 
+    /// Restores the newest restore point from `ottla.remote.url` if the log directories are empty.
+    /// An engine that has data starts on it, and does not wait for the bucket.
+    ///
+    /// If the bucket is empty too, the engine starts as a new one. If it cannot be read, the start
+    /// fails. Unless `ottla.backup.enable` is `true`, the restored engine is a drill: it never
+    /// writes to the bucket, and its connectors are stopped.
+    pub fn restore_if_empty(mut self) -> Self {
+        self.restores = true;
+        self
+    }
+
+    /// Like [`restore_if_empty`](Self::restore_if_empty), with the newest restore point that is not
+    /// after `time`. The start fails if there is none.
+    pub fn restore_if_empty_at(mut self, time: SystemTime) -> Self {
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.restore_time_ms = Some(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX));
+        self.restore_if_empty()
+    }
+
     /// Starts the engine, and returns once it is serving. Must be called inside a running actix
     /// system.
     ///
@@ -189,6 +214,10 @@ impl EngineBuilder {
             Some(_) => Arc::new(ScratchDisk),
             None => Arc::new(RealDisk),
         };
+        if self.restores {
+            let restored = restore_if_empty(&settings, &disk, self.restore_time_ms).await;
+            restored.map_err(|error| restore_failure(&settings, error))?;
+        }
         let broker = Broker::start_with_options(settings, disk, options).await?;
         tracing::info!(
             node = %broker.node().broker_id,
@@ -211,6 +240,17 @@ impl EngineBuilder {
         self.pairs.insert(0, ("log.dirs".to_owned(), path));
         Ok(directory)
     }
+}
+
+fn restore_failure(settings: &Settings, error: RestoreError) -> StartError {
+    StartError::LogDir(match error {
+        RestoreError::Storage(error) => error,
+        other => StorageError::Io {
+            action: "restore",
+            path: settings.metadata_log_dir.clone(),
+            source: std::io::Error::other(other),
+        },
+    })
 }
 
 /// Logs the notices that the binary gives for the same settings.

@@ -25,6 +25,7 @@
 mod admin;
 mod admin_client;
 mod append;
+mod backup;
 mod batch;
 mod builder;
 mod clients;
