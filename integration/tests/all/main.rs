@@ -86,6 +86,8 @@ mod replica_recovery;
 mod replicas;
 mod replication;
 mod resource_limits;
+#[cfg(test)]
+mod restore;
 mod restored_voter;
 mod rolling;
 mod sasl;
