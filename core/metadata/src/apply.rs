@@ -155,6 +155,7 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.acls).insert(*id, Arc::clone(acl));
             }
             MetadataRecord::RemoveAcl { id } => Arc::make_mut(&mut self.acls).remove(*id),
+            MetadataRecord::Mirror(r) => self.apply_mirror(r, delta),
             MetadataRecord::NoOp => {}
         }
         Ok(())
@@ -352,6 +353,7 @@ impl MetadataImage {
             Arc::make_mut(&mut self.configs).remove(&resource);
             delta.changed_configs.insert(resource);
         }
+        self.record_topic_deletion(topic_id);
         delta.changed_partitions.remove(&name);
         delta.created_topics.remove(&name);
         delta.deleted_topics.push(topic);

@@ -37,6 +37,8 @@ pub enum CodecError {
     },
     /// An ACL has an unknown resource type, pattern type, operation or permission.
     UnknownAclCode(i8),
+    /// A mirror or one of its topics has an unknown state.
+    UnknownMirrorState(i8),
     /// The record finalizes a metadata level that this build does not support.
     UnsupportedLevel(MetadataLevel),
 }
@@ -56,6 +58,7 @@ impl fmt::Display for CodecError {
                 write!(f, "unknown version {version} of metadata record {api_key}")
             }
             Self::UnknownAclCode(code) => write!(f, "unknown code {code} in an ACL record"),
+            Self::UnknownMirrorState(code) => write!(f, "unknown state {code} in a mirror record"),
             Self::UnsupportedLevel(level) => write!(
                 f,
                 "the cluster is at metadata level {level}, but this version of Ottla supports \

@@ -84,6 +84,13 @@ fn add(
         );
         return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
+    if let Some(copy) = context.image.mirrored_topic(topic.id) {
+        let text = format!(
+            "topic {} belongs to mirror {}: add partitions at the source, or promote it first",
+            topic.name, copy.mirror
+        );
+        return Err(ApiError::new(ResponseError::PolicyViolation, text));
+    }
     let additional = wanted - existing;
     if let Some(assignments) = &request.assignments
         && assignments.len() != additional

@@ -14,7 +14,7 @@ use ottla_wire::base::{BrokerId, TopicId};
 use super::alter_configs::check_values;
 use super::assignment::{new_partition, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
-use super::image::ConfigResource;
+use super::image::{ConfigResource, MetadataImage};
 use super::names::{CLUSTER_METADATA, validate_topic_name};
 use super::placement::Placer;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
@@ -78,24 +78,29 @@ fn total_partitions(context: &DecisionContext<'_>, request: &CreateTopicsRequest
     request.topics.iter().map(count).fold(0, usize::saturating_add)
 }
 
-fn plan(
-    context: &mut DecisionContext<'_>,
-    topic: &CreatableTopic,
-) -> Result<PlannedTopic, ApiError> {
-    let name: &str = &topic.name;
+/// Checks that a topic named `name` can be created.
+pub(super) fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
     if name == CLUSTER_METADATA {
         let text = format!("{name} is reserved for internal use");
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
     validate_topic_name(name)?;
-    if context.image.topic(name).is_some() {
+    if image.topic(name).is_some() {
         let text = format!("Topic '{name}' already exists.");
         return Err(ApiError::new(ResponseError::TopicAlreadyExists, text));
     }
-    if let Some(other) = context.image.colliding_topic(name) {
+    if let Some(other) = image.colliding_topic(name) {
         let text = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(ApiError::new(ResponseError::InvalidTopicException, text));
     }
+    Ok(())
+}
+
+fn plan(
+    context: &mut DecisionContext<'_>,
+    topic: &CreatableTopic,
+) -> Result<PlannedTopic, ApiError> {
+    check_new_name(context.image, &topic.name)?;
     let settings = settings(context, topic)?;
     let id = context.rng.topic_id();
     let partitions = if topic.assignments.is_empty() {

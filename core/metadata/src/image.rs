@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::acl::Acls;
 use super::log_bound::LogBound;
+use super::mirror::Mirrors;
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramUser;
@@ -34,6 +35,7 @@ pub struct MetadataImage {
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) acls: Arc<Acls>,
     pub(super) timeline: super::Timeline,
+    pub(super) mirrors: Arc<Mirrors>,
     pub(super) next_producer_id: ProducerId,
     pub(super) min_producer_id: ProducerId,
     pub(super) min_unrotated_producer_id: ProducerId,

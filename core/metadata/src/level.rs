@@ -44,8 +44,12 @@ impl MetadataLevel {
     pub const LOG_BOUNDS: Self = Self(6);
     /// Adds the rotation of producer ids, for which an older coordinator fsyncs too little.
     pub const ID_ROTATION: Self = Self(6);
+    /// Adds the records for mirrors, and the ids of deleted topics.
+    pub const MIRRORS: Self = Self(7);
+    /// Adds backups and tiering to a bucket, in which every broker must take part.
+    pub const BUCKET: Self = Self(7);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::LOG_BOUNDS;
+    pub const LATEST: Self = Self::MIRRORS;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {

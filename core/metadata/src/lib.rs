@@ -30,6 +30,7 @@ mod log_bound;
 mod log_extent;
 mod loss;
 mod merge;
+pub mod mirror;
 mod names;
 mod nodes;
 mod partition_ref;

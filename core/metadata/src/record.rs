@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::acl::Acl;
 use super::log_bound::LogBound;
+use super::mirror::MirrorRecord;
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramChange;
 use super::tiered::TieredRange;
@@ -97,6 +98,8 @@ pub enum MetadataRecord {
     },
     /// Nothing changed (20).
     NoOp,
+    /// A mirror or one of its topics changed (10100 to 10103, types of Ottla).
+    Mirror(MirrorRecord),
 }
 
 /// A broker's registration.

@@ -15,6 +15,7 @@ use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use super::log_bound::LogBound;
 use super::log_extent::{EpochRange, EpochStart, LogExtent};
+use super::mirror::{self, MirrorRecord};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
@@ -160,6 +161,10 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.uuid(*id);
             w.no_tagged();
         }
+        MetadataRecord::Mirror(r) => {
+            head(w, r.record_type(), 0);
+            r.encode(w);
+        }
         MetadataRecord::NoOp => {
             head(w, 20, 0);
             w.no_tagged();
@@ -177,6 +182,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         12 => 1,
         11 | 22 => 0,
         1 | 2 | 4 | 9 | 14 | 15 | 18 | 19 | 20 => 0,
+        _ if mirror::RECORD_TYPES.contains(&api_key) => 0,
         _ => return Err(CodecError::UnknownRecord(api_key)),
     };
     if version > highest {
@@ -190,6 +196,9 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         14 => decode_client_quota(r)?,
         15 => decode_producer_ids(r)?,
         17 => decode_registration_change(r)?,
+        _ if mirror::RECORD_TYPES.contains(&api_key) => {
+            MetadataRecord::Mirror(MirrorRecord::decode(api_key, r)?)
+        }
         _ => {
             let record = decode_flat(api_key, r)?;
             r.no_tagged()?;

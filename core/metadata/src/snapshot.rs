@@ -37,6 +37,7 @@ impl MetadataImage {
             }));
         }
         out.extend(self.tiered_records());
+        out.extend(self.mirror_records());
         let acls = self.acls().sorted().into_iter();
         out.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id, acl: acl.clone() }));
         for (entity, keys) in self.quotas().iter() {

@@ -52,7 +52,7 @@ fn the_verdict_follows_the_failures() {
     command_output("topics --create --topic t --replica-assignment 1:2:3", &bootstrap);
     command_output("topics --create --topic lone --replica-assignment 3", &bootstrap);
     let status = wait_for_status(&bootstrap, |it| {
-        it["status"] == "healthy" && it["metadataLevel"] == 6 && it["partitions"] == 2
+        it["status"] == "healthy" && it["metadataLevel"] == 7 && it["partitions"] == 2
     });
     assert_eq!(of_nodes(&status, "replicas"), json!([1, 1, 2]));
 

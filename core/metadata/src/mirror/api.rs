@@ -1,0 +1,216 @@
+//! The admin requests about mirrors and their responses, which travel as JSON.
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClientSettings, CutOver, MirrorOptions, MirrorState, NameFilter, TopicState};
+
+/// A request to the broker that clients know as the controller. Each is safe to repeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MirrorRequest {
+    /// Creates a mirror and its topics. The response is a [`MirrorPlan`].
+    Create {
+        /// The mirror's name.
+        name: String,
+        /// What to copy.
+        options: MirrorOptions,
+        /// How to connect.
+        client_settings: ClientSettings,
+        /// Only makes the plan. Its errors then do not fail the request.
+        dry_run: bool,
+    },
+    /// The response is a list of [`MirrorStatus`].
+    Describe {
+        /// One mirror, or all.
+        name: Option<String>,
+    },
+    /// Changes a mirror. The response is null.
+    Update {
+        /// The mirror's name.
+        name: String,
+        /// What to change.
+        update: MirrorUpdate,
+    },
+    /// Makes topics writable if all of them have caught up with an idle source, and otherwise
+    /// changes nothing. The response is a [`Promotion`].
+    Promote {
+        /// The mirror's name.
+        name: String,
+        /// Regular expressions for the topics; empty for the whole mirror.
+        topics: Vec<String>,
+    },
+    /// Makes topics writable as they are. The response is a [`Promotion`].
+    Failover {
+        /// The mirror's name.
+        name: String,
+        /// Regular expressions for the topics; empty for the whole mirror.
+        topics: Vec<String>,
+    },
+    /// Fails over the remaining topics and removes the mirror. The response is a [`Promotion`].
+    Delete {
+        /// The mirror's name.
+        name: String,
+    },
+    /// Asks any broker about the partitions that it fetches. Only brokers send it. The response is
+    /// a list of [`PartitionProgress`].
+    Progress {
+        /// The mirror's name.
+        name: String,
+    },
+}
+
+impl MirrorRequest {
+    /// The tagged field of DescribeCluster that holds the request, and the response.
+    pub const TAG: i32 = 1040;
+}
+
+/// A change of a mirror; `None` means unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorUpdate {
+    /// Pauses or resumes it. Resuming also tries its stopped topics again.
+    pub paused: Option<bool>,
+    /// Other addresses of the same cluster. The client settings must be given again with them.
+    pub from: Option<String>,
+    /// Replaces all client settings.
+    pub client_settings: Option<ClientSettings>,
+    /// Bytes per second; 0 removes the throttle.
+    pub throttle: Option<u64>,
+    /// Selects the topics to add from now on.
+    pub topics: Option<NameFilter>,
+}
+
+/// What a new mirror copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorPlan {
+    /// The cluster id of the source.
+    pub source_cluster_id: String,
+    /// The topics that are copied.
+    pub topics: Vec<PlannedTopic>,
+    /// The topics that are not.
+    pub skipped: Vec<SkippedTopic>,
+    /// The groups whose offsets are copied.
+    pub groups: Vec<String>,
+    /// The number of ACLs that are copied.
+    pub acls: usize,
+    /// Sentences about what else is not copied.
+    pub notes: Vec<String>,
+}
+
+/// A topic that a new mirror copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlannedTopic {
+    /// Its name.
+    pub name: String,
+    /// Its partition count.
+    pub partitions: usize,
+    /// Its replication factor in this cluster.
+    pub replication_factor: i16,
+    /// Whether it has the same topic id in both clusters.
+    pub keeps_id: bool,
+    /// The size of one replica of all partitions, if the source tells it.
+    pub bytes: Option<u64>,
+    /// The names of the source's settings that are not copied.
+    pub skipped_settings: Vec<String>,
+}
+
+/// A topic of the source that is not copied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SkippedTopic {
+    /// Its name.
+    pub name: String,
+    /// Why it is not copied.
+    pub reason: String,
+    /// Whether it should be: it is selected, and not internal.
+    pub is_error: bool,
+}
+
+/// A mirror and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MirrorStatus {
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: MirrorState,
+    /// What it copies.
+    pub options: MirrorOptions,
+    /// The cluster id of the source.
+    pub source_cluster_id: String,
+    /// What failed in the last poll of the source.
+    pub errors: Vec<String>,
+    /// The selected topics that cannot be copied.
+    pub skipped: Vec<SkippedTopic>,
+    /// The groups that have offsets in its topics at the source.
+    pub groups: Vec<String>,
+    /// How long ago the group offsets that were applied last were read from the source.
+    pub group_offsets_age_ms: Option<u64>,
+    /// Its topics, by name.
+    pub topics: Vec<TopicStatus>,
+}
+
+/// A topic of a mirror and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicStatus {
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: TopicState,
+    /// Why it is stopped.
+    pub reason: Option<String>,
+    /// Where its copy ended.
+    pub cut_over: Option<CutOver>,
+    /// All its partitions. After a promotion, their lag is what only the source has.
+    pub partitions: Vec<PartitionProgress>,
+}
+
+/// How far a partition is copied. `None` means unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartitionProgress {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The high watermark of the source, as last seen.
+    pub source_end: Option<i64>,
+    /// The offset up to which it is copied.
+    pub local_end: Option<i64>,
+    /// How far the copy is behind in time; 0 if it has caught up.
+    pub lag_ms: Option<u64>,
+    /// Why it makes no progress at present.
+    pub error: Option<String>,
+}
+
+impl PartitionProgress {
+    /// How many offsets the copy is behind.
+    #[must_use]
+    pub fn lag(&self) -> Option<u64> {
+        Some(self.source_end?.saturating_sub(self.local_end?).max(0).unsigned_abs())
+    }
+}
+
+/// The outcome of one attempt to make topics writable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Promotion {
+    /// Sentences about what prevents it. If there is none, the topics are writable.
+    pub waiting_for: Vec<String>,
+    /// The chosen topics that are promoted, now or earlier.
+    pub topics: Vec<PromotedTopic>,
+    /// Sentences about what the operator should check, such as groups that still use the source.
+    pub warnings: Vec<String>,
+}
+
+/// A topic that has become writable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromotedTopic {
+    /// Its name.
+    pub name: String,
+    /// Where its copy ended.
+    pub cut_over: CutOver,
+}

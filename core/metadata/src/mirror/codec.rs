@@ -1,0 +1,170 @@
+//! The bytes of the mirror records. Their type numbers are far above Kafka's.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::{
+    AbortedTransaction, ClientSettings, CutOver, Mirror, MirrorOptions, MirrorRecord, MirrorState,
+    MirroredTopic, NameFilter, TopicState,
+};
+use crate::codec::{CodecError, Reader, Writer};
+
+const MIRROR: u32 = 10_100;
+const REMOVE: u32 = 10_101;
+const TOPIC: u32 = 10_102;
+const DELETED_TOPIC_IDS: u32 = 10_103;
+
+/// The type numbers of all mirror records.
+pub(crate) const RECORD_TYPES: RangeInclusive<u32> = MIRROR..=DELETED_TOPIC_IDS;
+
+impl MirrorRecord {
+    pub(crate) fn record_type(&self) -> u32 {
+        match self {
+            Self::Mirror(_) => MIRROR,
+            Self::Remove(_) => REMOVE,
+            Self::Topic(_) => TOPIC,
+            Self::DeletedTopicIds(_) => DELETED_TOPIC_IDS,
+        }
+    }
+
+    pub(crate) fn encode(&self, w: &mut Writer) {
+        match self {
+            Self::Mirror(mirror) => write_mirror(w, mirror),
+            Self::Remove(name) => w.string(name),
+            Self::Topic(topic) => write_topic(w, topic),
+            Self::DeletedTopicIds(ids) => w.list(ids, |w, id| w.uuid(*id)),
+        }
+        w.no_tagged();
+    }
+
+    pub(crate) fn decode(record_type: u32, r: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let record = match record_type {
+            MIRROR => Self::Mirror(read_mirror(r)?.into()),
+            REMOVE => Self::Remove(r.string()?),
+            TOPIC => Self::Topic(read_topic(r)?.into()),
+            DELETED_TOPIC_IDS => Self::DeletedTopicIds(r.list(Reader::uuid)?),
+            _ => return Err(CodecError::UnknownRecord(record_type)),
+        };
+        r.no_tagged()?;
+        Ok(record)
+    }
+}
+
+fn write_mirror(w: &mut Writer, mirror: &Mirror) {
+    w.string(&mirror.name);
+    w.uuid(mirror.id);
+    w.string(&mirror.source_cluster_id);
+    let options = &mirror.options;
+    w.string(&options.from);
+    write_filter(w, &options.topics);
+    write_filter(w, &options.groups);
+    w.bool(options.acls);
+    w.i64(options.throttle.unwrap_or(0).cast_signed());
+    w.i16(options.replication_factor.unwrap_or(0));
+    write_settings(w, &mirror.client_settings.0);
+    w.i8(match mirror.state {
+        MirrorState::Running => 0,
+        MirrorState::Paused => 1,
+        MirrorState::Promoted => 2,
+    });
+}
+
+fn read_mirror(r: &mut Reader<'_>) -> Result<Mirror, CodecError> {
+    Ok(Mirror {
+        name: r.string()?,
+        id: r.uuid()?,
+        source_cluster_id: r.string()?,
+        options: MirrorOptions {
+            from: r.string()?,
+            topics: read_filter(r)?,
+            groups: read_filter(r)?,
+            acls: r.bool()?,
+            throttle: Some(r.i64()?.cast_unsigned()).filter(|rate| *rate != 0),
+            replication_factor: Some(r.i16()?).filter(|factor| *factor != 0),
+        },
+        client_settings: ClientSettings(read_settings(r)?),
+        state: match r.i8()? {
+            0 => MirrorState::Running,
+            1 => MirrorState::Paused,
+            2 => MirrorState::Promoted,
+            code => return Err(CodecError::UnknownMirrorState(code)),
+        },
+    })
+}
+
+fn write_topic(w: &mut Writer, topic: &MirroredTopic) {
+    w.uuid(topic.id);
+    w.string(&topic.name);
+    w.string(&topic.mirror);
+    w.uuid(topic.source_id);
+    w.i8(match topic.state {
+        TopicState::Mirroring => 0,
+        TopicState::Stopped => 1,
+        TopicState::Promoting => 2,
+        TopicState::Promoted => 3,
+    });
+    w.i64(topic.since_ms);
+    w.nullable_string(topic.reason.as_deref());
+    write_settings(w, &topic.source_settings);
+    w.bool(topic.cut_over.is_some());
+    if let Some(cut_over) = &topic.cut_over {
+        w.list(&cut_over.end_offsets, |w, offset| w.i64(*offset));
+        w.list(&cut_over.aborted, |w, transaction| {
+            w.i32(transaction.partition);
+            w.i64(transaction.producer_id);
+            w.i64(transaction.first_offset);
+        });
+    }
+}
+
+fn read_topic(r: &mut Reader<'_>) -> Result<MirroredTopic, CodecError> {
+    Ok(MirroredTopic {
+        id: r.uuid()?,
+        name: r.string()?.into(),
+        mirror: r.string()?,
+        source_id: r.uuid()?,
+        state: match r.i8()? {
+            0 => TopicState::Mirroring,
+            1 => TopicState::Stopped,
+            2 => TopicState::Promoting,
+            3 => TopicState::Promoted,
+            code => return Err(CodecError::UnknownMirrorState(code)),
+        },
+        since_ms: r.i64()?,
+        reason: r.nullable_string()?,
+        source_settings: read_settings(r)?,
+        cut_over: if r.bool()? { Some(read_cut_over(r)?) } else { None },
+    })
+}
+
+fn read_cut_over(r: &mut Reader<'_>) -> Result<CutOver, CodecError> {
+    let end_offsets = r.list(Reader::i64)?;
+    let aborted = r.list(|r| {
+        Ok(AbortedTransaction {
+            partition: r.i32()?,
+            producer_id: r.i64()?,
+            first_offset: r.i64()?,
+        })
+    })?;
+    Ok(CutOver { end_offsets, aborted })
+}
+
+fn write_filter(w: &mut Writer, filter: &NameFilter) {
+    w.list(&filter.include, |w, pattern| w.string(pattern));
+    w.list(&filter.exclude, |w, pattern| w.string(pattern));
+}
+
+fn read_filter(r: &mut Reader<'_>) -> Result<NameFilter, CodecError> {
+    Ok(NameFilter { include: r.list(Reader::string)?, exclude: r.list(Reader::string)? })
+}
+
+fn write_settings(w: &mut Writer, settings: &BTreeMap<String, String>) {
+    w.list(&Vec::from_iter(settings), |w, (key, value)| {
+        w.string(key);
+        w.string(value);
+    });
+}
+
+fn read_settings(r: &mut Reader<'_>) -> Result<BTreeMap<String, String>, CodecError> {
+    Ok(r.list(|r| Ok((r.string()?, r.string()?)))?.into_iter().collect())
+}
