@@ -1,6 +1,8 @@
 //! A client's security protocol, read from Kafka's client properties, and the transport that
 //! applies it.
 
+mod portable;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
@@ -75,22 +77,13 @@ impl Security {
     /// # Errors
     /// The file or a store cannot be read, or a value is invalid.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
-        let path = path.as_ref();
-        let properties = ottla_config::read_client_properties(path)
-            .map_err(|error| SecurityError::new(path.display().to_string(), error.to_string()))?;
-        let mut resolving = crate::Properties::default();
-        properties.iter().for_each(|(key, value)| resolving.set(key, value));
-        resolving.read_security()
+        properties_of_file(path.as_ref())?.read_security()
     }
 
     fn read(properties: &BTreeMap<&str, &str>) -> Result<Self, SecurityError> {
-        let name = properties.get(PROTOCOL).map_or("PLAINTEXT", |name| name.trim());
-        let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
-            let reason = format!("expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, not {name}");
-            SecurityError::new(PROTOCOL, reason)
-        })?;
+        let protocol = protocol(properties.get(PROTOCOL).copied())?;
         let mut security = Self::default();
-        if matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+        if uses_sasl(protocol) {
             let get = |key: &str| properties.get(key).map(|value| (*value).to_owned());
             let credentials = Credentials::from_properties(&get, jaas_file_of_environment)?;
             security = security.with_login(credentials)?;
@@ -137,6 +130,26 @@ impl Security {
         }
         Arc::new(Secured { inner, security: self.clone(), names: Mutex::default() })
     }
+}
+
+fn properties_of_file(path: &Path) -> Result<crate::Properties, SecurityError> {
+    let properties = ottla_config::read_client_properties(path)
+        .map_err(|error| SecurityError::new(path.display().to_string(), error.to_string()))?;
+    let mut resolving = crate::Properties::default();
+    properties.iter().for_each(|(key, value)| resolving.set(key, value));
+    Ok(resolving)
+}
+
+fn protocol(name: Option<&str>) -> Result<SecurityProtocol, SecurityError> {
+    let name = name.map_or("PLAINTEXT", str::trim);
+    SecurityProtocol::from_name(name).ok_or_else(|| {
+        let reason = format!("expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, not {name}");
+        SecurityError::new(PROTOCOL, reason)
+    })
+}
+
+fn uses_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
 }
 
 impl fmt::Debug for Security {

@@ -93,15 +93,24 @@ impl TlsSettings {
     /// # Errors
     /// A file cannot be read.
     pub fn read_files(self) -> Result<Inputs, ConfigError> {
+        self.with_files(|name, path| match name {
+            "ssl.ca.location" if path.is_dir() => read_ca_directory(path).map(Vec::from),
+            _ => read_file(path),
+        })
+    }
+
+    /// Takes the contents of each file from `read`, which is given the setting's name and value.
+    ///
+    /// # Errors
+    /// `read` fails.
+    pub fn with_files(
+        self,
+        read: impl Fn(&str, &Path) -> io::Result<Vec<u8>>,
+    ) -> Result<Inputs, ConfigError> {
         let mut contents = BTreeMap::new();
         for name in PRIVATE_KEYS.into_iter().chain(CHAINS).chain(TRUST_STORES) {
             let Some(value) = self.get(name) else { continue };
-            let path = Path::new(value);
-            let bytes = match name {
-                "ssl.ca.location" if path.is_dir() => read_ca_directory(path).map(Vec::from),
-                _ if is_file(name) => read_file(path),
-                _ => Ok(value.into()),
-            };
+            let bytes = if is_file(name) { read(name, Path::new(value)) } else { Ok(value.into()) };
             let unreadable = |error| self.error(name, format!("cannot read {value}: {error}"));
             contents.insert(name, bytes.map_err(unreadable)?);
         }
@@ -146,6 +155,14 @@ pub struct Inputs {
     pub(crate) settings: TlsSettings,
     /// The contents of each store, from its file or from the setting itself.
     pub(crate) contents: BTreeMap<&'static str, Vec<u8>>,
+}
+
+impl Inputs {
+    /// The name of each setting that names a file, with the file's contents.
+    pub fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let all = self.contents.iter().map(|(name, contents)| (*name, contents.as_slice()));
+        all.filter(|(name, _)| is_file(name))
+    }
 }
 
 fn is_file(name: &str) -> bool {

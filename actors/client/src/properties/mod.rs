@@ -193,16 +193,21 @@ impl Properties {
     }
 
     pub(crate) fn read_security(&self) -> Result<Security, SecurityError> {
+        Security::from_properties(self.security_values()?)
+    }
+
+    /// The security protocol and the properties that it uses, with their placeholders resolved.
+    pub(crate) fn security_values(&self) -> Result<BTreeMap<String, String>, SecurityError> {
         let protocol = self.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let is_used = |key: &&String| {
             protocol.ends_with("SSL") && (key.starts_with("ssl.") || key.starts_with("enable.ssl."))
                 || protocol.starts_with("SASL") && key.starts_with("sasl.")
+                || *key == "security.protocol"
         };
         self.used.borrow_mut().extend(self.values.keys().filter(is_used).cloned());
         self.check_resolved()?;
-        Security::from_properties(
-            self.values.keys().filter_map(|key| Some((key, self.value(key)?))),
-        )
+        let keys = self.values.keys().filter(is_used);
+        Ok(keys.filter_map(|key| Some((key.clone(), self.value(key)?.clone()))).collect())
     }
 
     fn with_origin(&self, error: &SecurityError) -> PropertyError {
