@@ -37,8 +37,7 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// A transport with full access. Make one per start, and clone it: the clients of another
-    /// count as those of a later run.
+    /// A transport with full access. All transports of one start belong to the same run.
     #[must_use]
     pub fn new(broker: &Broker) -> Self {
         let node = &broker.node;
@@ -53,7 +52,7 @@ impl InProcess {
             advertised_port: 0,
             max_connections: usize::MAX,
         };
-        let run = EngineRun { node: node.broker_id, nonce: ottla_runtime::random() };
+        let run = EngineRun { node: node.broker_id, nonce: node.incarnation_id.as_u64_pair().1 };
         Self {
             node: Arc::downgrade(node),
             server: broker.server.as_ref().map_or_else(Weak::new, Arc::downgrade),
