@@ -93,6 +93,8 @@ pub struct Node {
     pub controller: ControllerHandle,
     /// The client for requests to other brokers.
     pub brokers: BrokerClient,
+    /// The actor that controls mirrors.
+    pub(crate) mirror_control: ottla_mirror::ControlHandle,
     /// The SASL configuration.
     pub(crate) logins: Arc<Logins>,
     /// The memory budget for requests and responses.
@@ -239,6 +241,7 @@ impl Node {
             persister: self.persister.clone(),
             fetchers: Arc::default(),
             storage: Arc::clone(&self.storage),
+            mirror_control: self.mirror_control.clone(),
             lost_dirs: Arc::clone(&self.lost_dirs),
             disk: Arc::clone(&self.disk),
             metadata_dir: self.metadata_dir.clone(),

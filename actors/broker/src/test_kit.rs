@@ -59,6 +59,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         access: crate::access::AccessControl::new(&settings),
         bucket: None,
         quota_buckets: Default::default(),
+        mirror_control: Default::default(),
         request_time: Arc::default(),
         is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,

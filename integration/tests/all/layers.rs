@@ -32,6 +32,7 @@ const CRATES: [&str; 31] = [
     "ottla-inspect",
     "ottla-http",
     "ottla-quorum",
+    "ottla-mirror",
     "ottla-zookeeper",
     "ottla-bridge",
     "ottla-tools",

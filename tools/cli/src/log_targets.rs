@@ -23,7 +23,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::partition", &["ottla_broker::partition", "ottla_log::partition"]),
     ("ottla::quorum", &["ottla_quorum"]),
     ("ottla::repair", &["ottla_broker::repair"]),
-    ("ottla::replication", &["ottla_broker::replica", "ottla_log::follower"]),
+    ("ottla::replication", &["ottla_broker::replica", "ottla_log::follower", "ottla_mirror"]),
     ("ottla::requests", &["ottla_broker::requests"]),
     ("ottla::runtime", &["ottla_runtime"]),
     ("ottla::sasl", &["ottla_broker::login", "ottla_sasl"]),

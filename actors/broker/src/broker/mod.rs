@@ -10,6 +10,7 @@ mod gateway;
 mod in_process;
 mod limits;
 mod listen;
+mod mirror_host;
 mod newcomer;
 mod options;
 mod security;
@@ -355,6 +356,7 @@ fn make_node(
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),
+        mirror_control: Default::default(),
         request_time: Arc::default(),
         is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,

@@ -367,6 +367,7 @@ impl Startup {
         let server = self.serve(&broker.node, clients.unwrap_or_default());
         broker.node.server.get_or_init(|| Arc::downgrade(&server));
         broker.server = Some(server);
+        super::mirror_host::attach(broker, self.options.network.transport());
         broker.watchdog = self.start_watchdog(broker);
         if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {
             bridge.registered().await;

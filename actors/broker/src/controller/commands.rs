@@ -8,6 +8,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{create_acls, delete_acls};
+use ottla_metadata::mirror::change_mirror;
 use ottla_metadata::quota::alter_quotas;
 use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
@@ -156,6 +157,11 @@ impl ControllerActor {
                 let retry = move |reply| Command::UnregisterBroker(broker, reply);
                 (decision.records, waiter(reply, decision.response, retry))
             }
+            Command::Mirror(change, reply) => {
+                let decision = change_mirror(&mut context, &change, now().wall_ms);
+                let retry = move |reply| Command::Mirror(change, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
             Command::Bridge(command, reply) => {
                 let decision = command.decide(&mut context);
                 let retry = move |reply| Command::Bridge(command, reply);
@@ -253,6 +259,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::AlterScram(_, reply) => fail(reply, error),
         Command::CreateAcls(_, reply) | Command::AlterQuotas(_, reply) => fail(reply, error),
         Command::DeleteAcls(_, reply) => fail(reply, error),
+        Command::Mirror(_, reply) => fail(reply, error),
         Command::Bridge(_, reply) => fail(reply, error),
         Command::AllocateProducerIds(reply) => fail(reply, error),
         Command::Broker(_, reply)

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::acl::{Acl, AclFilter};
+use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
 use ottla_metadata::{
     ApiError, ClientQuotaRecord, FeatureUpdates, KafkaCluster, LossReport, MetadataImport,
     PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ScramChange,
@@ -37,6 +38,9 @@ const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a client's read waits for this broker to catch up with the metadata.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a change of a mirror waits for the controller.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before a failed command is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -378,6 +382,15 @@ impl ControllerHandle {
         limit: Duration,
     ) -> Result<(), ApiError> {
         self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
+    }
+
+    /// Changes a mirror or its topics.
+    pub(crate) async fn change_mirror(
+        &self,
+        change: MirrorChange,
+    ) -> Result<MirrorOutcome, ApiError> {
+        let change = Arc::new(change);
+        self.ask_within(MIRROR_TIMEOUT, |reply| Command::Mirror(Arc::clone(&change), reply)).await?
     }
 
     /// Records the broker that holds `/controller` in ZooKeeper.

@@ -8,6 +8,7 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::acl::{Acl, AclFilter};
+use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
 use ottla_metadata::{
     ApiError, ClientQuotaRecord, DirectoryAssignment, FeatureUpdates, ImageDelta, KafkaCluster,
     LossReport, MetadataImage, MetadataImport, PartitionAlteration, RegisterBrokerRecord,
@@ -63,6 +64,8 @@ pub(crate) enum Command {
     AlterQuotas(QuotaChange, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.
     UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
+    /// Change a mirror or its topics.
+    Mirror(Arc<MirrorChange>, Reply<Result<MirrorOutcome, ApiError>>),
     /// Execute what a tool has written to ZooKeeper.
     Bridge(Box<ottla_bridge::Command>, Reply<Option<Vec<String>>>),
     /// Apply a request of this broker. It is attempted once: the sender retries.

@@ -49,6 +49,7 @@ pub(crate) struct ReplicaHandles {
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) request_time: Arc<RequestTime>,
     pub(crate) storage: Arc<Storage>,
+    pub(crate) mirror_control: ottla_mirror::ControlHandle,
     pub(crate) lost_dirs: Arc<LostDirs>,
     pub(crate) disk: Arc<dyn Disk>,
     /// The directory that holds the metadata log.
@@ -75,6 +76,7 @@ impl ReplicaHandles {
         self.groups.on_image(&host, image, delta);
         self.transactions.on_image(&host, image, delta);
         self.persister.on_image(&host, image, delta);
+        self.mirror_control.on_image(image);
     }
 
     fn coordinator_host(&self) -> CoordinatorHost {

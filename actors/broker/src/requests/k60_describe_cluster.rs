@@ -6,7 +6,7 @@
 //! | 2 | fenced brokers, if requested (KIP-1073) |
 //!
 //! Ottla's tagged fields add the [`NodeDirectory`], the [`ActorReport`] and the [`ClientReport`],
-//! if the client may describe the cluster.
+//! if the client may describe the cluster. Others carry the requests of [`operations`].
 
 use std::sync::Weak;
 
@@ -20,7 +20,7 @@ use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::reports::{ActorReport, ClientReport};
 use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
-use super::{Request, actor_report, advertise};
+use super::{Request, actor_report, advertise, operations};
 use crate::node::Node;
 
 const BROKERS: i8 = 1;
@@ -29,6 +29,11 @@ const CONTROLLERS: i8 = 2;
 /// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeClusterRequest>() else { return };
+    for (tag, handler) in operations::OPERATIONS {
+        if let Some(json) = body.unknown_tagged_fields.get(tag) {
+            return handler(request, json);
+        }
+    }
     let mut response = match body.endpoint_type {
         BROKERS => build_response(&request, &body),
         CONTROLLERS => error_response(

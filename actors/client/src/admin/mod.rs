@@ -13,6 +13,7 @@ mod group_offsets;
 mod groups;
 mod log_dirs;
 mod offsets;
+mod operations;
 mod placement;
 mod quotas;
 mod records;

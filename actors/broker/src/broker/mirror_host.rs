@@ -1,0 +1,56 @@
+//! Connects a broker to the actor that controls its cluster's [mirrors](ottla_mirror).
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use futures_util::future::LocalBoxFuture;
+use ottla_client::Transport;
+use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
+use ottla_metadata::{ApiError, MetadataImage};
+use ottla_mirror::{Host, Transports};
+use ottla_wire::base::BrokerId;
+
+use super::{Broker, InProcess};
+use crate::controller::ControllerHandle;
+
+/// Lets a serving broker control mirrors, whose sources it reaches over `network`.
+pub(super) fn attach(broker: &Broker, network: Arc<dyn Transport>) {
+    let node = &broker.node;
+    let host = MirrorHost {
+        broker_id: node.broker_id,
+        image: Arc::clone(&node.image),
+        controller: node.controller.clone(),
+        has_authorizer: node.access.is_some(),
+    };
+    let transports = Transports { local: Arc::new(InProcess::new(broker)), network };
+    node.mirror_control.attach(node.supervisor.clone(), Arc::new(host), transports);
+}
+
+struct MirrorHost {
+    broker_id: BrokerId,
+    image: Arc<ArcSwap<MetadataImage>>,
+    controller: ControllerHandle,
+    has_authorizer: bool,
+}
+
+impl Host for MirrorHost {
+    fn image(&self) -> Arc<MetadataImage> {
+        self.image.load_full()
+    }
+
+    fn is_controller(&self) -> bool {
+        self.controller.reported_id(&self.image.load()) == self.broker_id
+    }
+
+    fn has_lease(&self) -> bool {
+        self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
+    }
+
+    fn has_authorizer(&self) -> bool {
+        self.has_authorizer
+    }
+
+    fn change(&self, change: MirrorChange) -> LocalBoxFuture<'_, Result<MirrorOutcome, ApiError>> {
+        Box::pin(self.controller.change_mirror(change))
+    }
+}

@@ -1,0 +1,65 @@
+//! The admin requests about mirrors: their rights and their lines in the audit log.
+
+use std::time::Duration;
+
+use ottla_metadata::ApiError;
+use ottla_metadata::acl::Operation;
+use ottla_metadata::mirror::MirrorRequest;
+use ottla_mirror::MirrorResponse;
+
+use super::{Request, operations};
+
+/// How long a report of progress waits for the latest metadata.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) fn handle(request: Request, json: &[u8]) {
+    operations::serve(request, MirrorRequest::TAG, json, right, execute);
+}
+
+fn right(body: &MirrorRequest) -> Operation {
+    match body {
+        MirrorRequest::Describe { .. } => Operation::Describe,
+        MirrorRequest::Progress { .. } => Operation::ClusterAction,
+        MirrorRequest::Create { .. }
+        | MirrorRequest::Update { .. }
+        | MirrorRequest::Promote { .. }
+        | MirrorRequest::Failover { .. }
+        | MirrorRequest::Delete { .. } => Operation::Alter,
+    }
+}
+
+async fn execute(request: &Request, body: MirrorRequest) -> Result<MirrorResponse, ApiError> {
+    let node = &request.node;
+    if let MirrorRequest::Progress { name } = &body {
+        // So the response also tells the sender that its last change is in effect here.
+        ottla_runtime::timeout(CATCH_UP_TIMEOUT, node.controller.catch_up()).await;
+        return Ok(MirrorResponse::Progress(node.mirror_fetchers.progress(name)));
+    }
+    let response = node.mirror_control.call(body.clone()).await?;
+    if !matches!(&response, MirrorResponse::Promotion(it) if !it.waiting_for.is_empty()) {
+        audit(request, &body);
+    }
+    Ok(response)
+}
+
+fn audit(request: &Request, body: &MirrorRequest) {
+    let log = |what: &str, name: &String, details: &[String]| {
+        request.requester().changed_access(what, std::iter::once(name).chain(details));
+    };
+    match body {
+        MirrorRequest::Create { name, options, dry_run: false, .. } => {
+            log("mirror created", name, &[format!("from {}", options.from)]);
+        }
+        MirrorRequest::Update { name, update } => match update.paused {
+            Some(true) => log("mirror paused", name, &[]),
+            Some(false) => log("mirror resumed", name, &[]),
+            None => log("mirror changed", name, update.from.as_slice()),
+        },
+        MirrorRequest::Promote { name, topics } => log("mirror promoted", name, topics),
+        MirrorRequest::Failover { name, topics } => log("mirror failed over", name, topics),
+        MirrorRequest::Delete { name } => log("mirror deleted", name, &[]),
+        MirrorRequest::Create { .. }
+        | MirrorRequest::Describe { .. }
+        | MirrorRequest::Progress { .. } => {}
+    }
+}

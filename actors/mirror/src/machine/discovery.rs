@@ -1,0 +1,163 @@
+//! Compares the source's topics with the local ones: which to copy, to leave out and to stop.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_client::admin::{ConfigEntry, ConfigSource};
+use ottla_metadata::acl::Operation;
+use ottla_metadata::mirror::{MirrorChange, SkippedTopic, SourceTopic, TopicState};
+use ottla_metadata::{MetadataImage, SCHEMAS, SERVICE_TOPICS, is_internal_topic};
+use ottla_wire::base::{LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::codec::reason;
+
+use super::filter::Filter;
+
+/// For how long the source must deny that it has a topic. A broker that has just started, or that
+/// lags behind its controller, does so for a moment.
+pub(super) const DELETION_DELAY_MS: u64 = 5_000;
+
+/// The settings that decide which records a topic keeps and accepts. They are copied even at their
+/// defaults, because this cluster's defaults may differ.
+const ALWAYS_COPIED: [&str; 10] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// The prefixes of the settings that depend on a cluster's own brokers and storage.
+const NEVER_COPIED: [&str; 6] = [
+    "follower.replication.",
+    "leader.replication.",
+    "local.retention.",
+    "min.insync.replicas",
+    "remote.",
+    "unclean.leader.election.enable",
+];
+
+/// The settings that a copy gets, given all effective settings of its source.
+pub(crate) fn settings_to_copy(entries: Vec<ConfigEntry>) -> BTreeMap<String, String> {
+    let is_copied = |entry: &ConfigEntry| {
+        let is_local = NEVER_COPIED.iter().any(|prefix| entry.name.starts_with(prefix));
+        ALWAYS_COPIED.contains(&entry.name.as_str())
+            || entry.source != ConfigSource::DEFAULT && !is_local
+    };
+    entries.into_iter().filter(is_copied).filter_map(|it| Some((it.name, it.value?))).collect()
+}
+
+/// What to do about the source's topics.
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    /// The topics to copy, still without their settings.
+    pub(crate) topics: Vec<SourceTopic>,
+    pub(crate) skipped: Vec<SkippedTopic>,
+    pub(crate) stops: Vec<MirrorChange>,
+    /// The partitions of promoted topics that the source still has.
+    pub(crate) promoted: Vec<TopicPartition>,
+}
+
+impl Comparison {
+    pub(crate) fn skip(&mut self, name: &str, reason: impl Into<String>, is_error: bool) {
+        self.skipped.push(SkippedTopic { name: name.to_owned(), reason: reason.into(), is_error });
+    }
+
+    fn stop(&mut self, topic_id: TopicId, reason: &str) {
+        self.stops.push(MirrorChange::StopTopic { topic_id, reason: reason.to_owned() });
+    }
+
+    fn copy(&mut self, name: &str, topic: &MetadataResponseTopic) {
+        // Old brokers do not tell the rights.
+        let rights = topic.topic_authorized_operations;
+        if let Some(error) = ResponseError::try_from_code(topic.error_code) {
+            self.skip(name, format!("the source responds: {}", reason(error)), true);
+        } else if rights > 0 && rights & (1 << Operation::Read.code()) == 0 {
+            self.skip(name, "the source's user lacks Read on it", true);
+        } else if let Some(first) = topic.partitions.first() {
+            let mut partitions: Vec<_> = topic.partitions.iter().collect();
+            partitions.sort_by_key(|it| it.partition_index);
+            self.topics.push(SourceTopic {
+                name: name.into(),
+                id: topic.topic_id,
+                epochs: partitions.iter().map(|it| LeaderEpoch(it.leader_epoch)).collect(),
+                replication_factor: first.replica_nodes.len(),
+                settings: BTreeMap::new(),
+            });
+        }
+    }
+}
+
+/// Remembers since when the source has denied having each copied topic.
+#[derive(Debug, Default)]
+pub(crate) struct Discovery {
+    missing_since_ms: BTreeMap<TopicId, u64>,
+}
+
+impl Discovery {
+    /// Compares the topics of the mirror named `mirror` with those that its source has `listed`.
+    pub(crate) fn on_metadata(
+        &mut self,
+        now_ms: u64,
+        image: &MetadataImage,
+        mirror: &str,
+        filter: &Filter,
+        listed: &[MetadataResponseTopic],
+    ) -> Comparison {
+        let known: BTreeMap<&str, _> =
+            image.topics_of_mirror(mirror).map(|it| (&*it.name, it)).collect();
+        let listed: BTreeMap<&str, _> =
+            listed.iter().filter_map(|it| Some((it.name.as_ref()?.as_str(), it))).collect();
+        let missing_before = std::mem::take(&mut self.missing_since_ms);
+        let mut out = Comparison::default();
+        for (name, topic) in listed {
+            let Some(entry) = known.get(name) else {
+                if topic.is_internal || is_reserved(name) {
+                    out.skip(name, "it is internal", false);
+                } else if !filter.selects(name) {
+                    out.skip(name, "the filter leaves it out", false);
+                } else if image.topic(name).is_some() {
+                    out.skip(name, "it already exists in this cluster", true);
+                } else {
+                    out.copy(name, topic);
+                }
+                continue;
+            };
+            let is_missing = topic.error_code == ResponseError::UnknownTopicOrPartition.code();
+            let has_ids = !entry.source_id.is_nil() && !topic.topic_id.is_nil();
+            let is_recreated = has_ids && entry.source_id != topic.topic_id;
+            match entry.state {
+                TopicState::Mirroring if is_recreated => {
+                    out.stop(entry.id, "the source topic was deleted and recreated");
+                }
+                TopicState::Mirroring if is_missing => {
+                    let since_ms = missing_before.get(&entry.id).copied().unwrap_or(now_ms);
+                    self.missing_since_ms.insert(entry.id, since_ms);
+                    if now_ms >= since_ms + DELETION_DELAY_MS {
+                        out.stop(entry.id, "the source topic was deleted");
+                    }
+                }
+                TopicState::Mirroring => out.copy(name, topic),
+                TopicState::Promoted if !is_recreated => {
+                    let indexes = topic.partitions.iter().map(|it| it.partition_index);
+                    let partition = |index| TopicPartition::new(entry.name.clone(), index);
+                    out.promoted.extend(indexes.map(partition));
+                }
+                TopicState::Stopped | TopicState::Promoting | TopicState::Promoted => {}
+            }
+        }
+        out
+    }
+}
+
+/// Whether a topic holds the state of the source's own brokers. Copied connectors would run twice.
+fn is_reserved(name: &str) -> bool {
+    is_internal_topic(name)
+        || name == "__remote_log_metadata"
+        || name != SCHEMAS && SERVICE_TOPICS.contains(&name)
+}

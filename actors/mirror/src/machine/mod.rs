@@ -1,0 +1,16 @@
+//! The decisions of a mirror. Time and all that is read from either cluster are inputs.
+
+pub(crate) mod discovery;
+pub(crate) mod ends;
+pub(crate) mod filter;
+pub(crate) mod offsets;
+
+use std::collections::BTreeMap;
+
+use ottla_wire::base::TopicPartition;
+
+/// An offset for each partition.
+pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,137 @@
+//! Decides when the source's group offsets apply here, and which of them.
+//!
+//! The offsets are read first, and then the source's high watermarks. Once every copy is stable up
+//! to those, no offset is ahead of the group's inputs or outputs. So a failover may repeat work,
+//! but skips none.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::MetadataImage;
+use ottla_metadata::mirror::TopicState;
+use ottla_wire::base::{TopicName, TopicPartition};
+
+use super::Offsets;
+
+/// A committed offset, or the start offset of a share group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) offset: i64,
+    /// Kafka Streams keeps its stream time here.
+    pub(crate) metadata: String,
+}
+
+pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
+
+/// A group of the source.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Group {
+    pub(crate) id: String,
+    pub(crate) is_share: bool,
+    /// Its state; empty if the source is too old to list it.
+    pub(crate) state: String,
+    pub(crate) positions: Positions,
+}
+
+/// The source's groups at one time.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshot {
+    pub(crate) read_at_ms: u64,
+    pub(crate) groups: Vec<Group>,
+    /// The source's high watermarks, read after the groups.
+    pub(crate) ends: Offsets,
+}
+
+/// How a topic takes the source's offsets.
+#[derive(Clone, Debug)]
+pub(crate) enum Target {
+    Copy,
+    /// It was promoted at these offsets.
+    Promoted(Vec<i64>),
+}
+
+/// The topics that take offsets.
+#[derive(Debug, Default)]
+pub(crate) struct Targets(pub(super) BTreeMap<TopicName, Target>);
+
+impl Targets {
+    /// The topics of a mirror that can take offsets which were read before the source's `ends`.
+    pub(crate) fn of(image: &MetadataImage, mirror: &str, ends: &Offsets) -> Self {
+        let topics = image.topics_of_mirror(mirror).filter(|it| image.topic_by_id(it.id).is_some());
+        let targets = topics.filter_map(|topic| {
+            let target = match (topic.state, &topic.cut_over) {
+                (TopicState::Mirroring, _) => Target::Copy,
+                (TopicState::Promoted, Some(it)) => Target::Promoted(it.end_offsets.clone()),
+                _ => return None,
+            };
+            Some((topic.name.clone(), target))
+        });
+        Self(targets.collect()).without_diverged(ends)
+    }
+
+    /// Records that only the source has may be the output of any late commit, so then none counts.
+    pub(super) fn without_diverged(mut self, ends: &Offsets) -> Self {
+        let has_diverged = ends.iter().any(|(at, end)| match self.0.get(&at.topic) {
+            Some(Target::Promoted(offsets)) => {
+                end > offsets.get(at.partition as usize).unwrap_or(&0)
+            }
+            _ => false,
+        });
+        self.0.retain(|_, target| !has_diverged || matches!(target, Target::Copy));
+        self
+    }
+
+    pub(crate) fn is_copy(&self, partition: &TopicPartition) -> bool {
+        matches!(self.0.get(&partition.topic), Some(Target::Copy))
+    }
+
+    /// Whether the copies, with these last `stable` offsets, have all that the source had.
+    pub(crate) fn have_reached(&self, ends: &Offsets, stable: &Offsets) -> bool {
+        ends.iter().all(|(at, end)| !self.is_copy(at) || stable.get(at) >= Some(end))
+    }
+}
+
+/// Remembers the offsets on which both clusters last agreed. A local offset that differs from it
+/// was committed here.
+#[derive(Debug, Default)]
+pub(crate) struct CopiedOffsets(BTreeMap<String, Offsets>);
+
+impl CopiedOffsets {
+    /// Returns the positions of `group` to write, given its `local` ones.
+    pub(crate) fn on_local(
+        &mut self,
+        group: &Group,
+        local: &Positions,
+        targets: &Targets,
+    ) -> Positions {
+        let copied = self.0.entry(group.id.clone()).or_default();
+        let mut writes = Positions::new();
+        for (partition, source) in &group.positions {
+            if local.get(partition) == Some(source) {
+                copied.insert(partition.clone(), source.offset);
+                continue;
+            }
+            let here = local.get(partition).map(|it| it.offset);
+            let is_untouched = here.is_some() && here == copied.get(partition).copied();
+            let is_behind = here < Some(source.offset);
+            let is_due = match targets.0.get(&partition.topic) {
+                Some(Target::Copy) => is_behind || is_untouched,
+                // Consumers may move after the producers, and commit as they leave the source.
+                Some(Target::Promoted(_)) => is_behind && is_untouched,
+                None => false,
+            };
+            if is_due {
+                writes.insert(partition.clone(), source.clone());
+            }
+        }
+        writes
+    }
+
+    pub(crate) fn on_written(&mut self, group: &Group, written: Positions) {
+        let offsets = written.into_iter().map(|(partition, it)| (partition, it.offset));
+        self.0.entry(group.id.clone()).or_default().extend(offsets);
+    }
+
+    pub(crate) fn retain_groups(&mut self, exists: impl Fn(&String) -> bool) {
+        self.0.retain(|id, _| exists(id));
+    }
+}
