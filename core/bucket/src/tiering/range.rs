@@ -39,10 +39,11 @@ pub fn next_range(
         range = TieredRange::empty_at(range.log_start(local.start));
     }
     if let Some(saved) = saved.filter(|_| copies) {
+        // The next leader may replace an extent that reaches beyond the high watermark.
+        let limit = saved.offloadable_end(local.start, local.high_watermark, &local.epochs);
         // Only segment boundaries count, so that the metadata changes once per segment.
-        let limit = saved.offloadable_end(local.start, local.end, &local.epochs);
         let mut boundaries = local.segments.iter().map(|it| it.base_offset);
-        let end = boundaries.rfind(|it| *it <= limit.min(local.high_watermark));
+        let end = boundaries.rfind(|it| *it <= limit);
         if let Some(end) = end.filter(|end| *end > range.end.max(saved.start)) {
             let start = if range.is_empty() { range.start.max(saved.start) } else { range.start };
             range = TieredRange { start, end };

@@ -38,7 +38,6 @@ fn local(boundaries: &[i64]) -> LocalTier {
     let end = Offset(boundaries[boundaries.len() - 1]);
     LocalTier {
         start: Offset(boundaries[0]),
-        end,
         high_watermark: end,
         segments: boundaries.windows(2).map(segment).collect(),
         ..LocalTier::default()

@@ -12,8 +12,6 @@ use crate::storage::SegmentInfo;
 pub struct LocalTier {
     /// The local log start offset.
     pub start: Offset,
-    /// The log end offset.
-    pub end: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
     /// The segments in offset order, the active one last.
@@ -37,7 +35,6 @@ impl PartitionLog {
     ) -> Result<LocalTier, StorageError> {
         Ok(LocalTier {
             start: self.log.log_start_offset(),
-            end: self.log.log_end_offset(),
             high_watermark,
             segments: self.log.segments().collect(),
             expired_segments: self.log.count_too_old(now, retention_ms, high_watermark)?,
