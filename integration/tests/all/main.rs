@@ -105,6 +105,7 @@ mod streams;
 mod streams_groups;
 mod takeover;
 mod tidy;
+mod tiered;
 #[cfg(test)]
 mod tls;
 mod transaction_coordinator;
