@@ -3,6 +3,7 @@
 mod bad_input;
 mod clients;
 mod cut_over;
+mod groups;
 mod sources;
 mod storage;
 
