@@ -54,7 +54,6 @@ pub(crate) struct FindRemoteOffset {
 #[rtype(result = "()")]
 pub(crate) struct RaiseTieredStart {
     pub(crate) change: TieredChange,
-    pub(crate) deadline_ms: u64,
     pub(crate) reply: ReplyPort<Result<(), PartitionError>>,
 }
 

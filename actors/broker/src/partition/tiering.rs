@@ -8,7 +8,7 @@ use ottla_bucket::LogKey;
 use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_metadata::{TieredChange, TieredRange};
-use ottla_runtime::{ReplyPort, monotonic_ms, tell};
+use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::PartitionActor;
@@ -106,13 +106,12 @@ impl PartitionActor {
             is_first: false,
             range: TieredRange::empty_at(prune.before),
         };
-        let deadline_ms = monotonic_ms().saturating_add(u64::from(prune.timeout_ms));
         let me = ctx.address();
         let reply = ReplyPort::new(move |raised: Result<(), PartitionError>| match raised {
             Ok(()) => tell(&me, prune),
             Err(refusal) => prune.reply.send(Err(refusal)),
         });
-        self.cell.tier.raise_start(RaiseTieredStart { change, deadline_ms, reply });
+        self.cell.tier.raise_start(RaiseTieredStart { change, reply });
     }
 
     pub(super) fn tiered_log(&self) -> Option<TieredLog> {

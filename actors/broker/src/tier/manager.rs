@@ -25,15 +25,17 @@ use crate::partition::{RaiseTieredStart, ReadLocalTier, TierUsage};
 
 /// The logs that are examined at once, so that thousands do not stall their cores.
 const SLICE: usize = 64;
-/// How long a round waits for a log, so that a hung disk does not hold up the others.
+/// How long to wait for the controller, or for a log: a hung disk must not hold up the others.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// The mailbox holds one deletion for each partition of a large request.
 const MAILBOX: usize = 16_384;
 
 pub(super) fn start(handles: Arc<TierHandles>, supervisor: &Supervisor) {
     let partitions = Arc::clone(&handles.partitions);
+    let delay_ms = setting(&handles.settings.load(), "log.initial.task.delay.ms");
     let factory = move |_: &mut Context<TierManager>, exit_notice| TierManager {
         handles: Arc::clone(&handles),
+        retention_at_ms: monotonic_ms().saturating_add(delay_ms),
         _exit_notice: exit_notice,
     };
     let publish = move |route: Route<TierManager>| {
@@ -47,6 +49,8 @@ pub(super) fn start(handles: Arc<TierHandles>, supervisor: &Supervisor) {
 /// the logs and the catalog anew. After a panic, pending deletions get a retriable error.
 struct TierManager {
     handles: Arc<TierHandles>,
+    /// When retention begins. A drill postpones it, to keep records that have expired meanwhile.
+    retention_at_ms: u64,
     _exit_notice: ExitNotice,
 }
 
@@ -60,11 +64,14 @@ impl Actor for TierManager {
 
 impl TierManager {
     fn start_round(&mut self, ctx: &mut Context<Self>) {
-        ctx.spawn(round(Arc::clone(&self.handles)).into_actor(self).map(|(), actor, ctx| {
-            let settings = actor.handles.settings.load();
-            let interval_ms = setting(&settings, "remote.log.manager.task.interval.ms");
-            run_later(ctx, Duration::from_millis(interval_ms), Self::start_round);
-        }));
+        let applies_retention = monotonic_ms() >= self.retention_at_ms;
+        ctx.spawn(round(Arc::clone(&self.handles), applies_retention).into_actor(self).map(
+            |(), actor, ctx| {
+                let settings = actor.handles.settings.load();
+                let interval_ms = setting(&settings, "remote.log.manager.task.interval.ms");
+                run_later(ctx, Duration::from_millis(interval_ms), Self::start_round);
+            },
+        ));
     }
 }
 
@@ -72,12 +79,11 @@ impl Handler<RaiseTieredStart> for TierManager {
     type Result = ();
 
     fn handle(&mut self, msg: RaiseTieredStart, _: &mut Context<Self>) {
-        let RaiseTieredStart { change, deadline_ms, reply } = msg;
+        let RaiseTieredStart { change, reply } = msg;
         let handles = Arc::clone(&self.handles);
         ottla_runtime::spawn(async move {
             let request = BrokerRequest::ChangeTieredRanges(vec![change]);
-            let left = Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms()));
-            if timeout(left, handles.controller.request(request)).await != Some(true) {
+            if timeout(MAX_WAIT, handles.controller.request(request)).await != Some(true) {
                 return reply.send(Err(PartitionError::TimedOut));
             }
             // The change of a deposed leader is ignored.
@@ -88,7 +94,7 @@ impl Handler<RaiseTieredStart> for TierManager {
     }
 }
 
-async fn round(handles: Arc<TierHandles>) {
+async fn round(handles: Arc<TierHandles>, applies_retention: bool) {
     let image = handles.image.load_full();
     let is_tiered = |name: &str| image.asks_for_tiering(name) && !is_internal_topic(name);
     let mut topics: Vec<_> = image.topics().filter(|topic| is_tiered(&topic.name)).collect();
@@ -103,7 +109,7 @@ async fn round(handles: Arc<TierHandles>) {
     let mut changes = Vec::new();
     let mut usage = Vec::new();
     for topic in topics {
-        usage.extend(review_topic(&handles, &image, topic, &mut changes).await);
+        usage.extend(review_topic(&handles, &image, topic, applies_retention, &mut changes).await);
     }
     handles.partitions.tier().set_usage(usage);
     if !changes.is_empty() {
@@ -118,6 +124,7 @@ async fn review_topic(
     handles: &TierHandles,
     image: &MetadataImage,
     topic: &TopicImage,
+    applies_retention: bool,
     changes: &mut Vec<TieredChange>,
 ) -> Option<TierUsage> {
     let settings = handles.settings.load_full();
@@ -126,7 +133,7 @@ async fn review_topic(
     let copies = TieringConfig::of(&settings, &overrides).copies;
     let may_begin =
         copies && !config.cleanup_policy.compact && image.metadata_level() >= MetadataLevel::BUCKET;
-    let retention = match config.cleanup_policy.delete {
+    let retention = match applies_retention && config.cleanup_policy.delete {
         true => Retention { ms: config.retention_ms, bytes: config.retention_bytes },
         false => Retention { ms: -1, bytes: -1 },
     };

@@ -52,7 +52,7 @@ pub(crate) fn start(handles: Option<TierHandles>, image: &MetadataImage, supervi
     }
 }
 
-/// The value of a broker setting that is a positive number.
+/// The value of a broker setting whose numbers are never negative.
 pub(crate) fn setting(settings: &Settings, key: &str) -> u64 {
     let value = settings.get(key).and_then(|text| text.trim().parse().ok());
     value.expect("the settings of tiered storage are validated numbers with defaults")
