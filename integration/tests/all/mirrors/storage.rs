@@ -42,37 +42,37 @@ fn a_copy_is_repaired_and_reassigned_while_it_follows() {
     copy.succeed("replica-verification --once --topic t");
 }
 
-fn url_of(bucket: &Path) -> String {
-    format!("file://{}", bucket.display())
+fn with_bucket(bucket: &Path, backs_up: bool) -> OttlaOptions {
+    let url = format!("file://{}", bucket.display());
+    options().set("ottla.remote.url", url).set("ottla.backup.enable", backs_up)
 }
 
-fn backed_up(bucket: &Path) -> OttlaOptions {
-    options().set("ottla.remote.url", url_of(bucket)).set("ottla.backup.enable", true)
-}
-
-/// Restores the newest point into `data`, and starts a node that only reads the bucket.
-fn drill(bucket: &Path, data: &Path) -> OttlaProcess {
+/// Restores the newest point into `data`, and starts the node. Unless it `backs_up`, it is a drill.
+fn restore(bucket: &Path, data: &Path, backs_up: bool) -> OttlaProcess {
+    let options = with_bucket(bucket, backs_up).data_dir(data);
+    let url = options.get("ottla.remote.url").expect("a URL");
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let settings = format!("log.dirs={}\nottla.remote.url={}\n", data.display(), url_of(bucket));
+    let data = data.display();
+    let settings =
+        format!("log.dirs={data}\nottla.remote.url={url}\nottla.backup.enable={backs_up}");
     std::fs::write(&file, settings).expect("a file");
-    let mut restore = Command::new(binary::ottla());
-    restore.arg("restore").arg(url_of(bucket)).arg(file.path());
-    let output = restore.output().expect("the binary runs");
+    let mut command = Command::new(binary::ottla());
+    let output = command.args(["restore", url]).arg(file.path()).output().expect("the binary runs");
     assert!(output.status.success(), "{output:?}");
-    options().set("ottla.remote.url", url_of(bucket)).data_dir(data).start()
+    options.start()
 }
 
 #[test]
 fn a_topic_that_was_deleted_by_mistake_returns_from_a_drill_node() {
     let [bucket, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let broker = backed_up(bucket.path()).start();
+    let broker = with_bucket(bucket.path(), true).start();
     let site = Site(broker.bootstrap());
     site.feed("produce orders", "first\nsecond\n");
     site.feed("produce clicks", "first\n");
     let consume = "consume orders --group billing --max-messages";
     assert_eq!(site.succeed(&format!("{consume} 1")), "first\n");
     site.succeed("backup now");
-    let restored = drill(bucket.path(), data.path());
+    let restored = restore(bucket.path(), data.path(), false);
     site.succeed("topics delete orders");
 
     site.succeed(&format!("mirror create old --from {} --topic orders", restored.bootstrap()));
@@ -87,12 +87,12 @@ fn a_topic_that_was_deleted_by_mistake_returns_from_a_drill_node() {
 #[test]
 fn a_copy_is_tiered_and_follows_again_after_a_restore() {
     let [bucket, data] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let quick = backed_up(bucket.path())
+    let quick = with_bucket(bucket.path(), true)
         .set("ottla.backup.interval.ms", 1000)
         .set("remote.log.manager.task.interval.ms", 500)
         .set("log.retention.check.interval.ms", 500)
         .set("log.initial.task.delay.ms", 0);
-    let brokers = [options().start(), quick.start()];
+    let mut brokers = [options().start(), quick.start()];
     let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
     source.feed("produce t", "first\n");
     copy.mirror(&source);
@@ -106,14 +106,13 @@ fn a_copy_is_tiered_and_follows_again_after_a_restore() {
     copy.wait_for("mirror verify old", "Equal on both sides: 3 records");
     copy.succeed("backup now");
 
-    let node = drill(bucket.path(), data.path());
+    brokers[1].kill();
+    let node = restore(bucket.path(), data.path(), true);
     let restored = Site(node.bootstrap());
     restored.wait_for("mirror list", "old paused");
     source.feed("produce t", "fourth\n");
     restored.succeed("mirror resume old");
-    for site in [restored, copy] {
-        site.succeed("mirror promote old --timeout 2m");
-        site.feed("produce t", "moved\n");
-        assert_eq!(site.values("t"), "first\nsecond\nthird\nfourth\nmoved\n");
-    }
+    restored.succeed("mirror promote old --timeout 2m");
+    restored.feed("produce t", "moved\n");
+    assert_eq!(restored.values("t"), "first\nsecond\nthird\nfourth\nmoved\n");
 }
