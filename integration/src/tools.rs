@@ -280,6 +280,20 @@ pub fn require_helm() -> Result<(), Missing> {
     run(Command::new("helm").arg("version"))
 }
 
+/// The script that serves S3 on loopback with SeaweedFS.
+pub fn seaweedfs() -> Result<Command, Missing> {
+    require("curl", "--version", "curl")?;
+    require("openssl", "version", "openssl")?;
+    let home = std::env::var("OTTLA_TEST_SEAWEEDFS").unwrap_or_else(|_| "/opt/seaweedfs".into());
+    let weed = PathBuf::from(&home).join("bin/weed");
+    if !weed.exists() {
+        let hint =
+            format!("install it with `micromamba create -p {home} -c conda-forge seaweedfs`");
+        return Err(Missing::Fetch(weed.display().to_string(), hint));
+    }
+    Ok(Command::new(workspace_dir().join("integration/scripts/seaweed")))
+}
+
 /// Prometheus's `promtool`, from the system's packages.
 pub fn promtool() -> Result<Command, Missing> {
     require("promtool", "--version", "prometheus")?;

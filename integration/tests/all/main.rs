@@ -64,6 +64,7 @@ mod native_consumer;
 mod native_transactions;
 #[cfg(test)]
 mod newest_versions;
+mod object_store;
 mod offsets_topic;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]
