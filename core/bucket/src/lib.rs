@@ -14,6 +14,7 @@ mod commit;
 pub mod keys;
 mod pack;
 mod plan;
+pub mod round;
 mod saved_log;
 pub mod tiering;
 

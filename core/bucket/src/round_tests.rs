@@ -1,0 +1,100 @@
+//! Tests of the coordinator's decisions.
+
+use ottla_metadata::{MetadataRecord, PartitionRecord, TopicRecord};
+use ottla_wire::base::Offset;
+use uuid::Uuid;
+
+use super::*;
+use crate::LogChange;
+
+const KEY: LogKey = LogKey { topic_id: Uuid::from_u128(7), partition: 0 };
+
+/// An image with one partition, which broker 1 leads in epoch 5.
+fn image() -> MetadataImage {
+    let topic = TopicRecord { name: "orders".into(), topic_id: KEY.topic_id };
+    let partition = PartitionRecord {
+        partition_id: 0,
+        topic_id: KEY.topic_id,
+        replicas: vec![BrokerId(1), BrokerId(2)],
+        isr: vec![BrokerId(1), BrokerId(2)],
+        elr: Vec::new(),
+        isr_exits: Vec::new(),
+        log_bounds: Vec::new(),
+        recovery: None,
+        leader: BrokerId(1),
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        leader_recovery_state: 0,
+        leader_epoch: LeaderEpoch(5),
+        partition_epoch: 0,
+        directories: Vec::new(),
+    };
+    let records = [MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)];
+    MetadataImage::default().apply(&records).unwrap().0
+}
+
+fn report(collected: &mut Collected<'_>, broker: i32, epoch: i32, end: i64) {
+    let mut led = Leaderships::new();
+    note_leadership(&mut led, KEY, LeaderEpoch(epoch));
+    let change = LogChange {
+        key: KEY,
+        start: Offset::ZERO,
+        from: Offset::ZERO,
+        min_end: Offset::ZERO,
+        end: Offset(end),
+        stable: Offset(end),
+        expired: Default::default(),
+        extents: Vec::new(),
+    };
+    collected.add(BrokerId(broker), &led, Changes { logs: vec![change], ..Changes::default() });
+}
+
+#[test]
+fn only_the_leader_of_the_cut_speaks_for_a_partition() {
+    let image = image();
+    let mut collected = Collected::new(&image);
+    report(&mut collected, 2, 4, 10);
+    report(&mut collected, 1, 3, 20);
+    report(&mut collected, 1, 6, 30);
+    assert_eq!(collected.missing(), [TopicPartition::new("orders", 0)]);
+    report(&mut collected, 1, 5, 40);
+    assert!(collected.missing().is_empty());
+    let logs = collected.into_changes(&Catalog::default(), true).logs;
+    assert_eq!(logs.iter().map(|it| it.end).collect::<Vec<_>>(), [Offset(40)]);
+}
+
+#[test]
+fn deleted_topics_are_removed_and_without_backup_untiered_ones_too() {
+    let image = image();
+    let deleted = LogKey { topic_id: Uuid::from_u128(8), partition: 0 };
+    let logs = [KEY, deleted].into_iter().map(|key| (key, Default::default())).collect();
+    let base = Catalog { logs, ..Catalog::default() };
+    assert_eq!(Collected::new(&image).into_changes(&base, true).removed, [deleted]);
+    assert_eq!(Collected::new(&image).into_changes(&base, false).removed, [KEY, deleted]);
+}
+
+#[test]
+fn the_pause_limit_follows_the_speed_of_the_cluster() {
+    let mut pacing = Pacing::default();
+    pacing.on_cut(Duration::from_secs(1));
+    assert!(pacing.pause_limit() > Duration::from_secs(2));
+    pacing.on_cut(Duration::from_secs(100));
+    assert_eq!(pacing.pause_limit(), MAX_PAUSE);
+    pacing.on_cut(Duration::from_millis(1));
+    assert_eq!(pacing.pause_limit(), MIN_PAUSE_LIMIT);
+}
+
+#[test]
+fn failures_back_off_and_a_backlog_does_not() {
+    let hour = Duration::from_secs(3_600);
+    let mut pacing = Pacing::default();
+    let mut delay_after = |ending| {
+        pacing.on_ended(ending);
+        pacing.delay(ending, hour, Duration::from_secs(1))
+    };
+    let delays: Vec<_> = (0..100).map(|_| delay_after(Ending::Failed)).collect();
+    assert_eq!([delays[0], delays[1], delays[99]], [MIN_BACKOFF, 2 * MIN_BACKOFF, MAX_BACKOFF]);
+    assert_eq!(delay_after(Ending::Backlog), Duration::ZERO);
+    assert_eq!(delay_after(Ending::Complete), Duration::from_secs(3_599));
+    assert_eq!(delay_after(Ending::Failed), MIN_BACKOFF);
+}
