@@ -266,7 +266,11 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn the_dashboard_and_the_manual_name_existing_metrics() {
     System::new().block_on(async {
-        let engine = watched().start().await.expect("started");
+        let bucket = tempfile::tempdir().expect("a directory");
+        let builder = watched()
+            .config("ottla.remote.url", format!("file://{}", bucket.path().display()))
+            .config("ottla.backup.enable", true);
+        let engine = builder.start().await.expect("started");
         let topic = engine.topic("t").acks(Acks::Leader);
         topic.append(Batch::value("a")).await.expect("appended");
         topic.partition(0).read(Offset(0)).await.expect("read");
@@ -287,6 +291,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             let (_, text) = get(&engine, "/metrics").await;
             if text.contains("ottla_connections_closed_total{reason=\"peer\"}")
                 && text.contains("ottla_queue_depth{")
+                && text.contains("ottla_backup_point_age_seconds")
             {
                 break text;
             }

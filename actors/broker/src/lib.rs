@@ -6,6 +6,7 @@
 //! `messages.rs`, `handlers.rs` and `outputs.rs`. docs/internals/broker.md gives the import order.
 
 pub mod access;
+pub mod backup;
 pub mod broker;
 mod capped_list;
 pub mod changes;

@@ -20,6 +20,7 @@ use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
 use crate::access::AccessControl;
+use crate::backup::BackupHandle;
 use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
@@ -67,6 +68,8 @@ pub struct Node {
     pub disk: Arc<dyn Disk>,
     /// The bucket of backups and tiered logs, if `ottla.remote.url` is set.
     pub bucket: Option<Bucket>,
+    /// The uploads to that bucket.
+    pub backup: BackupHandle,
     /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
     /// The log directories that were found lost at the start.

@@ -112,6 +112,7 @@ const MODULES: [Layers; 5] = [
             "replica",
             "cleaner",
             "repair",
+            "backup",
             "node",
             "lifecycle",
             "zookeeper",

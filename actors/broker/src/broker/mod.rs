@@ -43,6 +43,7 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 pub use security::read_tls;
 
 use self::startup::Startup;
+use crate::backup::{BackupHandle, BackupHost};
 use crate::controller::ControllerHandle;
 use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
@@ -219,6 +220,12 @@ impl Broker {
         }
     }
 
+    async fn stop_clients(&self) {
+        if let Some(server) = &self.server {
+            server.stop(DRAIN_MS).await;
+        }
+    }
+
     async fn stop_serving(&self) {
         if let Some(metrics) = &self.metrics {
             metrics.enter(Phase::Stopping);
@@ -226,11 +233,18 @@ impl Broker {
         if let Some(bridge) = &self.bridge {
             bridge.stop().await;
         }
+        // The only broker has nobody to hand over to, and must still lead for its last point.
+        let takes_last_point = self.node.backup.needs_last_point()
+            && self.node.supervisor.fatal_error().reason().is_none();
+        if takes_last_point {
+            self.stop_clients().await;
+            self.node.backup.take_last_point().await;
+        }
         if self.node.settings.controlled_shutdown_enable {
             self.node.controller.controlled_shutdown().await;
         }
-        if let Some(server) = &self.server {
-            server.stop(DRAIN_MS).await;
+        if !takes_last_point {
+            self.stop_clients().await;
         }
         self.node.supervisor.close();
         // An error means that the controller has already stopped.
@@ -350,6 +364,17 @@ fn make_node(
         groups: groups.clone(),
         brokers: brokers.clone(),
     });
+    let backup = BackupHandle::new(bucket.clone().map(|bucket| BackupHost {
+        broker_id,
+        cluster_id: Arc::clone(&opened.cluster_id),
+        settings: Arc::clone(&settings),
+        dynamic: Arc::clone(&dynamic),
+        image: Arc::clone(&image),
+        partitions: Arc::clone(&partitions),
+        controller: controller.clone(),
+        brokers: brokers.clone(),
+        bucket,
+    }));
     logins.previous_image.store(Some(opened.last_image));
     Arc::new(Node {
         shares: Shares::new(&persister, &dynamic),
@@ -376,6 +401,7 @@ fn make_node(
         supervisor,
         cores,
         disk,
+        backup,
         bucket,
         metadata_dir: opened.metadata_dir,
         lost_dirs: opened.lost_dirs,

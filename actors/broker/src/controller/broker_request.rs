@@ -3,7 +3,7 @@
 
 use ottla_metadata::{
     BoundReport, DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage,
-    MetadataRecord, PendingMerge, TieredChange, alter_isr, assign_directories,
+    MetadataRecord, PendingMerge, TieredChange, Timeline, alter_isr, assign_directories,
     change_tiered_ranges, controlled_shutdown, elect_preferred_leaders, end_merges, hand_over,
     record_log_bounds, recover_replicas, resign_in_dirs, resign_user_topics_in_dirs,
 };
@@ -44,6 +44,8 @@ pub(crate) enum BrokerRequest {
         /// The incarnation id of the requesting process.
         incarnation: Uuid,
     },
+    /// Gives the cluster's timeline in the bucket this id, unless it has one.
+    BeginTimeline(Uuid),
     /// Fences this broker, which is about to stop.
     ControlledShutdown,
     /// Records the log directories of replicas on this broker.
@@ -80,6 +82,10 @@ impl BrokerRequest {
                 let Some(mut record) = own.map(|it| it.registration()) else { return Vec::new() };
                 record.clear_legacy_loss();
                 vec![MetadataRecord::RegisterBroker(record)]
+            }
+            Self::BeginTimeline(_) if !image.timeline().id.is_nil() => Vec::new(),
+            Self::BeginTimeline(id) => {
+                vec![MetadataRecord::Timeline(Timeline { id: *id, ..image.timeline() })]
             }
             Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),

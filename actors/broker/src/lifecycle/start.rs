@@ -123,6 +123,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     crate::tier::start(node.tier_handles(), &node.image.load(), supervisor);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
+    node.backup.start(supervisor);
     compare_min_in_sync(node);
     crate::access::warn_of_gaps(node.access.as_ref(), &node.dynamic.load(), &node.image.load());
     Ok(())

@@ -85,6 +85,7 @@ pub(super) struct Broker {
     /// How long the oldest open transaction of a partition led here has held it back, in seconds.
     pub(super) longest_hold: f64,
     pub(super) cleaner: CleanerView,
+    pub(super) backup: Option<crate::backup::BackupMetrics>,
     pub(super) repair: DamageReport,
     pub(super) tier: crate::partition::TierView,
     pub(super) is_cleaner_paused: bool,
@@ -294,6 +295,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         transactions: node.transactions.view(),
         longest_hold: longest_hold_ms as f64 / 1e3,
         cleaner: node.cleaner.view(),
+        backup: node.backup.metrics(),
         repair: node.repair.report(node.storage.damaged(), |_| false),
         tier: node.partitions.tier().view(),
         is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),

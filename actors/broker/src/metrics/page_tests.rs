@@ -85,6 +85,7 @@ fn large() -> MetricsSnapshot {
         transactions: Default::default(),
         longest_hold: 0.0,
         cleaner: Default::default(),
+        backup: None,
         repair: Default::default(),
         tier: Default::default(),
         is_cleaner_paused: false,

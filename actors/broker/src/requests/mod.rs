@@ -9,6 +9,7 @@ mod actor_report;
 mod admin;
 mod advertise;
 mod any_broker;
+mod backup;
 mod codes;
 mod conversion;
 pub(crate) mod delegation;

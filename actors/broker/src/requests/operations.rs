@@ -7,11 +7,13 @@ use kafka_protocol::messages::DescribeClusterResponse;
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::mirror::MirrorRequest;
+use ottla_metadata::reports::BackupRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Request;
 use super::admin::message;
+use crate::backup::PeerRequest;
 
 /// The size limit for a request. It leaves room for a system's bundle of CAs.
 const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -20,7 +22,11 @@ const MAX_REQUEST_BYTES: usize = 1 << 20;
 type Handler = fn(Request, &[u8]);
 
 /// The handler for each tag.
-pub(super) const OPERATIONS: &[(i32, Handler)] = &[(MirrorRequest::TAG, super::mirrors::handle)];
+pub(super) const OPERATIONS: &[(i32, Handler)] = &[
+    (MirrorRequest::TAG, super::mirrors::handle),
+    (BackupRequest::TAG, super::backup::handle),
+    (PeerRequest::TAG, super::backup::handle_peer),
+];
 
 /// Decodes `json`, checks that the client has its `right` on the cluster, and responds with the
 /// result of `execute`.

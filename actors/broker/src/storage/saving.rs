@@ -46,10 +46,9 @@ impl Holds {
         self.uploads.fetch_sub(1, SeqCst);
     }
 
-    /// Lowers the offset below which retention may delete. On a full disk nothing is held, because
-    /// a store that is down would otherwise stop producers for the sake of expired records.
-    pub(super) fn limit_retention(&self, offset: Offset, is_disk_full: bool) -> Offset {
-        if is_disk_full { offset } else { offset.min(Offset(self.retention.load(SeqCst))) }
+    /// The offset from which the backup still needs the records.
+    pub(super) fn first_unsaved(&self) -> Offset {
+        Offset(self.retention.load(SeqCst))
     }
 
     /// Lowers the offset below which a pass may be planned.

@@ -250,11 +250,17 @@ impl Slot {
         self.log.evict_idle_indexes();
         self.log.expire_producers(now);
         let Some(high) = self.high_watermark.get() else { return Ok(()) };
+        // On a full disk, waiting for the backup would stop producers for expired records.
+        let unsaved = self.high_watermark.holds.first_unsaved();
         let is_disk_full = self.log.log().health().is_rejecting();
-        let high = self.high_watermark.holds.limit_retention(high, is_disk_full);
+        let high = if is_disk_full { high } else { high.min(unsaved) };
         let before = self.log.log().log_start_offset();
         let retained = self.log.apply_retention(now, high);
         let after = self.log.log().log_start_offset();
+        if is_disk_full && after > before.max(unsaved) {
+            let partition = self.log.log().partition();
+            tracing::warn!(%partition, "disk full: retention has not waited for the backup");
+        }
         if after != before {
             self.partition.notify(LogStartMoved(after));
         }

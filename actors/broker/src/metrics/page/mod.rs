@@ -3,6 +3,7 @@
 //! exporter's names for the broker.
 
 mod access;
+mod backup;
 mod broker;
 mod cleaner;
 mod connectors;
@@ -57,6 +58,7 @@ impl Collector for MetricsSnapshot {
         page.transactions(broker)?;
         page.cleaner(broker)?;
         page.repair(&broker.repair)?;
+        broker.backup.iter().try_for_each(|it| page.backup(it))?;
         page.cluster(broker)?;
         page.requests(broker)?;
         page.access(broker)?;

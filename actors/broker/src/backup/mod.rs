@@ -1,0 +1,123 @@
+//! Uploads the logs to the bucket in rounds, for restore points and for tiered storage.
+//!
+//! | file | job |
+//! |---|---|
+//! | `coordinator` | `BackupCoordinator`: on one broker, decides when a round runs |
+//! | `round` | one round: the cut across all brokers, and the commit |
+//! | `protocol` | the requests between brokers |
+//! | `uploader` | `UploaderActor`: this broker's part of a round |
+//! | `upload` | plans and reads what the led logs add to the bucket |
+//! | `packer` | turns those reads into packs, and stores them |
+//! | `status` | the report for operators, and the requests for a restore point |
+//!
+//! docs/internals/backup.md explains why a restore point is consistent.
+
+mod coordinator;
+mod packer;
+mod protocol;
+mod round;
+mod status;
+mod upload;
+mod uploader;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use actix::Addr;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_config::Settings;
+use ottla_metadata::MetadataImage;
+use ottla_remote::{Bucket, Identity};
+use ottla_runtime::Supervisor;
+use ottla_wire::base::BrokerId;
+pub(crate) use protocol::PeerRequest;
+pub(crate) use status::BackupMetrics;
+use tokio::sync::{Notify, watch};
+
+use crate::controller::ControllerHandle;
+use crate::interbroker::BrokerClient;
+use crate::partition::Partitions;
+
+/// What the uploads use.
+pub(crate) struct BackupHost {
+    pub(crate) broker_id: BrokerId,
+    pub(crate) cluster_id: Arc<str>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) dynamic: Arc<ArcSwap<Settings>>,
+    pub(crate) image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) controller: ControllerHandle,
+    pub(crate) brokers: BrokerClient,
+    pub(crate) bucket: Bucket,
+}
+
+impl BackupHost {
+    fn identity(&self) -> Identity {
+        Identity::new(&self.cluster_id, &self.image.load(), &self.settings)
+    }
+
+    fn is_backup_enabled(&self) -> bool {
+        self.settings.is_backup_enabled()
+    }
+
+    /// The time between two rounds.
+    fn interval(&self) -> Duration {
+        let settings = self.dynamic.load();
+        let millis = match self.is_backup_enabled() {
+            true => settings.backup_interval_ms(),
+            false => settings.remote_task_interval_ms(),
+        };
+        Duration::from_millis(millis.unsigned_abs())
+    }
+
+    /// The brokers that take part in a round, by ascending id.
+    fn live_brokers(&self) -> Vec<BrokerId> {
+        self.image.load().brokers().filter(|it| !it.fenced).map(|it| it.id).collect()
+    }
+
+    /// The broker that runs the rounds. Two that disagree do no harm: only one commit succeeds.
+    fn coordinator(&self) -> Option<BrokerId> {
+        self.live_brokers().first().copied()
+    }
+}
+
+/// What outlives the restarts of the two actors.
+struct Shared {
+    host: BackupHost,
+    uploader: Arc<ArcSwapOption<Addr<uploader::UploaderActor>>>,
+    status: watch::Sender<status::Status>,
+    /// Tells the coordinator that somebody waits for a restore point.
+    point_wanted: Notify,
+    /// For how long writes have been paused in total.
+    paused_micros: AtomicU64,
+}
+
+/// A broker's handle to its backup. Without a bucket it is empty, and starts nothing.
+#[derive(Clone)]
+pub struct BackupHandle(Option<Arc<Shared>>);
+
+impl BackupHandle {
+    /// Call it before any partition starts.
+    pub(crate) fn new(host: Option<BackupHost>) -> Self {
+        let Some(host) = host else { return Self(None) };
+        if host.is_backup_enabled() {
+            host.partitions.keep_unsaved();
+        }
+        Self(Some(Arc::new(Shared {
+            host,
+            uploader: Arc::default(),
+            status: watch::Sender::new(status::Status::new()),
+            point_wanted: Notify::new(),
+            paused_micros: AtomicU64::new(0),
+        })))
+    }
+
+    /// Starts the actors, once the node has registered.
+    pub(crate) fn start(&self, supervisor: &Supervisor) {
+        if let Some(shared) = &self.0 {
+            uploader::start(Arc::clone(shared), supervisor);
+            coordinator::start(Arc::clone(shared), supervisor);
+        }
+    }
+}

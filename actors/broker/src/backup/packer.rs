@@ -1,0 +1,188 @@
+//! Turns the batches of many logs into packs, and stores them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ottla_bucket::{EXTENT_BYTES, Extent, Pack, PackBuilder, PackId};
+use ottla_log::partition::AbortedTxn;
+use ottla_log::storage::LogSlice;
+use ottla_remote::{Bucket, BucketError};
+use ottla_runtime::{blocking, random};
+use ottla_wire::base::Offset;
+use ottla_wire::record::BatchIter;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+
+use super::protocol::Failure;
+
+/// The packs that are on their way to the store while the next one is filled.
+const MAX_IN_FLIGHT: usize = 2;
+
+/// The part of one log that has been read.
+#[derive(Default)]
+pub(super) struct LogCopy {
+    /// The offset to read next.
+    pub(super) next: Offset,
+    pub(super) extents: Vec<Extent>,
+    /// The batches of the next extent.
+    buffer: Vec<u8>,
+    /// The aborted transactions that overlap them, by the offset of their marker.
+    aborted: BTreeMap<Offset, AbortedTxn>,
+}
+
+impl LogCopy {
+    pub(super) fn starting_at(next: Offset) -> Self {
+        Self { next, ..Self::default() }
+    }
+
+    /// Blocks on reading the slice.
+    fn append(&mut self, slice: &LogSlice, aborted: Vec<AbortedTxn>) -> Result<(), Failure> {
+        let position = self.buffer.len();
+        self.buffer.resize(position + slice.length as usize, 0);
+        let (_, added) = self.buffer.split_at_mut(position);
+        slice.read_into(added).map_err(Failure::transient)?;
+        let last = BatchIter::new(added).map_while(Result::ok).last();
+        let next = last.map(|it| it.header.next_offset()).filter(|next| *next > self.next);
+        self.next = next.ok_or_else(|| Failure::transient("a batch is damaged"))?;
+        self.aborted.extend(aborted.into_iter().map(|it| (it.last_offset, it)));
+        Ok(())
+    }
+
+    /// Ends the extent. Blocks on its checksums.
+    fn seal(&mut self, packs: &Mutex<OpenPack>) -> Result<(), Failure> {
+        if !self.buffer.is_empty() {
+            let batches = std::mem::take(&mut self.buffer).into();
+            let aborted: Vec<_> = std::mem::take(&mut self.aborted).into_values().collect();
+            let extent = packs.lock().builder.push(batches, &aborted);
+            self.extents.push(extent.map_err(Failure::transient)?);
+        }
+        Ok(())
+    }
+}
+
+/// The pack that is being filled.
+struct OpenPack {
+    id: PackId,
+    builder: PackBuilder,
+}
+
+impl OpenPack {
+    /// Returns the pack and begins the next, if `is_due`.
+    fn take_if(&mut self, is_due: fn(&PackBuilder) -> bool) -> Option<Pack> {
+        is_due(&self.builder).then(|| {
+            self.id.nonce = self.id.nonce.wrapping_add(1);
+            std::mem::replace(&mut self.builder, PackBuilder::new(self.id)).finish()
+        })
+    }
+}
+
+/// The requests that store packs.
+#[derive(Default)]
+struct Puts {
+    in_flight: VecDeque<JoinHandle<Result<(PackId, u32), BucketError>>>,
+    stored: Vec<(PackId, u32)>,
+    failure: Option<Failure>,
+}
+
+impl Puts {
+    /// Waits until at most `count` requests are in flight. Fails if any has ever failed.
+    async fn drain_to(&mut self, count: usize) -> Result<(), Failure> {
+        while self.in_flight.len() > count
+            && self.failure.is_none()
+            && let Some(oldest) = self.in_flight.front_mut()
+        {
+            match oldest.await {
+                Ok(Ok(pack)) => self.stored.push(pack),
+                Ok(Err(error)) => self.failure = Some(error.into()),
+                Err(error) => self.failure = Some(Failure::transient(error)),
+            }
+            self.in_flight.pop_front();
+        }
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+}
+
+impl Drop for Puts {
+    fn drop(&mut self) {
+        self.in_flight.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// The packs of one broker in one round.
+pub(super) struct Packer {
+    bucket: Bucket,
+    open: Arc<Mutex<OpenPack>>,
+    /// Locked while a full pack waits for its turn, which stops all reading.
+    puts: tokio::sync::Mutex<Puts>,
+}
+
+impl Packer {
+    /// `sequence` is that of the catalog that the round is planned on.
+    pub(super) fn new(bucket: Bucket, sequence: u64) -> Self {
+        let id = PackId { sequence, nonce: random() };
+        let open = Arc::new(Mutex::new(OpenPack { id, builder: PackBuilder::new(id) }));
+        Self { bucket, open, puts: tokio::sync::Mutex::default() }
+    }
+
+    /// Adds the next batches to a copy, and ends its extent if they reach `end`.
+    pub(super) async fn add(
+        &self,
+        mut copy: LogCopy,
+        slice: LogSlice,
+        aborted: Vec<AbortedTxn>,
+        end: Offset,
+    ) -> Result<LogCopy, Failure> {
+        let job = move |open: &Mutex<OpenPack>| {
+            if copy.buffer.len() + slice.length as usize > EXTENT_BYTES {
+                copy.seal(open)?;
+            }
+            copy.append(&slice, aborted)?;
+            if copy.next >= end {
+                copy.seal(open)?;
+            }
+            Ok(copy)
+        };
+        self.on_worker(job).await
+    }
+
+    /// Ends the last extent of a copy.
+    pub(super) async fn seal(&self, mut copy: LogCopy) -> Result<LogCopy, Failure> {
+        if copy.buffer.is_empty() {
+            return Ok(copy);
+        }
+        self.on_worker(move |open| copy.seal(open).map(|()| copy)).await
+    }
+
+    /// Stores the last pack, and returns all of them with their sizes.
+    pub(super) async fn finish(&self) -> Result<Vec<(PackId, u32)>, Failure> {
+        let last = self.open.lock().take_if(|it| !it.is_empty());
+        self.store(last).await?;
+        let mut puts = self.puts.lock().await;
+        puts.drain_to(0).await?;
+        Ok(std::mem::take(&mut puts.stored))
+    }
+
+    async fn on_worker(
+        &self,
+        job: impl FnOnce(&Mutex<OpenPack>) -> Result<LogCopy, Failure> + Send + 'static,
+    ) -> Result<LogCopy, Failure> {
+        self.puts.lock().await.drain_to(MAX_IN_FLIGHT).await?;
+        let open = Arc::clone(&self.open);
+        let done = blocking(move || {
+            let copy = job(&open);
+            (copy, open.lock().take_if(PackBuilder::is_full))
+        });
+        let (copy, full) = done.await.map_err(Failure::transient)?;
+        self.store(full).await?;
+        copy
+    }
+
+    async fn store(&self, pack: Option<Pack>) -> Result<(), Failure> {
+        let Some(pack) = pack else { return Ok(()) };
+        let mut puts = self.puts.lock().await;
+        puts.drain_to(MAX_IN_FLIGHT - 1).await?;
+        let bucket = self.bucket.clone();
+        puts.in_flight.push_back(ottla_runtime::spawn(async move { bucket.put_pack(pack).await }));
+        Ok(())
+    }
+}

@@ -1,0 +1,212 @@
+//! Plans and reads what the logs that this broker leads add to the bucket in one round.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ottla_bucket::round::{Leaderships, note_leadership};
+use ottla_bucket::{Catalog, Changes, LocalLog, LogChange, LogKey, MERGE_BYTES, plan};
+use ottla_config::TieringConfig;
+use ottla_log::partition::PartitionError;
+use ottla_metadata::MetadataImage;
+use ottla_runtime::random;
+use ottla_wire::base::Offset;
+use tokio::time::Instant;
+
+use super::Shared;
+use super::packer::{LogCopy, Packer};
+use super::protocol::{Failure, Uploaded};
+use crate::partition::LedLog;
+
+/// The logs that are worked on at once, so that thousands of small ones do not wait in turn.
+const CONCURRENT_LOGS: usize = 8;
+/// The size of a log's first read, which is made without waiting for larger logs.
+const FIRST_READ_BYTES: u32 = 64 << 10;
+/// The size of its further reads. A core may verify a read, so this bounds its delay.
+const READ_BYTES: u32 = 512 << 10;
+/// After this time and this many bytes, the rest is left for the next round, so that a failure
+/// loses little. Time alone would never let a slow machine finish a round.
+const ROUND_TIME: Duration = Duration::from_secs(10);
+const ROUND_BYTES: u64 = 2 * MERGE_BYTES;
+
+/// One broker's upload in one round.
+pub(super) struct Upload {
+    shared: Arc<Shared>,
+    base: Arc<Catalog>,
+    /// The metadata from before the cut, and from after it.
+    images: [Arc<MetadataImage>; 2],
+    packer: Packer,
+    /// Large logs are read one at a time, which bounds memory and takes one processor at most.
+    bulk_turn: tokio::sync::Mutex<()>,
+    started_at: Instant,
+    read_bytes: Cell<u64>,
+    merge_budget: Cell<u64>,
+    has_backlog: Cell<bool>,
+}
+
+fn key_of(log: &LedLog) -> LogKey {
+    LogKey { topic_id: log.spec.topic_id, partition: log.spec.partition.partition }
+}
+
+impl Upload {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        base: Arc<Catalog>,
+        image_before_cut: Arc<MetadataImage>,
+        may_merge: bool,
+    ) -> Self {
+        Self {
+            images: [image_before_cut, shared.host.image.load_full()],
+            packer: Packer::new(shared.host.bucket.clone(), base.sequence),
+            shared,
+            base,
+            bulk_turn: tokio::sync::Mutex::default(),
+            started_at: Instant::now(),
+            read_bytes: Cell::new(0),
+            merge_budget: Cell::new(if may_merge { MERGE_BYTES } else { 0 }),
+            has_backlog: Cell::new(false),
+        }
+    }
+
+    /// Fails if a pack was not stored. A log that cannot be read is only left out.
+    pub(super) async fn run(self, mut logs: Vec<LedLog>) -> Result<Uploaded, Failure> {
+        let mut led = Leaderships::new();
+        logs.iter().for_each(|log| note_leadership(&mut led, key_of(log), log.view.epoch));
+        // With a lasting backlog, every log must get its turn.
+        logs.sort_by_key(key_of);
+        let first = (random() as usize).checked_rem(logs.len()).unwrap_or(0);
+        logs.rotate_left(first);
+        let upload = &self;
+        let saves = stream::iter(logs).map(|log| async move {
+            upload.save(&log).await.map_err(|Failure { reason, .. }| {
+                Failure::transient(format_args!("cannot read {}: {reason}", log.spec.partition))
+            })
+        });
+        let results: Vec<_> = saves.buffer_unordered(CONCURRENT_LOGS).collect().await;
+        let packs = self.packer.finish().await?;
+        let failure = results.iter().find_map(|it| it.as_ref().err()).cloned();
+        let logs = results.into_iter().flatten().flatten().collect();
+        let changes = Changes { packs, logs, removed: Vec::new() };
+        Ok(Uploaded { led, changes, has_backlog: self.has_backlog.get(), failure })
+    }
+
+    async fn save(&self, log: &LedLog) -> Result<Option<LogChange>, Failure> {
+        let Some(mut change) = self.plan(log).await? else { return Ok(None) };
+        if self.must_stop() {
+            return Ok(None);
+        }
+        let copy = self.copy(log, &change).await?;
+        // A transaction in the copy may be aborted by a marker behind it.
+        let rest = copy.next..log.view.bounds.log_end;
+        let mut aborted = Vec::new();
+        if !rest.is_empty() {
+            let read = self.shared.host.partitions.read_for_upload(log, rest, 1).await;
+            aborted = read.map_err(Failure::transient)?.aborted;
+        }
+        if !log.is_still_led() {
+            return Err(Failure::transient("its leader has changed"));
+        }
+        change.extents = copy.extents;
+        change.finish(copy.next, &aborted);
+        let is_same = self.base.log(change.key).is_some_and(|saved| {
+            [change.start, change.from, change.end, change.stable]
+                == [saved.start, saved.end, saved.end, saved.stable]
+        });
+        Ok((!is_same).then_some(change))
+    }
+
+    async fn plan(&self, log: &LedLog) -> Result<Option<LogChange>, Failure> {
+        let host = &self.shared.host;
+        let key = key_of(log);
+        // The image of the restore point is between these two, and must find its tiered records.
+        let ranges =
+            self.images.iter().filter_map(|it| it.tiered_range(key.topic_id, key.partition));
+        let keep_from = ranges.map(|range| range.start).min();
+        if keep_from.is_none() && !host.is_backup_enabled() {
+            return Ok(None);
+        }
+        let summary = host.partitions.summarize(&log.spec.partition).await;
+        let summary = summary.map_err(Failure::transient)?;
+        let bounds = log.view.bounds;
+        let end = if host.is_backup_enabled() {
+            bounds.log_end
+        } else {
+            let overrides = host.image.load().topic_config(&log.spec.partition.topic);
+            match TieringConfig::of(&host.dynamic.load(), &overrides).copies {
+                true => summary.closed_end.min(bounds.log_end),
+                false => Offset::ZERO,
+            }
+        };
+        let local = LocalLog {
+            key,
+            start: bounds.log_start,
+            keep_from,
+            end,
+            log_end: bounds.log_end,
+            stable: log.last_stable_offset(),
+            bytes: summary.bytes,
+            is_compacted: log.spec.log.compact,
+            expired: summary.expired,
+            epochs: &summary.epochs,
+        };
+        let mut merge_budget = self.merge_budget.get();
+        let change = plan(self.base.log(key), &local, &mut merge_budget);
+        self.merge_budget.set(merge_budget);
+        Ok(change)
+    }
+
+    /// Reads the records of `change` into packs, or their first part if the round must stop.
+    async fn copy(&self, log: &LedLog, change: &LogChange) -> Result<LogCopy, Failure> {
+        let partitions = &self.shared.host.partitions;
+        let partition = &log.spec.partition;
+        // A copy that ends below removed tombstones starts again whenever more are removed. So it
+        // passes them in one round, without new passes of the cleaner.
+        if change.from < change.expired.end {
+            log.stop_compaction();
+        }
+        let min_end = change.min_end.max(change.expired.end);
+        let mut copy = LogCopy::starting_at(change.from);
+        let mut turn = None;
+        while copy.next < change.end {
+            let is_first = copy.next == change.from;
+            if !is_first && turn.is_none() {
+                turn = Some(self.bulk_turn.lock().await);
+            }
+            if !is_first && copy.next >= min_end && self.must_stop() {
+                break;
+            }
+            let max_bytes = if is_first { FIRST_READ_BYTES } else { READ_BYTES };
+            let read = partitions.read_for_upload(log, copy.next..change.end, max_bytes).await;
+            // Records that neither a replica nor the bucket has must not prevent all backups.
+            if let Err(PartitionError::Damaged { from, next }) = read
+                && next > copy.next
+                && copy.next >= change.min_end
+                && !partitions.awaits_repair(partition)
+            {
+                tracing::warn!(%partition, %from, %next, "leaving damaged records out of the bucket");
+                copy.next = next.min(change.end);
+                continue;
+            }
+            let read = read.map_err(Failure::transient)?;
+            if read.expired != change.expired.missed_from(copy.next) {
+                return Err(Failure::transient("it was compacted during the upload"));
+            }
+            let Some(slice) = read.records else {
+                copy.next = change.end;
+                break;
+            };
+            self.read_bytes.set(self.read_bytes.get() + u64::from(slice.length));
+            copy = self.packer.add(copy, slice, read.aborted, change.end).await?;
+        }
+        self.packer.seal(copy).await
+    }
+
+    /// Whether the round has done its share. Ask only when work remains, which is then a backlog.
+    fn must_stop(&self) -> bool {
+        if self.read_bytes.get() >= ROUND_BYTES && self.started_at.elapsed() >= ROUND_TIME {
+            self.has_backlog.set(true);
+        }
+        self.has_backlog.get()
+    }
+}

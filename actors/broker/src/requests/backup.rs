@@ -1,0 +1,47 @@
+//! The requests about the backup, of clients and of other brokers.
+
+use ottla_metadata::acl::Operation;
+use ottla_metadata::reports::{BackupProgress, BackupReport, BackupRequest};
+use serde::Serialize;
+
+use super::Request;
+use super::operations::serve;
+use crate::backup::PeerRequest;
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Response {
+    Report(BackupReport),
+    Progress(BackupProgress),
+}
+
+/// Serves a client's [`BackupRequest`].
+pub(super) fn handle(request: Request, json: &[u8]) {
+    fn right(body: &BackupRequest) -> Operation {
+        match body {
+            BackupRequest::Status => Operation::Describe,
+            BackupRequest::Now { .. } => Operation::Alter,
+        }
+    }
+    serve(
+        request,
+        BackupRequest::TAG,
+        json,
+        right,
+        async |request: &Request, body: BackupRequest| {
+            let backup = &request.node.backup;
+            match body {
+                BackupRequest::Status => Ok(Response::Report(backup.report())),
+                BackupRequest::Now { ticket } => backup.now(ticket).await.map(Response::Progress),
+            }
+        },
+    );
+}
+
+/// Serves another broker's [`PeerRequest`].
+pub(super) fn handle_peer(request: Request, json: &[u8]) {
+    let right = |_: &PeerRequest| Operation::ClusterAction;
+    serve(request, PeerRequest::TAG, json, right, async |request: &Request, body: PeerRequest| {
+        Ok(request.node.backup.answer(body).await)
+    });
+}
