@@ -89,6 +89,7 @@ mod replication;
 mod resource_limits;
 #[cfg(test)]
 mod restore;
+mod restore_points;
 mod restored_voter;
 mod rolling;
 mod sasl;
