@@ -184,7 +184,7 @@ impl Upload {
                 && copy.next >= change.min_end
                 && !partitions.awaits_repair(partition)
             {
-                tracing::warn!(%partition, %from, %next, "leaving damaged records out of the bucket");
+                tracing::warn!(%partition, %from, %next, "the upload skips damaged records");
                 copy.next = next.min(change.end);
                 continue;
             }
