@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_runtime::SimulatedWorld;
 use tokio::time::Instant;
 
+use crate::backup::SimStore;
 use crate::check::history::History;
 use crate::check::jobs::Jobs;
 use crate::check::ledger::Ledger;
@@ -35,6 +36,7 @@ pub(crate) struct Environment {
     pub(crate) config: RunConfig,
     pub(crate) topology: Topology,
     pub(crate) zookeeper: Option<Rc<ZooKeeper>>,
+    pub(crate) store: Option<SimStore>,
     pub(crate) history: Rc<RefCell<History>>,
     pub(crate) ledger: RefCell<Ledger>,
     pub(crate) jobs: RefCell<Jobs>,
@@ -59,6 +61,7 @@ impl Environment {
             seed,
             world,
             zookeeper: options.zookeeper.then(|| ZooKeeper::start(&net)),
+            store: options.backup.then(|| SimStore::new(trace.clone())),
             net,
             trace,
             history: Rc::new(RefCell::new(History::new(config.retention))),

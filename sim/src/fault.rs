@@ -150,6 +150,19 @@ impl Fault {
         hits_processes || hits_network || hits_time || self.scope() == Scope::Topology
     }
 
+    /// Whether runs with a bucket have this fault. Their checks need a fixed set of nodes that
+    /// keeps every acknowledged record, and cannot tell a removed segment from an offloaded one.
+    pub(crate) fn applies_with_backup(self) -> bool {
+        let is_request = matches!(
+            self,
+            Self::Reassign | Self::DeleteRecords | Self::CreateTopics | Self::DeleteTopics
+        );
+        match self.scope() {
+            Scope::Machine => !matches!(self, Self::Rot | Self::Gap),
+            _ => is_request || self.spares_disks(),
+        }
+    }
+
     /// Whether this machine fault is meaningful for a single broker.
     pub(crate) fn applies_to_single_broker(self) -> bool {
         !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)

@@ -20,9 +20,11 @@
 //! | `disk`, `net`, `connection`, `links`, `names` | the simulated disk and network |
 //! | `clients` | the producers, consumers and admin clients of each workload |
 //! | `zookeeper` | an optional ZooKeeper server, its faults, and the old tools that write to it |
+//! | `backup` | an optional bucket, its faults, and the restores from it |
 //! | `check` | the invariants |
 //! | `minimize` | reduces a failing fault schedule |
 
+mod backup;
 mod check;
 mod clients;
 mod cluster;
@@ -71,6 +73,8 @@ pub struct Options {
     pub workloads: Vec<Workload>,
     /// Whether the brokers find each other in ZooKeeper, and tools write commands there.
     pub zookeeper: bool,
+    /// Whether the brokers back up and offload to a bucket, and are finally restored from it.
+    pub backup: bool,
 }
 
 /// The result of one run.

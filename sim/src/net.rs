@@ -11,11 +11,13 @@ use futures_util::future::LocalBoxFuture;
 use ottla_broker::broker::VirtualNetwork;
 use ottla_broker::protocol::{Listener, Server};
 use ottla_client::{ByteStream, Transport};
+use ottla_remote::Store;
 use ottla_runtime::random;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::backup::SimStore;
 use crate::connection::{Delay, End, Handle, Monitor, Parts, connection};
 use crate::links::Links;
 use crate::names::Names;
@@ -72,7 +74,7 @@ impl Network {
 
     /// Returns one host's view of the network.
     pub(crate) fn at(&self, host_id: HostId) -> Socket {
-        Socket { net: self.clone(), host_id }
+        Socket { net: self.clone(), host_id, store: None }
     }
 
     /// Takes the violations found in the brokers' handling of connections.
@@ -126,9 +128,15 @@ impl Network {
 pub(crate) struct Socket {
     net: Network,
     host_id: HostId,
+    store: Option<SimStore>,
 }
 
 impl Socket {
+    /// Lets the host reach an object store.
+    pub(crate) fn with_store(self, store: Option<SimStore>) -> Self {
+        Self { store, ..self }
+    }
+
     fn monitor(&self) -> Arc<Monitor> {
         Arc::clone(self.net.state.lock().monitors.entry(self.host_id).or_default())
     }
@@ -258,6 +266,10 @@ impl Transport for ClientProcess {
 }
 
 impl VirtualNetwork for Socket {
+    fn store(&self) -> Option<Arc<dyn Store>> {
+        Some(Arc::new(self.store.clone()?))
+    }
+
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
         let at = (self.host_id, listener.bound.port());
         self.monitor().is_down.store(false, Ordering::Relaxed);

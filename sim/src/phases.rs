@@ -9,6 +9,7 @@ use ottla_runtime::random;
 use ottla_wire::base::ProducerId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::backup::Backups;
 use crate::check::history::Logs;
 use crate::check::{availability, compaction, observer, recovery, replica};
 use crate::cluster::Cluster;
@@ -47,18 +48,32 @@ pub(crate) async fn run(
         let remaining_faults = async {
             if zookeeper_faults.is_terminated() { Ok(()) } else { zookeeper_faults.await }
         };
-        try_join(inject_under_load(cluster, begun, length, plan), remaining_faults).await?;
+        let load = async {
+            cluster.clients.create_topics().await?;
+            let backups = Backups::start(cluster).await?;
+            let bank = try_join_all(backups.iter().map(Backups::run));
+            try_join(inject_under_load(cluster, begun, length, plan), bank).await?;
+            Ok::<_, String>(backups)
+        };
+        let (backups, ()) = try_join(load, remaining_faults).await?;
         if plan.iter().all(|event| event.fault.spares_disks()) {
             availability::check_producer_ids(cluster, ProducerId(0))?;
         }
-        verify(cluster).await
+        Ok((verify(cluster).await?, backups))
     };
-    tokio::select! {
+    let result: Result<_, String> = tokio::select! {
         biased;
         Err(error) = cluster.supervise() => Err(error),
         Err(error) = observer::watch(&cluster.env) => Err(error),
-        logs = phases => logs,
+        result = phases => result,
+    };
+    let (logs, backups) = result?;
+    if let Some(backups) = backups
+        && let Err(violation) = Box::pin(backups.verify()).await
+    {
+        cluster.env.add_violation(violation);
     }
+    Ok(logs)
 }
 
 async fn inject_under_load(
@@ -68,7 +83,6 @@ async fn inject_under_load(
     plan: &[Event],
 ) -> Result<(), String> {
     let clients = &cluster.clients;
-    clients.create_topics().await?;
     let tasks = clients.spawn_all();
 
     let machines = cluster.members().into_iter();
@@ -175,7 +189,8 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
         cluster.clients.commit_with_each_id().await?;
     }
     availability::check_producer_ids(cluster, first_id)?;
-    if env.seed.is_multiple_of(2) {
+    // a run with a bucket has a last incident of its own
+    if env.seed.is_multiple_of(2) && !env.config.has_bucket {
         Box::pin(availability::reboot_without_a_broker(cluster)).await?;
     }
     Ok(logs)

@@ -61,7 +61,8 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
 }
 
 fn enabled(options: &Options, scope: Scope) -> Vec<Fault> {
-    options.faults.iter().copied().filter(|fault| fault.scope() == scope).collect()
+    let faults = options.faults.iter().copied().filter(|fault| fault.scope() == scope);
+    faults.filter(|fault| !options.backup || fault.applies_with_backup()).collect()
 }
 
 fn draw_topology(rng: &mut Rng, options: &Options) -> Vec<Event> {

@@ -120,7 +120,7 @@ fn options(bug: Bug) -> Options {
         _ => vec![Workload::Records],
     };
     let (length, zookeeper) = (Duration::from_secs(seconds), bug == Bug::BridgeRepeatsCommand);
-    Options { length, faults: faults.to_vec(), machines, workloads, zookeeper }
+    Options { length, faults: faults.to_vec(), machines, workloads, zookeeper, backup: false }
 }
 
 /// Runs `scenario` until `bug` causes the `expected` violation, and asserts that the same seed

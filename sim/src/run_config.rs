@@ -41,6 +41,12 @@ pub(crate) struct RunConfig {
     pub(crate) has_clock_skew: bool,
     /// Whether the scrubber passes every few seconds, which makes a run slower.
     scrubs: bool,
+    /// Whether the brokers back up and offload to a bucket.
+    pub(crate) has_bucket: bool,
+    /// How long restore points are kept.
+    backup_retention_ms: u64,
+    /// Whether a planned fault may destroy the only copy of an acknowledged record.
+    pub(crate) may_lose_records: bool,
 }
 
 /// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
@@ -90,6 +96,9 @@ impl RunConfig {
             expires_ids: rng.u8(..4) == 0,
             has_clock_skew,
             scrubs: has(Fault::FlipBits) || has(Fault::Rot),
+            has_bucket: options.backup,
+            backup_retention_ms: [20_000, 3_600_000][rng.usize(..2)],
+            may_lose_records: has_outage && (machines > 1 || losses > 0),
         }
     }
 
@@ -166,10 +175,20 @@ impl RunConfig {
         if self.runs(Workload::Compaction) {
             settings.extend(self.cleaner_settings());
         }
-        if self.runs(Workload::Transactions) {
+        if self.has_bucket {
+            settings.extend([
+                ("ottla.remote.url", crate::backup::URL.to_owned()),
+                ("ottla.backup.enable", "true".to_owned()),
+                ("ottla.backup.interval.ms", "2000".to_owned()),
+                ("ottla.backup.retention.ms", self.backup_retention_ms.to_string()),
+                ("remote.log.manager.task.interval.ms", "1000".to_owned()),
+            ]);
+        }
+        // the bank of a run with a bucket has transactions and a queue
+        if self.runs(Workload::Transactions) || self.has_bucket {
             settings.extend(self.transaction_settings(machines));
         }
-        if self.runs(Workload::Queues) {
+        if self.runs(Workload::Queues) || self.has_bucket {
             settings.extend([
                 ("share.coordinator.state.topic.num.partitions", OFFSETS_PARTITIONS.to_string()),
                 ("group.share.record.lock.duration.ms", LOCK_MS.to_string()),

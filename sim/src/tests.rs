@@ -9,7 +9,14 @@ const RECORDS: &[Workload] = &[Workload::Records];
 /// One minute of a single broker.
 pub(crate) fn options(faults: &[Fault], workloads: &[Workload]) -> Options {
     let (faults, workloads) = (faults.to_vec(), workloads.to_vec());
-    Options { length: Duration::from_secs(60), faults, machines: 1, workloads, zookeeper: false }
+    Options {
+        length: Duration::from_secs(60),
+        faults,
+        machines: 1,
+        workloads,
+        zookeeper: false,
+        backup: false,
+    }
 }
 
 fn assert_no_violations(seed: u64, options: &Options) -> Outcome {

@@ -27,6 +27,9 @@ pub(crate) const LOCK_MS: u64 = 2_000;
 pub(crate) const DEAD_LETTERS: &str = "dlq.q";
 /// The number of partitions of `__consumer_offsets`, and of `__share_group_state`.
 pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
+/// The settings of a topic whose closed segments are only in the bucket.
+pub(crate) const TIERED: [(&str, &str); 2] =
+    [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
 
 pub(crate) fn partitions_of(topic: &str, count: i32) -> Vec<TopicPartition> {
     (0..count).map(|at| TopicPartition::new(topic, at)).collect()
@@ -77,27 +80,32 @@ pub(crate) fn is_compacted(partition: &TopicPartition) -> bool {
         || InternalTopic::find(&partition.topic).is_some_and(|topic| topic.is_compacted)
 }
 
+pub(crate) fn with_settings(mut topic: NewTopic, settings: &[(&str, &str)]) -> NewTopic {
+    let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    topic.configs.extend(settings);
+    topic
+}
+
 /// Returns the topics to create for a run.
 pub(crate) fn new_topics(config: &RunConfig) -> Vec<NewTopic> {
-    let with = |mut topic: NewTopic, settings: &[(&str, &str)]| {
-        let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        topic.configs.extend(settings);
-        topic
-    };
     // Rolling by time fsyncs a log every few seconds, which would leave little to a power loss.
-    let mut topics = vec![with(NewTopic::new(TOPIC, PARTITIONS), &[("segment.ms", "604800000")])];
+    let plain = with_settings(NewTopic::new(TOPIC, PARTITIONS), &[("segment.ms", "604800000")]);
+    let mut topics = vec![if config.has_bucket { with_settings(plain, &TIERED) } else { plain }];
     if config.runs(Workload::Compaction) {
         let settings = [("cleanup.policy", "compact"), ("segment.ms", "1500")];
-        topics.push(with(NewTopic::new(COMPACTED, COMPACTED_PARTITIONS), &settings));
+        topics.push(with_settings(NewTopic::new(COMPACTED, COMPACTED_PARTITIONS), &settings));
     }
     if config.runs(Workload::Transactions) {
-        topics.push(with(NewTopic::new(OUTPUT, TRANSACTIONAL_IDS), &[("retention.bytes", "-1")]));
+        topics.push(with_settings(
+            NewTopic::new(OUTPUT, TRANSACTIONAL_IDS),
+            &[("retention.bytes", "-1")],
+        ));
     }
     if config.runs(Workload::Queues) {
         let keeps_all = ("retention.bytes", "-1");
         let delays = [("ottla.delayed.delivery.enable", "true"), keeps_all];
-        topics.push(with(NewTopic::new(QUEUE, QUEUE_PARTITIONS), &delays));
-        topics.push(with(NewTopic::new(DEAD_LETTERS, 1), &[keeps_all]));
+        topics.push(with_settings(NewTopic::new(QUEUE, QUEUE_PARTITIONS), &delays));
+        topics.push(with_settings(NewTopic::new(DEAD_LETTERS, 1), &[keeps_all]));
     }
     topics
 }

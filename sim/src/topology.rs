@@ -19,6 +19,8 @@ pub(crate) const SPARE: HostId = 9;
 pub(crate) const DUPLICATE: HostId = 10;
 /// The machine of the ZooKeeper server.
 pub(crate) const ZOOKEEPER: HostId = 11;
+/// The machine on which a backup is opened for a drill.
+pub(crate) const DRILL: HostId = 12;
 
 /// The layout of a cluster. The brokers are numbered from 1, followed by controller-only nodes.
 #[derive(Clone, Debug)]

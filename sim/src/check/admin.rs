@@ -36,6 +36,7 @@ mod tests {
             machines: 3,
             workloads: vec![Workload::Records],
             zookeeper: false,
+            backup: false,
         };
         run_plan(move || plant(bug), seed, &options, plan).violations
     }

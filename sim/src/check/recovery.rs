@@ -106,7 +106,8 @@ fn log_start(env: &Environment, partition: &TopicPartition) -> i64 {
     let disks = replicas.filter_map(|id| observer.disks.get(&machine_of(*id)?));
     let retained = disks.filter_map(|disk| Some(disk.segment_files(partition).first()?.base));
     let deleted = env.history.borrow().deleted_before(partition.partition);
-    retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max)
+    let has_retention = env.config.retention.is_some() || env.config.has_bucket;
+    retained.filter(|_| has_retention).fold(deleted, i64::max)
 }
 
 fn check_partitions(image: &MetadataImage) -> Result<(), String> {

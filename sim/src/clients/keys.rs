@@ -18,7 +18,7 @@ const PACE_MS: u64 = 800;
 
 impl Clients {
     /// Returns the settings of a producer whose records are entered in the ledger.
-    pub(super) fn producer_config(&self, producer: u32) -> ProducerConfig {
+    pub(crate) fn producer_config(&self, producer: u32) -> ProducerConfig {
         let mut config = ProducerConfig::new(&self.bootstrap);
         config.client = self.config(&format!("writer-{producer}"));
         config.batching.delivery_timeout_ms = 30_000;

@@ -45,22 +45,22 @@ pub(crate) struct Clients {
     pub(crate) is_fault_free: bool,
 }
 
-fn text(error: impl std::fmt::Display) -> String {
+pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 /// Returns true once in `times` calls, on average.
-fn one_in(times: u64) -> bool {
+pub(crate) fn one_in(times: u64) -> bool {
     random().is_multiple_of(times)
 }
 
 /// Picks one of `items`, which must not be empty.
-fn one_of<T: Clone>(items: &[T]) -> T {
+pub(crate) fn one_of<T: Clone>(items: &[T]) -> T {
     items[usize::try_from(random() % items.len() as u64).unwrap_or(0)].clone()
 }
 
 /// Waits for a random time below `max_ms`.
-async fn pause(max_ms: u64) {
+pub(crate) async fn pause(max_ms: u64) {
     tokio::time::sleep(Duration::from_millis(random() % max_ms)).await;
 }
 
@@ -118,7 +118,7 @@ impl Clients {
     }
 
     /// Reports `what` as a violation if the run has no faults.
-    fn forbid_without_faults(&self, what: String) {
+    pub(crate) fn forbid_without_faults(&self, what: String) {
         tracing::debug!("{what}");
         if self.is_fault_free {
             self.env.add_violation(format!("in a run without faults, {what}"));

@@ -2,6 +2,7 @@
 
 mod advice;
 mod faults;
+mod restore;
 
 use std::io;
 use std::rc::Rc;
@@ -76,7 +77,7 @@ impl Machine {
             env: Rc::clone(env),
             clock: env.world.clock_of(host_id),
             disk,
-            net: env.net.at(host_id),
+            net: env.net.at(host_id).with_store(env.store.clone()),
             settings,
             dirs: vec!["a", "b"],
             broker: None,
@@ -135,16 +136,20 @@ impl Machine {
         Err(format!("node {id} does not start: {error}"))
     }
 
+    fn load_settings(&self) -> Result<Arc<Settings>, String> {
+        let dirs: Vec<_> = self.dirs.iter().map(|name| format!("{ROOT}/{name}")).collect();
+        let dirs = dirs.join(",");
+        let pairs = self.settings.iter().chain(&self.overrides);
+        let pairs = pairs.map(|(key, value)| (*key, value.as_str())).chain([("log.dirs", &*dirs)]);
+        Settings::with(pairs).map(Arc::new).map_err(|error| error.to_string())
+    }
+
     /// Makes one attempt to start the broker. The inner error is the broker's refusal.
     ///
     /// # Errors
     /// The settings are invalid, or the broker forms a second cluster.
     pub(crate) async fn try_start(&mut self) -> Result<Result<(), StartError>, String> {
-        let dirs: Vec<_> = self.dirs.iter().map(|name| format!("{ROOT}/{name}")).collect();
-        let dirs = dirs.join(",");
-        let pairs = self.settings.iter().chain(&self.overrides);
-        let pairs = pairs.map(|(key, value)| (*key, value.as_str())).chain([("log.dirs", &*dirs)]);
-        let settings = Arc::new(Settings::with(pairs).map_err(|error| error.to_string())?);
+        let settings = self.load_settings()?;
         if self.env.topology.has_late_names {
             let delay = Duration::from_millis(random() % MAX_NAME_DELAY_MS);
             self.env.net.names.publish(self.host_id, Some(Instant::now() + delay));

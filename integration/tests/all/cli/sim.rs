@@ -21,6 +21,15 @@ fn a_seed_gives_the_same_run_in_every_process() {
 }
 
 #[test]
+fn a_cluster_is_restored_from_a_store_that_fails() {
+    let run = sim("--seed 1 --minutes 0.3 --brokers 3 --workloads records --backup --output json");
+    assert_eq!(run.exit, 0, "{run:?}");
+    for action in ["the store: ", "drill at ", "restore all nodes"] {
+        assert!(run.out.contains(action), "{action}: {run:?}");
+    }
+}
+
+#[test]
 fn invalid_options_are_explained() {
     let refused = [
         ("--seeds 9..1", "expected a range such as"),

@@ -51,6 +51,10 @@ pub(crate) struct Arguments {
     /// Form the cluster through a simulated ZooKeeper, and write commands there as old tools do
     #[arg(long)]
     zookeeper: bool,
+    /// Back up and offload to a simulated bucket that fails at times; then delete all disks and
+    /// restore. Leaves out the faults that edit files, lose all copies or change the set of nodes
+    #[arg(long, conflicts_with = "zookeeper")]
+    backup: bool,
     /// Write the brokers' logs at this level and above to stderr, with simulated timestamps
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
@@ -144,6 +148,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         machines: arguments.brokers,
         workloads,
         zookeeper: arguments.zookeeper,
+        backup: arguments.backup,
     };
     let begun = Instant::now();
     let (held, mut broken) = all(&seeds, &options, arguments);
@@ -293,6 +298,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if *brokers > 1 {
         text += &format!(" --brokers {brokers}");
+    }
+    if arguments.backup {
+        text += " --backup";
     }
     if arguments.zookeeper {
         text += " --zookeeper";
