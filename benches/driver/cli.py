@@ -40,6 +40,7 @@ MODULES = {
     **dict.fromkeys(["replicated", "slow-fsync"], "produce"),
     **dict.fromkeys(["transactions", "cleaning", "tls", "groups"], "workloads"),
     **dict.fromkeys(["counts", "acls"], "callgrind"),
+    **dict.fromkeys(["backup", "restore"], "bucket"),
     "quotas": "quotas",
     "many-partitions": "partitions",
     "client-cpu": "client_cpu",
@@ -76,6 +77,8 @@ PUBLISHED = [
     ("postgres", "postgres", 4.5, 0),
     ("paths", "paths", 0, 0.5),
     *((name, name, 0.6, 0) for name in ("http", "zookeeper", "sim", "scrub")),
+    ("backup", "backup", 0.8, 0.4),
+    ("restore", "restore", 0.6, 0.3),
     ("acls", "acls", 0.6, 0.5),
     ("quotas", "quotas --seconds 15", 2.7, 0),
 ]
