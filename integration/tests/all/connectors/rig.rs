@@ -27,11 +27,11 @@ pub(super) fn quick() -> OttlaOptions {
 }
 
 /// The options of a broker whose connectors may use the files in `directory`.
-pub(super) fn options(directory: &Path) -> OttlaOptions {
+pub(crate) fn options(directory: &Path) -> OttlaOptions {
     quick().with_http().set("ottla.connect.allowed.paths", directory.display())
 }
 
-pub(super) fn file_source(file: &Path, topic: &str) -> Value {
+pub(crate) fn file_source(file: &Path, topic: &str) -> Value {
     let (class, converter) = ("FileStreamSource", "StringConverter");
     json!({"connector.class": class, "file": file, "topic": topic, "value.converter": converter})
 }
@@ -46,29 +46,29 @@ pub(super) fn with(mut base: Value, more: Value) -> Value {
     base
 }
 
-pub(super) fn append(file: &Path, text: &str) {
+pub(crate) fn append(file: &Path, text: &str) {
     let mut file = fs::File::options().create(true).append(true).open(file).unwrap();
     file.write_all(text.as_bytes()).unwrap();
 }
 
 /// Waits until `read` gives `expected`.
 #[track_caller]
-pub(super) fn expect(expected: &str, mut read: impl FnMut() -> String) {
+pub(crate) fn expect(expected: &str, mut read: impl FnMut() -> String) {
     if poll_until(WAIT, || (read() == expected).then_some(())).is_none() {
         assert_eq!(read(), expected);
     }
 }
 
-pub(super) fn content(file: &Path) -> String {
+pub(crate) fn content(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_default()
 }
 
-pub(super) fn has_kcat() -> bool {
+pub(crate) fn has_kcat() -> bool {
     tools::or_skip(tools::kcat()).is_some()
 }
 
 /// The committed records of a topic in kcat's `format`. Further words of `topic` are options.
-pub(super) fn consume(bootstrap: &str, topic: &str, format: &str) -> String {
+pub(crate) fn consume(bootstrap: &str, topic: &str, format: &str) -> String {
     let mut kcat = tools::kcat().unwrap();
     kcat.args(["-Ceq", "-Xfetch.wait.max.ms=100", "-b", bootstrap, "-f", format, "-t"]);
     String::from_utf8_lossy(&kcat.args(topic.split(' ')).output().unwrap().stdout).into_owned()
