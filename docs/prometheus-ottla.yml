@@ -56,6 +56,24 @@ groups:
           summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
           description: Start them. `ottla doctor` says how to replace or remove those that are gone for good.
 
+      - alert: OttlaBackupBehind
+        # Not the age of the newest restore point, which also grows while nothing changes.
+        expr: >-
+          max by (job) (ottla_backup_lag_seconds{job=~"ottla.*"}
+          > ottla_backup_interval_seconds{job=~"ottla.*"} + 300)
+        labels: { severity: critical }
+        annotations:
+          summary: "Changes of the last {{ $value | humanizeDuration }} in {{ $labels.job }} cannot be restored"
+          description: "`ottla doctor` gives the cause. The local logs grow meanwhile."
+
+      - alert: OttlaBucketFailing
+        expr: sum by (job) (increase(ottla_remote_request_errors_total{job=~"ottla.*"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests of {{ $labels.job }} to its bucket keep failing"
+          description: "`ottla doctor` gives the cause. Tiered topics fill the disks meanwhile, and their old records may be unreadable."
+
   - name: ottla-nodes
     rules:
       - alert: OttlaNodeDown

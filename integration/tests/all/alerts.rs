@@ -6,11 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
 
 use ottla_client::{NewRecord, Producer, ProducerConfig};
 use ottla_integration::metrics::Page;
 use ottla_integration::raw::now_ms;
 use ottla_integration::tools::{or_skip, promtool};
+use ottla_integration::wait_for;
 use serde_json::json;
 
 use crate::cluster_faults::command_output;
@@ -23,6 +26,7 @@ use crate::transaction_tools::{LATE, UNCLEANABLE, hang, unverified, with_corrupt
 const RULES: &str = "docs/prometheus-ottla.yml";
 /// How many minutes each state lasts.
 const MINUTES: usize = 12;
+const STORE_ERRORS: &str = "ottla_remote_request_errors_total";
 const DISK_SPACE_LOW: &str = "DiskSpaceLow";
 
 /// The page of each node; `None` for one that is down.
@@ -47,7 +51,9 @@ fn assert_firing(before: &Scrape, after: &Scrape, expected: &[&str], ignored: &s
                     let series = format!("{name}{{job=\"ottla\",instance=\"{node}\",{labels}");
                     let absent = || format!("stale{}", " _".repeat(MINUTES));
                     let both = values.entry(series).or_insert_with(|| [absent(), absent()]);
-                    both[state] = format!("{value}+0x{MINUTES}");
+                    // The brokers retry for as long as the state lasts.
+                    let step = if name == STORE_ERRORS { value } else { 0.0 };
+                    both[state] = format!("{value}+{step}x{MINUTES}");
                 }
             }
         }
@@ -101,6 +107,7 @@ const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderE
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
 const JOBS_FAIL: [&str; 3] = ["QueueDeadLettersStuck", "QueueDroppedRecords", "QueueDeadLetters"];
+const BUCKET_LOST: [&str; 2] = ["BucketFailing", "BackupBehind"];
 const QUEUE_BEHIND: [&str; 1] = ["QueueBehind"];
 const CONNECTORS_FAIL: [&str; 2] = ["ConnectorDown", "ConnectorSkippedRecords"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
@@ -111,13 +118,14 @@ const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
 fn every_alert_is_caused_by_a_test() {
     let rules = rules();
     let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
-    let caused: [&[&str]; 12] = [
+    let caused: &[&[&str]] = &[
         &BROKER_DOWN,
         &QUORUM_LOST,
         &UNCLEAN_ELECTION,
         &DISK_FAILED,
         &CONSUMER_BEHIND,
         &JOBS_FAIL,
+        &BUCKET_LOST,
         &QUEUE_BEHIND,
         &CONNECTORS_FAIL,
         &CLEANER_STUCK,
@@ -219,6 +227,48 @@ fn a_hanging_transaction_raises_an_alert_until_it_is_aborted() {
     assert_alerts(&healthy, &hanging, &TRANSACTION_HANGS);
     cluster.succeed("transactions --abort", "");
     assert_alerts(&hanging, &cluster.wait_for_metric(LATE, 0.0), &[]);
+}
+
+#[test]
+fn a_lost_bucket_shows_in_alerts_doctor_and_the_api() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let limit = Duration::from_secs(90);
+    let home = tempfile::tempdir().expect("a directory");
+    let [real, bucket, file] = ["real", "bucket", "file"].map(|name| home.path().join(name));
+    fs::create_dir(&real).expect("a directory");
+    symlink(&real, &bucket).expect("a link");
+    let options = monitored()
+        .with_http()
+        .set("ottla.remote.url", format!("file://{}", bucket.display()))
+        .set("ottla.backup.enable", true)
+        .set("ottla.backup.interval.ms", 1_000)
+        .set("remote.log.manager.task.interval.ms", 200);
+    let mut cluster = Observed::start_with(1, &options);
+    cluster.succeed("topics create t --config remote.storage.enable=true", "");
+    cluster.succeed("produce t", "saved\n");
+    cluster.succeed("backup now", "");
+    let http = cluster.nodes.node(1).http();
+    wait_for("a point, and bytes in both tiers", limit, || {
+        let status = http.get("/api/bucket").json();
+        let sizes = ["tiered_local_bytes", "tiered_remote_bytes"].map(|it| status[it].as_u64());
+        status["point_age_seconds"].as_u64().filter(|_| sizes.iter().all(|it| *it > Some(0)))
+    });
+    let healthy = cluster.scrape();
+    assert_alerts(&healthy, &healthy, &[]);
+
+    // One rename turns the directory into a file, so that no upload can create it again.
+    fs::write(&file, "").expect("a file");
+    fs::rename(&file, &bucket).expect("a rename");
+    cluster.succeed("produce t", "not saved\n");
+    wait_for("doctor's finding", limit, || {
+        cluster.metric(STORE_ERRORS).filter(|errors| *errors > 0.0)?;
+        cluster.run("doctor").out.contains("the uploads resume by themselves").then_some(())
+    });
+    let mut failing = cluster.scrape();
+    // The test does not wait for minutes, so it scales the lag that the broker has reported.
+    let page = failing[0].as_mut().expect("a page");
+    *page.0.get_mut("ottla_backup_lag_seconds").expect("the lag") *= 1e6;
+    assert_alerts(&healthy, &failing, &BUCKET_LOST);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! Internal to Ottla: this crate has no stable API.
 
 pub mod acls;
+pub mod bucket;
 pub mod doctor;
 mod error;
 pub mod groups;

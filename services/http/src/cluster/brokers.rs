@@ -2,6 +2,7 @@
 
 use actix_web::web::{Json, Path, Query};
 use ottla_client::admin::ResourceKind;
+use ottla_inspect::bucket::BucketStatus;
 use ottla_inspect::doctor::{Report, examine};
 use ottla_inspect::status::{Assessment, assess};
 use ottla_inspect::views::{Clients, LogDir, Moves, PlanRequest, RunningMove, Setting};
@@ -22,6 +23,8 @@ pub(super) fn routes() -> Vec<Route> {
             .returns::<Assessment>(),
         Route::get("/api/doctor", Cluster(Describe), "Runs the checks of `ottla doctor`", doctor)
             .returns::<Report>(),
+        Route::get("/api/bucket", Cluster(Describe), "Shows backup and tiered storage", bucket)
+            .returns::<BucketStatus>(),
         Route::get("/api/listeners", Cluster(Describe), "Lists this node's addresses", listeners),
         Route::get("/api/clients", Cluster(Describe), "Lists the connected clients", clients),
         Route::get("/api/brokers/{id}/log-dirs", Cluster(Describe), "Lists log directories", dirs)
@@ -60,6 +63,10 @@ async fn status(caller: Caller) -> Reply<Assessment> {
 async fn doctor(caller: Caller) -> Reply<Report> {
     let viewer = viewer(caller).await?;
     Ok(Json(examine(&viewer.admin, &*viewer.transport).await))
+}
+
+async fn bucket(caller: Caller) -> Reply<BucketStatus> {
+    Ok(Json(viewer(caller).await?.bucket().await?))
 }
 
 async fn listeners(caller: Caller) -> Json<Vec<String>> {

@@ -145,6 +145,8 @@ pub async fn check_cluster(
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
     sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
+    let brokers = found.brokers.iter().map(|broker| broker.broker_id.0);
+    sections.extend(super::bucket::check(admin, brokers).await);
     if has_quorum {
         sections.extend(super::mirrors::check(admin).await);
         sections.extend(super::transactions::check(admin).await);

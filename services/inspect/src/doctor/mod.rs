@@ -1,6 +1,7 @@
 //! The checks of a running cluster behind `ottla doctor` and the console's overview.
 
 mod brokers;
+mod bucket;
 mod cleaner;
 mod connectors;
 mod damage;

@@ -1,4 +1,4 @@
-//! The log directories, the actors and the clients of brokers.
+//! The log directories, the bucket, the actors and the clients of brokers.
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::DescribeClusterRequest;
@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use super::{OPTIONAL_TIMEOUT, Viewer};
 use crate::Error;
+use crate::bucket::BucketStatus;
 use crate::probe::reach_broker;
 
 /// A log directory.
@@ -47,6 +48,11 @@ impl Viewer {
             Some(broker) if broker.is_fenced => Err(down("it is fenced")),
             Some(broker) => reach_broker(&*self.transport, broker).await.map_err(|why| down(&why)),
         }
+    }
+
+    /// Describes the backup and the tiered storage, as the brokers that respond see them.
+    pub async fn bucket(&self) -> Result<BucketStatus, Error> {
+        BucketStatus::of(&self.admin, self.live_brokers().await?).await
     }
 
     /// Lists the log directories of a broker.

@@ -1,9 +1,10 @@
 // The state of the cluster at a glance.
 import { CircleCheck } from "lucide-preact";
 import { type Resource, useResource } from "../lib/api";
-import { bytes, count, own, sentence, sum, time, UNKNOWN } from "../lib/format";
+import { bytes, count, duration, own, sentence, sum, time, UNKNOWN } from "../lib/format";
 import type {
   Assessment,
+  BucketStatus,
   Finding,
   GroupSummary,
   Report,
@@ -66,6 +67,31 @@ function Findings() {
   );
 }
 
+function BackupState({ of }: { of: BucketStatus }) {
+  if (!of.backup_enabled) return <>Off</>;
+  if (of.behind_seconds) return <Badge tone="bad">{duration(of.behind_seconds)} behind</Badge>;
+  if (of.error || of.point_age_seconds == null) return <Badge tone="warn">Incomplete</Badge>;
+  return <Badge tone="good">Up to date</Badge>;
+}
+
+function Bucket() {
+  const { data, error } = useResource<BucketStatus>("api/bucket");
+  if (!data?.url) return null;
+  const age = error ? null : data.point_age_seconds;
+  return (
+    <Stats
+      of={{
+        Backup: error ? UNKNOWN : <BackupState of={data} />,
+        "Newest restore point": age == null ? UNKNOWN : `${duration(age)} ago`,
+        "Logs in the bucket": <span title={data.url}>{bytes(data.saved_bytes)}</span>,
+        "Tiered, on disk": bytes(data.tiered_local_bytes),
+        "Tiered, in the bucket": bytes(data.tiered_remote_bytes),
+        "Tiered, to upload": bytes(data.tiered_pending_bytes),
+      }}
+    />
+  );
+}
+
 function top<T>(rows: T[], by: (row: T) => number | null | undefined): T[] {
   return rows.toSorted((one, other) => (by(other) ?? 0) - (by(one) ?? 0)).slice(0, TOP_ROWS);
 }
@@ -118,6 +144,7 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
           "Consumer groups": count(groups.data?.length),
         }}
       />
+      {cluster.data && <Bucket />}
       <Charts from={history} />
       {cluster.error?.status !== 403 && <Findings />}
       <div class="columns">
