@@ -78,7 +78,7 @@ def backup(run: Run, nodes: int = 1, record_size: int = 100, partitions: int = 2
     """CPU time and latency at 30,000 records/s without and with backup, and the store's requests.
 
     A second --ottla, such as a release without backup, shows what the unused feature costs.
-    Needs curl, and SeaweedFS or micromamba.
+    Needs curl and SeaweedFS.
     """
     plain = {"off": run.ottla} | {"other": it for it in run.given.ottla[1:]}
     load = f"--partitions 12 --replication-factor {nodes} --batch-records 10"
@@ -141,7 +141,7 @@ def restore_node(run: Run, point: str, side: str) -> Figures:
 def restore(run: Run, gigabytes: float = 1.0) -> None:
     """Speed and peak memory of remote reads and of a restore, beside a download with curl.
 
-    Needs twice --gigabytes of disk space, curl, and SeaweedFS or micromamba.
+    Needs twice --gigabytes of disk space, curl and SeaweedFS.
     """
     prompt = "log.retention.check.interval.ms=500 remote.log.manager.task.interval.ms=500"
     settings = f"{with_backup('data')} {prompt} log.initial.task.delay.ms=0"

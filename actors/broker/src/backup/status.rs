@@ -190,6 +190,7 @@ impl BackupHandle {
             lag_ms: lag.as_millis() as u64,
             saved_bytes,
             error: status.failure.as_ref().map(|it| it.reason.clone()).or(silence),
+            ..BackupReport::default()
         }
     }
 

@@ -31,11 +31,21 @@ pub(super) fn handle(request: Request, json: &[u8]) {
         async |request: &Request, body: BackupRequest| {
             let backup = &request.node.backup;
             match body {
-                BackupRequest::Status => Ok(Response::Report(backup.report())),
+                BackupRequest::Status => Ok(Response::Report(report(request))),
                 BackupRequest::Now { ticket } => backup.now(ticket).await.map(Response::Progress),
             }
         },
     );
+}
+
+fn report(request: &Request) -> BackupReport {
+    let mut report = request.node.backup.report();
+    for usage in request.node.partitions.tier().usage() {
+        report.tiered_local_bytes += usage.local_bytes;
+        report.tiered_remote_bytes += usage.remote_bytes;
+        report.tiered_pending_bytes += usage.pending_bytes;
+    }
+    report
 }
 
 /// Serves another broker's [`PeerRequest`].

@@ -75,4 +75,10 @@ pub struct BackupReport {
     pub saved_bytes: u64,
     /// Why the last round of uploads was incomplete.
     pub error: Option<String>,
+    /// The local size of the tiered partitions that this broker leads.
+    pub tiered_local_bytes: u64,
+    /// Their size in the bucket, including what is local too.
+    pub tiered_remote_bytes: u64,
+    /// The size of their closed segments that await the upload.
+    pub tiered_pending_bytes: u64,
 }
