@@ -216,6 +216,18 @@ groups:
           summary: "The oldest job of queue {{ $labels.group }} has waited {{ $value | humanizeDuration }}"
           description: Start or add workers, or delete the group if it is no longer used.
 
+  - name: ottla-mirrors
+    rules:
+      - alert: OttlaMirrorBehind
+        expr: >-
+          max by (job, mirror) (ottla_mirror_lag_seconds{job=~"ottla.*"}) > 300
+          or max by (job, mirror) (ottla_mirror_stopped_topics{job=~"ottla.*"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is behind its source, or has a stopped topic"
+          description: "`ottla mirror status` gives the cause. A failover would lose what is not copied."
+
   - name: ottla-connectors
     rules:
       - alert: OttlaConnectorDown

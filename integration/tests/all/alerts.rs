@@ -110,6 +110,7 @@ const JOBS_FAIL: [&str; 3] = ["QueueDeadLettersStuck", "QueueDroppedRecords", "Q
 const BUCKET_LOST: [&str; 2] = ["BucketFailing", "BackupBehind"];
 const QUEUE_BEHIND: [&str; 1] = ["QueueBehind"];
 const CONNECTORS_FAIL: [&str; 2] = ["ConnectorDown", "ConnectorSkippedRecords"];
+const MIRROR_BEHIND: [&str; 1] = ["MirrorBehind"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
 const LOG_DAMAGED: [&str; 2] = ["LogDamaged", "LogRepaired"];
 const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
@@ -128,6 +129,7 @@ fn every_alert_is_caused_by_a_test() {
         &BUCKET_LOST,
         &QUEUE_BEHIND,
         &CONNECTORS_FAIL,
+        &MIRROR_BEHIND,
         &CLEANER_STUCK,
         &LOG_DAMAGED,
         &TRANSACTION_HANGS,
@@ -351,4 +353,17 @@ fn an_old_job_and_failing_connectors_raise_alerts() {
     cluster.wait_for_metric(&format!("ottla_connector_task_state{failed}"), 1.0);
     let after = cluster.wait_for_metric("ottla_queue_depth", 1.0);
     assert_alerts(&healthy, &after, &[&QUEUE_BEHIND[..], &CONNECTORS_FAIL].concat());
+}
+
+#[test]
+fn a_stopped_topic_of_a_mirror_raises_an_alert() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let [mut source, mut copy] = [(); 2].map(|()| Observed::start_with(1, &monitored()));
+    source.succeed("topics create t", "");
+    copy.succeed(&format!("mirror create old --from {}", source.nodes.bootstrap()), "");
+    let healthy = copy.wait_for_metric("ottla_mirror_lag_records", 0.0);
+    assert_alerts(&healthy, &healthy, &[]);
+    source.succeed("topics delete t", "");
+    let stopped = copy.wait_for_metric("ottla_mirror_stopped_topics", 1.0);
+    assert_alerts(&healthy, &stopped, &MIRROR_BEHIND);
 }
