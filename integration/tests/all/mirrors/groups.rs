@@ -5,7 +5,7 @@ use super::{Site, options};
 #[test]
 fn offsets_follow_resets_and_late_commits_but_keep_local_progress() {
     let options = options().set("share.coordinator.state.topic.num.partitions", 1);
-    let brokers = [options.start(), options.start()];
+    let brokers = [options.clone().start(), options.start()];
     let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
     let set = |site: &Site, group: &str, offset: usize| {
         let target = format!("--group {group} --topic orders --to-offset {offset}");
