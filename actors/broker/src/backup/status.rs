@@ -103,9 +103,12 @@ impl Shared {
         if let Some(verdict) = status.verdict(round) {
             return verdict.map(reported).map(BackupProgress::Done);
         }
-        let reason = match &status.failure {
-            Some(failure) => failure.reason.clone(),
-            None => format!("the upload to {} has not finished", self.host.bucket.url()),
+        let bucket = &self.host.bucket;
+        // With a stalled store, a round takes minutes to fail.
+        let reason = match (&status.failure, bucket.stats().last_error) {
+            (Some(failure), _) => failure.reason.clone(),
+            (None, Some(error)) => format!("retrying a request to {}: {error}", bucket.url()),
+            (None, None) => format!("the upload to {} has not finished", bucket.url()),
         };
         let ticket = Some(BackupTicket { issuer: status.issuer, round });
         Ok(BackupProgress::Pending { ticket, reason })
