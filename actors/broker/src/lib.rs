@@ -20,6 +20,7 @@ pub mod interbroker;
 mod lifecycle;
 pub mod login;
 pub mod metrics;
+mod mirror;
 pub mod node;
 pub mod partition;
 pub mod protocol;

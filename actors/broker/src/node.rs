@@ -28,6 +28,7 @@ use crate::controller::cluster::NodeIdentity;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::login::Logins;
+use crate::mirror::MirrorFetchers;
 use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts, Server};
@@ -82,6 +83,8 @@ pub struct Node {
     pub(crate) repair: Arc<RepairStatus>,
     /// The partitions this broker hosts.
     pub partitions: Arc<Partitions>,
+    /// The fetchers of the mirrors.
+    pub(crate) mirror_fetchers: Arc<MirrorFetchers>,
     /// Incremental fetch sessions.
     pub fetch_sessions: Arc<FetchSessionCache>,
     /// The group coordinators.
@@ -243,6 +246,7 @@ impl Node {
             transactions: self.transactions.clone(),
             persister: self.persister.clone(),
             fetchers: Arc::default(),
+            mirror_fetchers: Arc::clone(&self.mirror_fetchers),
             storage: Arc::clone(&self.storage),
             mirror_control: self.mirror_control.clone(),
             lost_dirs: Arc::clone(&self.lost_dirs),

@@ -109,6 +109,7 @@ const MODULES: [Layers; 5] = [
             "share",
             "group",
             "transaction",
+            "mirror",
             "replica",
             "cleaner",
             "repair",

@@ -382,6 +382,7 @@ fn make_node(
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),
         mirror_control: Default::default(),
+        mirror_fetchers: Arc::default(),
         request_time: Arc::default(),
         is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,

@@ -295,6 +295,7 @@ impl Startup {
         let old_metadata = opened.pending.take();
         let node = make_node(self, opened, files, placement.start(clock, &settings)?);
         self.logins.start_key_refresh(&node.supervisor);
+        node.mirror_fetchers.set_transport(self.options.network.transport());
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
         }

@@ -23,6 +23,7 @@ use super::{Monitored, Phase, health};
 use crate::access::{AccessControl, DenialCounts};
 use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
+use crate::mirror::MirrorReport;
 use crate::node::{ConnectorTask, Node};
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
@@ -88,6 +89,9 @@ pub(super) struct Broker {
     pub(super) backup: Option<crate::backup::BackupMetrics>,
     pub(super) repair: DamageReport,
     pub(super) tier: crate::partition::TierView,
+    pub(super) mirrors: Vec<MirrorReport>,
+    /// The age of the copied group offsets of each mirror that this node controls.
+    pub(super) mirrored_offsets_ages_ms: Vec<(String, u64)>,
     pub(super) is_cleaner_paused: bool,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(ottla_wire::codec::ApiKey, HistogramTotals)>,
@@ -296,6 +300,8 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         longest_hold: longest_hold_ms as f64 / 1e3,
         cleaner: node.cleaner.view(),
         backup: node.backup.metrics(),
+        mirrors: node.mirror_fetchers.reports(&node.image.load()),
+        mirrored_offsets_ages_ms: node.mirror_control.group_offsets_ages(),
         repair: node.repair.report(node.storage.damaged(), |_| false),
         tier: node.partitions.tier().view(),
         is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),

@@ -86,6 +86,8 @@ fn large() -> MetricsSnapshot {
         longest_hold: 0.0,
         cleaner: Default::default(),
         backup: None,
+        mirrors: Vec::new(),
+        mirrored_offsets_ages_ms: Vec::new(),
         repair: Default::default(),
         tier: Default::default(),
         is_cleaner_paused: false,

@@ -7,7 +7,8 @@
 use actix::{AsyncContext, Context, Handler, Message};
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{
-    AppendEffect, PartitionError, PendingAck, Ticket, Verification, Write, is_transient_verdict,
+    AppendEffect, PartitionError, PendingAck, Ticket, Verification, Write, Writers,
+    is_transient_verdict,
 };
 use ottla_log::storage::{AppendContext, AppendOrigin};
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
@@ -33,6 +34,11 @@ impl Handler<Append> for PartitionActor {
     fn handle(&mut self, msg: Append, ctx: &mut Context<Self>) {
         if self.cell.gate.is_closed() {
             return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
+        }
+        // A topic is mirrored from its creation on, so an append that passes needs no later check.
+        match (self.machine.writers(), msg.origin) {
+            (Writers::All, _) | (Writers::Markers, AppendOrigin::Coordinator) => {}
+            (Writers::Mirror | Writers::Markers, _) => return msg.reply.send(Err(not_promoted())),
         }
         if self.schema_checks.holds_appends() && msg.origin != AppendOrigin::Coordinator {
             return self.hold_for_schema_check(msg, ctx);
@@ -162,6 +168,12 @@ fn transactional_write(msg: &Append) -> Option<Write> {
         producer_epoch: header.producer_epoch,
         sequence: header.base_sequence,
     })
+}
+
+/// The reply to an append to a mirrored topic. Producers retry until it is promoted.
+fn not_promoted() -> AppendRejected {
+    let message = "the topic is a read-only mirror until `ottla mirror promote` or `failover`";
+    AppendRejected { message: Some(message.to_owned()), ..PartitionError::NotEnoughReplicas.into() }
 }
 
 /// The reply to an append whose verification failed. As in Kafka, a transient failure is reported

@@ -269,6 +269,7 @@ impl Handler<Replicate> for PartitionActor {
                     reply.send(response);
                 });
                 let PartitionSpec { is_stale_from_kafka, is_adding, .. } = **self.cell.spec.load();
+                let is_mirrored = self.machine.is_mirrored();
                 self.tell_log(move |log| FollowLog {
                     log,
                     epoch,
@@ -278,6 +279,7 @@ impl Handler<Replicate> for PartitionActor {
                     expired,
                     is_stale_from_kafka,
                     is_adding,
+                    is_mirrored,
                     reply,
                 });
             }
@@ -290,8 +292,14 @@ impl Handler<LogFollowed> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
-        let LogFollowed { epoch, committed, unstable, position, has_pending, result, reply } = msg;
+        let LogFollowed {
+            epoch, committed, unstable, position, has_pending, result, reply, ..
+        } = msg;
         self.machine.set_unstable_offsets(unstable);
+        if let Some(bytes) = msg.mirrored_bytes.filter(|_| self.machine.serves()) {
+            self.mirrored(position, bytes, result, reply);
+            return self.run(ctx);
+        }
         let result = result.and_then(|()| self.machine.check_following(epoch));
         let has_grown = result.is_ok() && position.end > self.machine.bounds().log_end;
         let is_fetched = has_grown && committed != Offset::NONE;
@@ -356,7 +364,8 @@ impl PartitionActor {
             let writes = writes && self.machine.admit(1).is_ok();
             self.marked_epoch = writes.then_some(epoch);
             let is_replicated = self.cell.spec.load().leadership.is_replicated();
-            self.tell_log(move |log| BeginEpoch { log, epoch, is_replicated, writes });
+            let is_mirrored = self.machine.is_mirrored();
+            self.tell_log(move |log| BeginEpoch { log, epoch, is_replicated, is_mirrored, writes });
         }
     }
 }

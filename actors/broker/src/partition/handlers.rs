@@ -131,7 +131,7 @@ impl Handler<ListOffset> for PartitionActor {
             |offset, leader_epoch| Some(FoundOffset { timestamp: -1, offset, leader_epoch });
         let query = match msg.timestamp {
             special::LATEST => {
-                return msg.reply.send(Ok(found(limit, self.machine.leader_epoch())));
+                return msg.reply.send(Ok(found(limit, self.machine.latest_offset_epoch())));
             }
             special::LATEST_TIERED => {
                 let tiered = self.machine.tiered().filter(|it| !it.is_empty());

@@ -18,6 +18,7 @@ mod handlers;
 #[cfg(test)]
 mod many_tests;
 pub mod messages;
+mod mirroring;
 mod outputs;
 mod partitions;
 mod relocating;
@@ -49,6 +50,7 @@ pub(crate) use following::{
 };
 pub(crate) use gate::ClosedGate;
 use messages::{Append, OpenReply, Stop};
+pub(crate) use mirroring::WriteMirrored;
 use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{
     DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, ReadView, Verifications,
@@ -78,7 +80,7 @@ pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
 pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 
 use crate::storage::events::LogOwner;
-use crate::storage::replies::{AppendReply, DeleteRecordsReply};
+use crate::storage::replies::{AppendReply, DeleteRecordsReply, ReplicateReply};
 use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 use crate::validation::Validation;
 
@@ -88,6 +90,8 @@ pub(crate) enum ParkedAck {
     Append { reply: ReplyPort<AppendReply>, info: AppendInfo, leader_epoch: LeaderEpoch },
     /// To a deletion of records.
     Delete { reply: ReplyPort<DeleteRecordsReply>, log_start: Offset },
+    /// To a write of a mirror fetcher.
+    Mirror { reply: ReplyPort<ReplicateReply>, position: FollowerPosition },
 }
 
 /// The actor of one partition.

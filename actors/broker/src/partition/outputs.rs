@@ -89,6 +89,9 @@ impl PartitionActor {
             Output::Acked { port: ParkedAck::Delete { reply, log_start }, result } => {
                 reply.send(result.map(|()| log_start));
             }
+            Output::Acked { port: ParkedAck::Mirror { reply, position }, result } => {
+                reply.send(result.map(|()| position));
+            }
             Output::ProposeIsr(proposal) => self.propose_isr_change(proposal),
             // Dropping a follower's watcher tells the follower's fetch session to read this
             // partition again.

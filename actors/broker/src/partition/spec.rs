@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use ottla_config::{
     CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
 };
-use ottla_log::partition::{Leadership, PartitionRules};
+use ottla_log::partition::{Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::{InternalTopic, TieredRange};
@@ -79,6 +79,7 @@ impl TopicSpec {
             tiered: None,
             internal: internal.is_some(),
             unclean_election: topic.unclean_leader_election_enable,
+            writers: Writers::All,
         };
         let mut log = log_config(topic);
         if let Some(internal) = internal {

@@ -61,10 +61,14 @@ impl Traffic {
     /// Counts records appended as the leader.
     pub(super) fn appended(&self, info: &AppendInfo) {
         if !info.duplicate {
-            let records = info.last_offset.0 - info.first_offset.0 + 1;
-            add_single_writer(&self.records_in, u64::try_from(records).unwrap_or(0));
-            add_single_writer(&self.bytes_in, info.bytes);
+            self.written(info.last_offset.0 - info.first_offset.0 + 1, info.bytes);
         }
+    }
+
+    /// Counts records that the leader has written.
+    pub(super) fn written(&self, records: i64, bytes: u64) {
+        add_single_writer(&self.records_in, u64::try_from(records).unwrap_or(0));
+        add_single_writer(&self.bytes_in, bytes);
     }
 
     /// Counts bytes replicated from the leader.

@@ -24,6 +24,7 @@ use super::relocate::{self, RelocationHandles};
 use crate::controller::{ApplyImage, ControllerHandle, ImageApplied, settings_under};
 use crate::coordinator::CoordinatorHost;
 use crate::group::GroupsHandle;
+use crate::mirror::{MirrorFetchers, MirrorHandles};
 use crate::partition::Partitions;
 use crate::request_time::RequestTime;
 use crate::share_state::Persister;
@@ -47,6 +48,7 @@ pub(crate) struct ReplicaHandles {
     pub(crate) transactions: TransactionsHandle,
     pub(crate) persister: Persister,
     pub(crate) fetchers: Arc<Fetchers>,
+    pub(crate) mirror_fetchers: Arc<MirrorFetchers>,
     pub(crate) request_time: Arc<RequestTime>,
     pub(crate) storage: Arc<Storage>,
     pub(crate) mirror_control: ottla_mirror::ControlHandle,
@@ -77,6 +79,16 @@ impl ReplicaHandles {
         self.transactions.on_image(&host, image, delta);
         self.persister.on_image(&host, image, delta);
         self.mirror_control.on_image(image);
+    }
+
+    fn update_mirror_fetchers(&self) {
+        let handles = MirrorHandles {
+            broker_id: self.broker_id,
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            controller: self.controller.clone(),
+        };
+        self.mirror_fetchers.on_image(&handles, &self.supervisor);
     }
 
     fn coordinator_host(&self) -> CoordinatorHost {
@@ -172,6 +184,10 @@ impl ReplicaManager {
             }
             relocate::resume(&handles.relocation(), &image);
             handles.update_coordinators(&image, delta.as_ref());
+            // An older image may show a topic as mirrored that has been promoted and written to.
+            if is_registered {
+                handles.update_mirror_fetchers();
+            }
             done.send(Some(ImageApplied { directories }));
         };
         ctx.wait(applied.into_actor(self));

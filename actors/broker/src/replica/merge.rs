@@ -145,6 +145,15 @@ impl Merger {
             result = result.and(self.fill_gaps(merge, *source).await);
         }
         result?;
+        if self
+            .handles
+            .image
+            .load()
+            .mirrored_topic(merge.topic_id)
+            .is_some_and(|it| it.state.is_copy())
+        {
+            return self.merge_up_to_gap(merge).await;
+        }
         let committed = match merge.may_lack_aborts || log.may_lack_aborts {
             true => self.find_committed(merge, doubts).await?,
             false => BTreeSet::new(),
@@ -152,6 +161,15 @@ impl Merger {
         // A failed attempt may leave the log longer.
         doubts.found = None;
         self.apply(merge, FollowerAction::Merge(Box::new(merge.clone()), committed)).await
+    }
+
+    /// Merges a mirrored log, which must stay a prefix of its source's. Lost offsets are copied
+    /// again instead of being skipped.
+    async fn merge_up_to_gap(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
+        // Any action of a follower first gives up the offsets of a lost tail.
+        self.apply(merge, FollowerAction::ReportPosition).await?;
+        let prefix = PendingMerge { is_unclean: false, may_lack_committed: false, ..merge.clone() };
+        self.apply(merge, FollowerAction::Merge(Box::new(prefix), BTreeSet::new())).await
     }
 
     /// The last offsets of the transactions in doubt that are to be committed.

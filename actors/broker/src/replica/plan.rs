@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{Settings, TieringConfig, topic_config};
-use ottla_log::partition::Leadership;
+use ottla_log::partition::{Leadership, Writers};
 use ottla_metadata::{ImageDelta, MetadataImage, ResourceType, TopicImage};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 use uuid::Uuid;
@@ -148,6 +148,10 @@ impl Planner<'_> {
         let mut spec = spec.partition(partition(topic, index), leadership);
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
         spec.is_adding = image.adding_replicas.contains(&self.broker);
+        if let Some(mirrored) = self.image.mirrored_topic(topic.id) {
+            spec.rules.writers =
+                if mirrored.state.is_copy() { Writers::Mirror } else { Writers::Markers };
+        }
         if self.image.is_merging(topic.id, index) {
             spec.leadership.leader = BrokerId(-1);
         }

@@ -114,10 +114,14 @@ fn check_rights(request: &Request, transaction: &AddPartitionsToTxnTransaction) 
 
 /// Returns the results if a partition cannot be added, in which case none is.
 fn check_partitions(image: &MetadataImage, add: &AddPartitions) -> Option<Results> {
+    let is_mirrored =
+        |name: &str| image.topic(name).is_some_and(|it| image.mirrored_topic(it.id).is_some());
     let error = |it: &TopicPartition| match image.partition(&it.topic, it.partition) {
         None => Some(ResponseError::UnknownTopicOrPartition),
         // Only its coordinators write to this topic, and a marker would make one of them reload.
         Some(_) if *it.topic == *TRANSACTION_STATE => Some(ResponseError::InvalidTopicException),
+        // The transaction could not end before the promotion. Producers retry on this code.
+        Some(_) if is_mirrored(&it.topic) => Some(ResponseError::ConcurrentTransactions),
         Some(_) => None,
     };
     add.partitions.iter().find_map(error)?;

@@ -114,6 +114,8 @@ pub(crate) struct LogFollowed {
     pub(crate) position: FollowerPosition,
     /// Whether the log has pending batches, so that it must learn when it has caught up.
     pub(crate) has_pending: bool,
+    /// The size of the action's records, if it came from a mirror fetcher.
+    pub(crate) mirrored_bytes: Option<u64>,
     pub(crate) result: Result<(), PartitionError>,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }

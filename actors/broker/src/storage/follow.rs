@@ -5,6 +5,7 @@
 
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
+use ottla_log::mirror::MirrorWrite;
 use ottla_log::storage::{
     Checkpoint, Expired, LogDir, StorageError, Truncation, TruncationReason, has_abort_marker,
 };
@@ -35,10 +36,21 @@ pub(crate) struct FollowLog {
     pub(crate) is_stale_from_kafka: bool,
     /// Whether a reassignment is adding the replica.
     pub(crate) is_adding: bool,
+    /// Whether the partition is mirrored.
+    pub(crate) is_mirrored: bool,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
 impl FollowLog {
+    /// The batches to append.
+    fn records(&self) -> &[u8] {
+        match &self.action {
+            FollowerAction::Append(records)
+            | FollowerAction::Mirror(MirrorWrite::Append { records, .. }) => records,
+            _ => &[],
+        }
+    }
+
     fn is_merge(&self) -> bool {
         matches!(self.action, FollowerAction::AddPending { .. } | FollowerAction::Merge(..))
     }
@@ -52,6 +64,8 @@ pub(crate) struct BeginEpoch {
     pub(crate) log: LogId,
     pub(crate) epoch: LeaderEpoch,
     pub(crate) is_replicated: bool,
+    /// Whether the log keeps the epochs of a mirror's source, and copies lost records again.
+    pub(crate) is_mirrored: bool,
     /// Whether the log may also append the batch that marks the offsets of records lost from its
     /// end, for example in a power failure.
     pub(crate) writes: bool,
@@ -91,6 +105,7 @@ impl StorageActor {
         let Some(Slot { log, .. }) = self.slots.get_mut(msg.log) else { return };
         // Without a power loss, an operator may yet restore the file that is missing.
         let fills = !msg.is_replicated
+            && !msg.is_mirrored
             && self.dir.log_dir().may_have_holes()
             && log.log().replacing().is_none();
         let fill_in = log.log().lost_tail_start().filter(|_| fills).map(|_| msg.epoch);
@@ -104,6 +119,9 @@ impl StorageActor {
         // epoch.
         self.write_out(msg.log);
         let Some(slot) = self.slots.get_mut(msg.log) else { return };
+        if msg.is_mirrored {
+            return slot.log.begin_mirroring();
+        }
         slot.log.begin_epoch(msg.epoch, msg.is_replicated);
         if !msg.writes {
             return;
@@ -134,6 +152,7 @@ impl StorageActor {
         self.write_out(id);
         let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
+        slot.was_mirrored |= msg.is_mirrored;
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
         if !msg.is_merge() && slot.log.check_free_space().is_err() {
@@ -171,6 +190,8 @@ impl StorageActor {
             }
         };
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
+        let mirrored_bytes = matches!(message.action, FollowerAction::Mirror(_))
+            .then_some(message.records().len() as u64);
         let FollowLog { epoch, committed, is_adding, reply, .. } = message;
         let position = slot.position();
         let unstable = slot.log.unstable_offsets(slot.high_watermark.get());
@@ -179,6 +200,7 @@ impl StorageActor {
             committed,
             unstable,
             position,
+            mirrored_bytes,
             has_pending: slot.log.pending().is_some(),
             result,
             reply,
@@ -212,6 +234,7 @@ impl Slot {
                 self.log.ends_inside(records).is_some()
                     || !records.is_empty() && !self.log.matches_source(message.expired)
             }
+            FollowerAction::Mirror(write) => self.log.restarts_for(write),
             FollowerAction::ReportPosition => self.distrusts_tail(message),
         };
         truncates || self.log.log().lost_tail_start().is_some()
@@ -219,8 +242,7 @@ impl Slot {
 
     /// Whether applying a follower action waits for an fsync even if it does not truncate.
     pub(super) fn may_sync(&self, message: &FollowLog) -> bool {
-        self.log.pending().is_some()
-            || matches!(&message.action, FollowerAction::Append(it) if has_abort_marker(it))
+        self.log.pending().is_some() || has_abort_marker(message.records())
     }
 
     /// Whether to truncate to the high watermark before fetching. Without leader epochs, that is
@@ -267,6 +289,9 @@ impl Slot {
                         tracing::debug!(%partition, %damage, "corrupt records from the leader");
                     }
                 })
+            }
+            FollowerAction::Mirror(write) => {
+                self.log.write_mirrored(dir, now, write).map(|done| rolled = done.rolled)
             }
             FollowerAction::Truncate(epoch, end) => {
                 let common = self.log.truncation_offset(*epoch, *end);
@@ -361,8 +386,10 @@ impl Slot {
 
     fn position(&self) -> FollowerPosition {
         // Records in old message formats precede every epoch. Given epoch 0, the leader checks that
-        // they end no later than its own do. What is fetched afterwards needs no such check.
-        let is_unchecked = self.log.ends_without_epoch() && !self.commits.has_replicated();
+        // they end no later than its own do. What is fetched afterwards needs no such check,
+        // unless the leader has mirrored it, so that the next leader may have less.
+        let is_unchecked =
+            self.log.ends_without_epoch() && (self.was_mirrored || !self.commits.has_replicated());
         FollowerPosition {
             start: self.log.log().log_start_offset(),
             end: self.log.log().log_end_offset(),

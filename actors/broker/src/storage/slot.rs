@@ -50,6 +50,8 @@ pub(super) struct Slot {
     pub(super) deleting: bool,
     /// Whether the log has damage that another replica may be able to repair.
     pub(super) awaits_repair: bool,
+    /// Whether the partition has been mirrored since the log was opened.
+    pub(super) was_mirrored: bool,
     /// Whether the log has caught up as a replica that a reassignment is adding.
     pub(super) is_copied: bool,
 }
@@ -102,6 +104,7 @@ impl Slot {
             unsynced: false,
             deleting: false,
             awaits_repair: false,
+            was_mirrored: false,
             is_copied: false,
         }
     }

@@ -84,7 +84,9 @@ impl TransactionSweeper {
                 continue;
             };
             let state = image.partition(&partition.topic, partition.partition);
-            if state.is_some_and(|state| state.leader == host.broker_id) {
+            // The coordinators of a mirrored transaction are in another cluster.
+            let mirrored = image.topic(&partition.topic).and_then(|it| image.mirrored_topic(it.id));
+            if state.is_some_and(|state| state.leader == host.broker_id) && mirrored.is_none() {
                 if let Some(old_end) = before.get(&partition).filter(|old_end| stable < **old_end) {
                     stalled.push((partition.clone(), *old_end));
                 }

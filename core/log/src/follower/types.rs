@@ -11,6 +11,7 @@ use ottla_metadata::PendingMerge;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
+use crate::mirror::MirrorWrite;
 use crate::partition::Expired;
 
 /// The fixed parameters of a replica fetcher.
@@ -96,6 +97,8 @@ pub enum FollowerAction {
     /// Append the pending batches that belong to this merge. Also holds the last offsets of the
     /// transactions in doubt that were committed.
     Merge(Box<PendingMerge>, BTreeSet<Offset>),
+    /// Apply a write of the mirror fetcher to the log of a leader, which follows another cluster.
+    Mirror(MirrorWrite),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

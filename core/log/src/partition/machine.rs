@@ -13,6 +13,7 @@ use ottla_metadata::TieredRange;
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
 use super::error::PartitionError;
+use super::mirroring::Writers;
 use super::purgatory::{Purgatory, RequestId};
 use super::role::Role;
 use super::transactions::{TransactionChange, UnstableOffsets};
@@ -143,6 +144,8 @@ pub struct PartitionRules {
     pub internal: bool,
     /// `unclean.leader.election.enable`.
     pub unclean_election: bool,
+    /// Who may write.
+    pub writers: Writers,
 }
 
 impl PartitionRules {
@@ -169,6 +172,7 @@ impl Default for PartitionRules {
             tiered: None,
             internal: false,
             unclean_election: false,
+            writers: Writers::All,
         }
     }
 }
@@ -639,8 +643,10 @@ impl<A, W> PartitionMachine<A, W> {
         // reader's log has diverged. It is not rejected here, because the log checks for divergence
         // first.
         let is_past_end = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
-        if is_past_end && self.lease_expired {
-            // A newer leader may have the offset, and out of range would reset the consumer.
+        let may_be_copied = self.is_mirrored() && request.isolation != Isolation::LogEnd;
+        if is_past_end && (self.lease_expired || may_be_copied) {
+            // A newer leader or the mirror's source may have the offset, and out of range would
+            // reset the consumer.
             return Err(PartitionError::LEADER_UNKNOWN);
         }
         let plan = self.bounds.plan(self.earliest(), self.last_stable_offset(), request);
@@ -701,7 +707,7 @@ impl<A, W> PartitionMachine<A, W> {
             return Err(PartitionError::InternalTopic);
         }
         self.check_leader(LeaderEpoch::NONE)?;
-        if !self.rules.deletes {
+        if !self.rules.deletes || self.is_mirrored() {
             return Err(PartitionError::PolicyViolation);
         }
         let high_watermark = self.bounds.high_watermark;

@@ -28,6 +28,7 @@ mod expired;
 mod fetch_session;
 mod follower_session;
 mod machine;
+mod mirroring;
 mod producer_snapshot;
 mod producers;
 mod purgatory;
@@ -51,6 +52,7 @@ pub use machine::{
     AppendEffect, Isolation, IsrProposal, Leadership, LogBounds, LongPoll, Output,
     PartitionMachine, PartitionRules, PendingAck, ReadPlan, ReadRequest, WakeReason,
 };
+pub use mirroring::Writers;
 pub(crate) use producer_snapshot::encode_snapshot;
 pub use producer_snapshot::{SnapshotError, decode_snapshot};
 pub use producers::{BatchMetadata, LastRecord, ProducerState, ProducerStates, SequenceError};

@@ -92,6 +92,13 @@ impl Leading {
         self.uncommitted.push_back(written);
     }
 
+    /// Forgets what is known beyond `end`, to which the log of a mirrored partition was truncated.
+    pub(super) fn truncated(&mut self, end: Offset) {
+        self.began_at = self.began_at.min(Some(end));
+        self.uncommitted.retain(|(to, _)| *to <= end);
+        self.followers.values_mut().for_each(|known| known.end = known.end.min(end));
+    }
+
     /// Sets a follower's log end offset.
     pub(super) fn set_follower_end(&mut self, follower: BrokerId, end: Offset) {
         self.followers.entry(follower).or_default().end = end;

@@ -8,6 +8,7 @@ mod broker;
 mod cleaner;
 mod connectors;
 mod groups;
+mod mirrors;
 mod queues;
 mod repair;
 mod replication;
@@ -55,6 +56,7 @@ impl Collector for MetricsSnapshot {
         page.partitions(broker)?;
         page.tier(&broker.tier)?;
         page.replication(broker)?;
+        page.mirrors(&broker.mirrors, &broker.mirrored_offsets_ages_ms)?;
         page.transactions(broker)?;
         page.cleaner(broker)?;
         page.repair(&broker.repair)?;

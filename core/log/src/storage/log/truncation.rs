@@ -32,6 +32,8 @@ pub enum TruncationReason {
     RecordsLost,
     /// Recovery found that the log ends below its log start offset.
     BelowLogStart,
+    /// A mirror's source has deleted all records up to an offset beyond this log's end.
+    BehindSource,
 }
 
 impl fmt::Display for TruncationReason {
@@ -51,6 +53,7 @@ impl fmt::Display for TruncationReason {
             Self::FutureReplica => "this future replica does not match the current log",
             Self::BehindSnapshot => "a snapshot replaces all of it",
             Self::RecordsLost => "records before its last segments were lost",
+            Self::BehindSource => "the log of the mirror's source starts after its end",
             Self::BelowLogStart => "it ends below its log start offset",
         })
     }

@@ -195,3 +195,26 @@ fn followers_reach_an_end_that_was_lost() {
         assert_eq!(whole(&mut absent), whole(source));
     }
 }
+
+#[test]
+fn a_follower_that_is_ahead_of_a_mirrored_leader_truncates_only_the_excess() {
+    use crate::mirror::MirrorWrite;
+
+    let (disk, mut follower) = fresh();
+    let (_, mut leader) = fresh();
+    let mut builder = BatchBuilder::new();
+    builder.push(1, None, Some(b"value"), &[]);
+    let source =
+        |offset, epoch| builder.build(Offset(offset), LeaderEpoch(epoch), Compression::None);
+    follower.append_as_follower(Tick::at(1), &[source(0, 3), source(1, 7)].concat()).unwrap();
+    let dir = dir(&disk);
+    leader.begin_mirroring();
+    // The second write was fetched for a longer log, and would leave a gap.
+    for offset in [0, 2] {
+        let write = MirrorWrite::Append { from: Offset(offset), records: source(offset, 3) };
+        leader.write_mirrored(&dir, Tick::at(1), &write).unwrap();
+    }
+    assert_eq!(leader.epoch_end_for_consumer(LeaderEpoch(7)), Some((LeaderEpoch(3), Offset(1))));
+    assert_eq!(catch_up(&dir, &mut leader, &mut follower), 1);
+    assert_eq!(whole(&mut follower), source(0, 3));
+}

@@ -15,6 +15,7 @@ mod gather;
 mod in_doubt;
 mod lost_markers;
 mod merge;
+mod mirror;
 mod open;
 mod queries;
 mod repair;
@@ -87,6 +88,7 @@ pub struct PartitionLog {
     /// anyway, because replacing a file can block for as long as the disk is busy.
     has_old_epochs: bool,
     pending: Option<Arc<PendingBatches>>,
+    mirroring: mirror::Mirroring,
 }
 
 /// Whether appending `records` blocks on an fsync of the abort journal.

@@ -59,6 +59,7 @@ impl PartitionLog {
             changed: false,
             epochs_dirty: false,
             has_old_epochs: false,
+            mirroring: Default::default(),
             pending: None,
         })
     }

@@ -133,7 +133,7 @@ impl PartitionLog {
     ) -> Result<LogRead, StorageError> {
         if last_fetched.0 >= 0 {
             let end = self.log.log_end_offset();
-            let Some((epoch, end_offset)) = self.epochs.end_offset_for(last_fetched, end) else {
+            let Some((epoch, end_offset)) = self.epoch_end(last_fetched) else {
                 let log_start = self.log.log_start_offset();
                 return Err(StorageError::OffsetOutOfRange {
                     requested: start,
@@ -153,7 +153,7 @@ impl PartitionLog {
     /// can have missed a record, so this is the end of that gap.
     pub fn epoch_end_for_consumer(&mut self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let log_end = self.log.log_end_offset();
-        let (epoch, end) = self.epochs.end_offset_for(epoch, log_end)?;
+        let (epoch, end) = self.epoch_end(epoch)?;
         if !self.log.config().compact || end >= log_end {
             return Some((epoch, end));
         }

@@ -1,0 +1,94 @@
+//! The log of a mirrored partition's leader, which has the leader epochs of another cluster.
+//!
+//! No local epoch ends the source's last one. So a follower or a consumer may know an epoch that
+//! this log has not reached, where an ordinary leader always has the newest.
+
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, Tick};
+
+use super::{PartitionLog, Replicated, StorageError};
+use crate::mirror::MirrorWrite;
+use crate::storage::{LogDir, TruncationReason};
+
+/// Whether a log has been mirrored since it was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Mirroring {
+    #[default]
+    Never,
+    Active,
+    /// The first local leader epoch began at this offset.
+    EndedAt(Offset),
+}
+
+impl PartitionLog {
+    /// Takes the place of [`Self::begin_epoch`] while the partition is mirrored.
+    pub fn begin_mirroring(&mut self) {
+        self.mirroring = Mirroring::Active;
+    }
+
+    /// Whether the last batch of a producer was mirrored. After a failover, the batches that follow
+    /// it may be missing although the source has acknowledged them.
+    #[must_use]
+    pub fn is_source_producer(&self, id: ProducerId) -> bool {
+        let Mirroring::EndedAt(end) = self.mirroring else { return false };
+        self.producers.get(id).and_then(|it| it.last_batch()).is_some_and(|it| it.last_offset < end)
+    }
+
+    /// The largest epoch not above `requested`, and its end offset.
+    pub(super) fn epoch_end(&self, requested: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let end = self.log.log_end_offset();
+        self.epochs.end_offset_for(requested, end).or_else(|| {
+            let is_ahead = self.mirroring == Mirroring::Active && requested.0 >= 0;
+            is_ahead.then(|| (self.epochs.latest_epoch().unwrap_or(requested), end))
+        })
+    }
+
+    /// Whether [`Self::write_mirrored`] starts the log again, which blocks on fsync.
+    #[must_use]
+    pub fn restarts_for(&self, write: &MirrorWrite) -> bool {
+        match write {
+            MirrorWrite::Locate => false,
+            MirrorWrite::Append { records, .. } => self.begins_inside(records).is_some(),
+            MirrorWrite::StartAt(_) => true,
+        }
+    }
+
+    /// Applies a write of the mirror fetcher. Batches that do not continue the log are ignored,
+    /// which the fetcher sees from the log end offset.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn write_mirrored(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        write: &MirrorWrite,
+    ) -> Result<Replicated, StorageError> {
+        let end = self.log.log_end_offset();
+        match write {
+            MirrorWrite::Append { from, records } if *from == end => {
+                if self.ends_inside(records).is_none() {
+                    return self.append_as_follower(now, records);
+                }
+                if let Some(base) = self.begins_inside(records) {
+                    let cause = TruncationReason::StartsInsideBatch;
+                    self.truncate_fully_and_start_at(dir, now, base, cause)?;
+                    let done = self.append_as_follower(now, records)?;
+                    self.advance_log_start(end.min(self.log.log_end_offset()))?;
+                    return Ok(done);
+                }
+            }
+            MirrorWrite::StartAt(start) if *start > end => {
+                if end > Offset::ZERO {
+                    tracing::warn!(
+                        partition = %self.log.partition(), from_offset = %end, next_offset = %start,
+                        "the source has deleted records before they were mirrored"
+                    );
+                }
+                let cause = TruncationReason::BehindSource;
+                self.truncate_fully_and_start_at(dir, now, *start, cause)?;
+            }
+            MirrorWrite::Locate | MirrorWrite::Append { .. } | MirrorWrite::StartAt(_) => {}
+        }
+        Ok(Replicated::default())
+    }
+}
