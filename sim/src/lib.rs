@@ -211,6 +211,8 @@ async fn conclude(cluster: &Cluster, plan: &[Event], logs: Option<Logs>) -> Outc
 mod application_tests;
 #[cfg(test)]
 mod directed_tests;
+#[cfg(test)]
+mod mirror_tests;
 // Only builds with debug assertions can plant bugs.
 #[cfg(all(test, debug_assertions))]
 mod planted_tests;
