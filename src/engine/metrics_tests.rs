@@ -306,6 +306,15 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             "ottla_consumergroup_lag_unknown_partitions",
             "ottla_partition_trouble",
         ]);
+        // These need a second cluster.
+        there.extend([
+            "ottla_mirror_failing_partitions",
+            "ottla_mirror_fetched_bytes_total",
+            "ottla_mirror_group_offsets_age_seconds",
+            "ottla_mirror_lag_records",
+            "ottla_mirror_lag_seconds",
+            "ottla_mirror_stopped_topics",
+        ]);
 
         let mut board = names(include_str!("../../docs/grafana-ottla.json"));
         board.extend(names(include_str!("../../docs/prometheus-ottla.yml")));

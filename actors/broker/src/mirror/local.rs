@@ -94,8 +94,7 @@ async fn read_header(
     read.await.ok().and_then(Result::ok).ok_or(PartitionError::StorageError)
 }
 
-/// Follows the source's log start offset. Whatever makes this fail also fails the next write,
-/// after which the fetcher deletes again.
+/// Follows the source's log start offset. The machine repeats this, so the result is not needed.
 pub(super) fn delete_records(partitions: &Partitions, assignment: &Assignment, before: Offset) {
     let prune = PruneLog {
         epoch: assignment.leader_epoch,

@@ -38,7 +38,10 @@ impl Refusable for WriteMirrored {
 impl Handler<WriteMirrored> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: WriteMirrored, _: &mut Context<Self>) {
+    fn handle(&mut self, msg: WriteMirrored, ctx: &mut Context<Self>) {
+        if self.cell.gate.is_closed() {
+            return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
+        }
         if msg.topic_id != self.cell.spec.load().topic_id {
             return msg.refuse(PartitionError::UnknownTopicId);
         }

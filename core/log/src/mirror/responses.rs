@@ -21,6 +21,9 @@ use crate::partition::PartitionError;
 const METADATA_BACKOFF_MS: u64 = 250;
 const UNREACHABLE_BACKOFF_MS: u64 = 1_000;
 
+/// The number of responses after which deletions are repeated, in case one has failed.
+const DELETE_AGAIN_AFTER: u64 = 1_024;
+
 /// What a partition's part of a fetch response leads to.
 enum Step {
     Nothing,
@@ -196,6 +199,9 @@ impl MirrorMachine {
         /// The unused time that the throttle credits, so that round trips do not lower the rate.
         const CREDIT_MS: u64 = 250;
         self.responses += 1;
+        if self.responses.is_multiple_of(DELETE_AGAIN_AFTER) {
+            self.partitions.values_mut().for_each(|it| it.deleted_to = Offset::ZERO);
+        }
         self.fetched_bytes += bytes;
         if let Some(rate) = self.rate {
             let earliest_us = now.monotonic_ms.saturating_sub(CREDIT_MS) * 1_000;
