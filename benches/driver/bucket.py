@@ -80,7 +80,7 @@ def backup(run: Run, nodes: int = 1, record_size: int = 100, partitions: int = 2
     A second --ottla, such as a release without backup, shows what the unused feature costs.
     Needs curl and SeaweedFS.
     """
-    plain = {"off": run.ottla} | {"other": it for it in run.given.ottla[1:]}
+    plain = dict(zip(["off", "other"], run.given.ottla, strict=False))
     load = f"--partitions 12 --replication-factor {nodes} --batch-records 10"
     load += f" --record-size {record_size}"
     with store(run):

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use audit::step;
 use bank::{Bank, ORDERS, POLL_INTERVAL};
+use futures_util::future::join3;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Route, TopicPartition};
 use ottla_metadata::reports::{BackupProgress, BackupRequest};
@@ -92,7 +93,7 @@ impl<'a> Backups<'a> {
             }
         };
         let surroundings = async {
-            tokio::join!(biased; self.disturb_store(), self.request_points(), self.take_snapshots());
+            join3(self.disturb_store(), self.request_points(), self.take_snapshots()).await;
             step("close the bank", std::future::pending()).await
         };
         let result = tokio::select! {
