@@ -299,3 +299,37 @@ objects! {
     Catalog = b"OTCP",
     Changes = b"OTCH",
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// These were written from the format's documentation, not by this module. They never change.
+    const COMMITS: [&[u8]; 4] = [
+        include_bytes!("../fixtures/v1/claim"),
+        include_bytes!("../fixtures/v1/save"),
+        include_bytes!("../fixtures/v1/repack"),
+        include_bytes!("../fixtures/v1/floor"),
+    ];
+    const CHECKPOINT: &[u8] = include_bytes!("../fixtures/v1/checkpoint");
+
+    #[test]
+    fn the_commits_of_version_1_replay_to_their_checkpoint() {
+        let mut catalog = Catalog::default();
+        for bytes in COMMITS {
+            let commit = Commit::decode(bytes).unwrap();
+            assert_eq!(commit.encode(), bytes);
+            catalog = catalog.apply(&commit).unwrap();
+        }
+        assert_eq!(catalog.bytes(), 500);
+        assert_eq!(catalog.encode(), CHECKPOINT);
+        assert_eq!(Catalog::decode(CHECKPOINT), Ok(catalog));
+    }
+
+    #[test]
+    fn a_later_version_is_refused() {
+        let mut bytes = b"OTCP\0\x02".to_vec();
+        bytes.extend(checksum(&bytes).to_be_bytes());
+        assert_eq!(Catalog::decode(&bytes), Err(FormatError::Version(2)));
+    }
+}
