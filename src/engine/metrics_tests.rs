@@ -269,6 +269,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
         let bucket = tempfile::tempdir().expect("a directory");
         let builder = watched()
             .config("ottla.remote.url", format!("file://{}", bucket.path().display()))
+            .config("remote.log.manager.task.interval.ms", 100)
             .config("ottla.backup.enable", true);
         let engine = builder.start().await.expect("started");
         let topic = engine.topic("t").acks(Acks::Leader);
@@ -282,6 +283,17 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             engine.client().topic::<String, String>("jobs").create(1).await.expect("created");
         let worker = jobs.consume("workers").queue().for_each(async |_, _| Ok(()));
         let _worker = worker.await.expect("started");
+        let tiering = messages::create_topics_request::CreatableTopicConfig::default()
+            .with_name("remote.storage.enable".into())
+            .with_value(Some("true".into()));
+        let tiered = messages::create_topics_request::CreatableTopic::default()
+            .with_name(messages::TopicName("tiered".into()))
+            .with_num_partitions(1)
+            .with_replication_factor(1)
+            .with_configs(vec![tiering]);
+        let request = messages::CreateTopicsRequest::default().with_topics(vec![tiered]);
+        let created = admin.ask(Route::Any, request).await.expect("answered");
+        assert_eq!(created.topics[0].error_code, 0);
         let unknown = vec![messages::GroupId("unknown".into())];
         let request = messages::DeleteGroupsRequest::default().with_groups_names(unknown);
         admin.ask(Route::Any, request).await.expect("answered");
@@ -291,6 +303,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             let (_, text) = get(&engine, "/metrics").await;
             if text.contains("ottla_connections_closed_total{reason=\"peer\"}")
                 && text.contains("ottla_queue_depth{")
+                && text.contains("ottla_tiered_local_bytes{")
                 && text.contains("ottla_backup_point_age_seconds")
             {
                 break text;

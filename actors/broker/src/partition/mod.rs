@@ -70,8 +70,7 @@ pub use spec::PartitionSpec;
 pub(crate) use spec::TopicSpec;
 pub(crate) use tail::{Tail, TailRead};
 pub(crate) use tier_handle::{
-    FindRemoteOffset, RaiseTieredStart, ReadRemote, ReaderInbox, TierHandle, TierUsage, TierView,
-    TieredLog,
+    FindRemoteOffset, RaiseTieredStart, ReadRemote, ReaderInbox, TierUsage, TierView, TieredLog,
 };
 pub(crate) use tiering::ReadLocalTier;
 pub(crate) use traffic::{PartitionView, Totals};
