@@ -133,6 +133,7 @@ impl PartitionLog {
             changed,
             epochs_dirty: false,
             has_old_epochs: false,
+            mirroring: Default::default(),
             pending: load_pending(open, &files)?,
         };
         if this.pending.is_some() {
