@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use futures_util::future::join_all;
 use ottla_client::Transport;
-use ottla_log::mirror::{MirrorMachine, MirrorOutput};
+use ottla_log::mirror::{Assignment, MirrorMachine, MirrorOutput, StopReason};
 use ottla_metadata::mirror::{MirrorChange, SourceEpoch};
 use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, now};
 use ottla_wire::base::TopicId;
@@ -125,10 +125,7 @@ impl MirrorFetcher {
                 let change = self.change(MirrorChange::RaiseEpochs(epochs.collect()));
                 ctx.spawn(change.into_actor(self));
             }
-            MirrorOutput::Stop(it, reason) => {
-                let reason = format!("partition {}: {reason}", it.partition.partition);
-                self.stop_topic(it.topic_id, reason, ctx);
-            }
+            MirrorOutput::Stop(it, reason) => self.stop_topic(&it, reason, ctx),
         }
     }
 
@@ -145,11 +142,15 @@ impl MirrorFetcher {
         }));
     }
 
-    fn stop_topic(&mut self, topic_id: TopicId, reason: String, ctx: &mut Context<Self>) {
+    fn stop_topic(&mut self, assignment: &Assignment, reason: StopReason, ctx: &mut Context<Self>) {
+        let topic_id = assignment.topic_id;
         if self.stopping.contains(&topic_id) {
             return;
         }
         self.stopping.push(topic_id);
+        let topic = &assignment.partition.topic;
+        let reason = format!("partition {}: {reason}", assignment.partition.partition);
+        tracing::warn!(mirror = self.shared.mirror.name, %topic, reason, "mirroring stopped");
         let change = self.change(MirrorChange::StopTopic { topic_id, reason }).into_actor(self);
         ctx.spawn(change.map(move |(), fetcher, _| fetcher.stopping.retain(|it| *it != topic_id)));
     }
