@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 31] = [
+const CRATES: [&str; 32] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
