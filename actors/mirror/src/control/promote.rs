@@ -114,6 +114,7 @@ impl Poller {
             return Ok(Promotion { waiting_for, ..Promotion::default() });
         }
 
+        self.state.borrow_mut().groups.extend(read.groups.iter().map(|group| group.id.clone()));
         let snapshot = Snapshot { read_at_ms, groups: read.groups, ends: readiness.source };
         let differing = self.apply(&snapshot).await?;
         let active = snapshot.groups.iter().map(|group| async move {

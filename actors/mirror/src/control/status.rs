@@ -45,8 +45,10 @@ impl Poller {
                     lag_ms: report.lag_ms.or(unfetched_since_ms.map(|since| now_ms - since)),
                     error: report.error,
                 };
-                if progress.lag() == Some(0) {
-                    progress.lag_ms.get_or_insert(0);
+                // While nothing is fetched, only the polls know that the source has not grown.
+                let is_polled = state.error.is_none() && image.fetching_mirror(topic.id).is_none();
+                if is_polled && progress.lag() == Some(0) {
+                    progress.lag_ms = Some(0);
                 }
                 if progress.local_end.is_none() && topic.state.is_copy() {
                     progress.error.get_or_insert("it is unavailable in this cluster".to_owned());
