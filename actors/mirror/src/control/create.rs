@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_metadata::mirror::{
     ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan, MirrorUpdate,
 };
-use ottla_metadata::{ApiError, SCHEMAS};
+use ottla_metadata::{ApiError, MetadataImage, SCHEMAS};
 use ottla_runtime::{monotonic_ms, new_id};
 use ottla_wire::base::BrokerId;
 
@@ -62,7 +62,7 @@ impl Local {
             acls: acls.len(),
             notes: Vec::new(),
         };
-        plan.notes = notes(&mirror.options, &plan);
+        plan.notes = notes(&self.host.image(), &mirror.options, &plan);
         let sizes = source.sizes(&brokers).await;
         for topic in &mut plan.topics {
             topic.bytes = sizes.get(topic.name.as_str()).copied();
@@ -97,7 +97,7 @@ fn check_complete(plan: &MirrorPlan) -> Result<(), ApiError> {
     Err(refusal(format!("cannot copy {}: fix that, or exclude these topics", abbreviate(&errors))))
 }
 
-fn notes(options: &MirrorOptions, plan: &MirrorPlan) -> Vec<String> {
+fn notes(image: &MetadataImage, options: &MirrorOptions, plan: &MirrorPlan) -> Vec<String> {
     let mut notes = vec![
         "The source hides the topics and groups that its user may not describe.",
         "Users, quotas, group settings and transactional ids are not copied.",
@@ -109,6 +109,12 @@ fn notes(options: &MirrorOptions, plan: &MirrorPlan) -> Vec<String> {
     ];
     if plan.skipped.iter().any(|topic| topic.name == SCHEMAS) {
         notes.push("Schemas are not copied, because the topic _schemas is not.");
+    }
+    if image.next_producer_id().0 > 0 {
+        notes.push(
+            "Restart the producers that use this cluster now before they write to these topics: \
+             the source may have used their producer ids.",
+        );
     }
     notes.into_iter().map(str::to_owned).collect()
 }
