@@ -78,6 +78,7 @@ export interface Schemas {
   AddedUser?: AddedUser;
   ApiError?: ApiError;
   Assessment?: Assessment;
+  BucketStatus?: BucketStatus;
   ConnectorComparison?: ConnectorComparison;
   ConnectorOffsets?: ConnectorOffsets;
   ConnectorSettings?: ConnectorSettings;
@@ -93,6 +94,9 @@ export interface Schemas {
   Int64?: Int64;
   LogDir?: LogDir;
   Login?: Login;
+  Mirror?: Mirror;
+  MirrorPartition?: MirrorPartition;
+  MirrorTopic?: MirrorTopic;
   Move?: Move;
   Moves?: Moves;
   NewConnector?: NewConnector;
@@ -306,6 +310,48 @@ export interface NodeStatus {
    */
   version?: string | null;
 }
+/**
+ * What the brokers report about their bucket.
+ */
+export interface BucketStatus {
+  backup_enabled: boolean;
+  /**
+   * For how long changes may be missing from the bucket, if a restore point is overdue.
+   */
+  behind_seconds?: number | null;
+  /**
+   * Why the last uploads failed.
+   */
+  error?: string | null;
+  /**
+   * The age of the newest restore point. It also grows while nothing changes.
+   */
+  point_age_seconds?: number | null;
+  /**
+   * The size of all logs in the bucket.
+   */
+  saved_bytes: number;
+  /**
+   * Whether the brokers differ in `ottla.remote.url` or `ottla.backup.enable`.
+   */
+  settings_differ: boolean;
+  /**
+   * The size of the tiered topics on their leaders' disks.
+   */
+  tiered_local_bytes: number;
+  /**
+   * The size of their closed segments that await the upload.
+   */
+  tiered_pending_bytes: number;
+  /**
+   * Their size in the bucket, including what is local too.
+   */
+  tiered_remote_bytes: number;
+  /**
+   * `ottla.remote.url`, if the cluster has a bucket.
+   */
+  url?: string | null;
+}
 export interface ConnectorComparison {
   /**
    * The sink that has the copy; by default, the source's topics have it.
@@ -488,6 +534,100 @@ export interface Login {
   token?: string;
   username?: string;
 }
+/**
+ * A mirror of another cluster. An unknown figure is null, never 0.
+ */
+export interface Mirror {
+  /**
+   * What needs attention.
+   */
+  findings: Finding[];
+  /**
+   * The bootstrap servers of the source.
+   */
+  from: string;
+  /**
+   * How long ago the copied group offsets were read from the source.
+   */
+  group_offsets_age_seconds?: number | null;
+  /**
+   * The groups whose offsets it copies.
+   */
+  groups: string[];
+  /**
+   * The number of offsets that remain to be copied.
+   */
+  lag?: number | null;
+  /**
+   * How far its slowest partition is behind.
+   */
+  lag_seconds?: number | null;
+  /**
+   * Its name.
+   */
+  name: string;
+  /**
+   * The cluster id of the source.
+   */
+  source_cluster_id: string;
+  /**
+   * `running`, `paused` or `promoted`.
+   */
+  state: string;
+  /**
+   * The most bytes per second that it fetches.
+   */
+  throttle?: number | null;
+  /**
+   * Its topics, by name.
+   */
+  topics: MirrorTopic[];
+}
+/**
+ * A topic of a mirror.
+ */
+export interface MirrorTopic {
+  /**
+   * The number of offsets that only the source has.
+   */
+  lag?: number | null;
+  /**
+   * How far its slowest partition is behind.
+   */
+  lag_seconds?: number | null;
+  /**
+   * Its name.
+   */
+  name: string;
+  /**
+   * Its partitions.
+   */
+  partitions: MirrorPartition[];
+  /**
+   * `mirroring`, `stopped`, `promoting` or `promoted`.
+   */
+  state: string;
+}
+/**
+ * A partition of a mirror.
+ */
+export interface MirrorPartition {
+  /**
+   * The offset up to which it is copied. It stays there after a promotion.
+   */
+  copied_end?: number | null;
+  /**
+   * Why it makes no progress at present.
+   */
+  error?: string | null;
+  lag?: number | null;
+  lag_seconds?: number | null;
+  partition: number;
+  /**
+   * The high watermark of the source, as last seen.
+   */
+  source_end?: number | null;
+}
 export interface Move {
   /**
    * The replicas at the time of the plan; ignored in a request.
@@ -564,7 +704,7 @@ export interface OpenTransaction {
   partition: number;
   producer_id: Int64;
   /**
-   * `running`, `completing`, `hanging` or `unknown`.
+   * `running`, `completing`, `hanging`, `mirrored` or `unknown`.
    */
   standing: string;
   start_time_ms?: number | null;
