@@ -4,7 +4,7 @@
 //! (KAFKA-19763). When readers want more than fits, they take turns in order of arrival: an extent
 //! stays until it has been read to its end, or has had its time. Read-ahead uses only what is left.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::{Extent, Location};
 
@@ -29,9 +29,8 @@ const RETRY_MS: u64 = 1_000;
 pub struct ExtentCache<L, T, E> {
     capacity: u64,
     entries: BTreeMap<Location, Entry<T, E>>,
-    /// The extents that readers wait for, and those that they are expected to want.
-    demanded: VecDeque<Wanted<L>>,
-    expected: VecDeque<Wanted<L>>,
+    /// The extents to download, in order of arrival. None of them has an entry.
+    queue: Vec<Wanted<L>>,
 }
 
 #[derive(Debug)]
@@ -47,6 +46,8 @@ struct Entry<T, E> {
 struct Wanted<L> {
     log: L,
     extent: Extent,
+    /// How many extents it is ahead of its reader, which waits for it at 0. The nearest go first.
+    distance: usize,
     asked_ms: u64,
 }
 
@@ -58,12 +59,7 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
     /// Creates a cache of `capacity` bytes. A single larger extent is admitted alone.
     #[must_use]
     pub fn new(capacity: u64) -> Self {
-        Self {
-            capacity,
-            entries: BTreeMap::new(),
-            demanded: VecDeque::new(),
-            expected: VecDeque::new(),
-        }
+        Self { capacity, entries: BTreeMap::new(), queue: Vec::new() }
     }
 
     /// Returns the first of `extents`, or else queues its download. The others follow it in the
@@ -76,8 +72,12 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
         extents: &[Extent],
     ) -> Option<Result<T, E>> {
         let (extent, following) = extents.split_first()?;
-        let wanted =
-            |extent: &Extent| Wanted { log: log.clone(), extent: *extent, asked_ms: now_ms };
+        let wanted = |extent: &Extent, distance| Wanted {
+            log: log.clone(),
+            extent: *extent,
+            distance,
+            asked_ms: now_ms,
+        };
         let previous = previous.and_then(|it| self.entries.get_mut(&it.batches));
         let previous_read_ms = previous.and_then(|entry| {
             // The reader has moved on, unless another one is still in the middle of that extent.
@@ -87,11 +87,12 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
             entry.first_read_ms
         });
         let Some(entry) = self.entries.get_mut(&extent.batches) else {
-            enqueue(&mut self.demanded, wanted(extent));
+            self.enqueue(wanted(extent, 0));
             return None;
         };
         entry.used_ms = now_ms;
-        if matches!(entry.result, Some(Ok(_))) && entry.first_read_ms.is_none() {
+        let result = entry.result.clone();
+        if matches!(result, Some(Ok(_))) && entry.first_read_ms.is_none() {
             entry.first_read_ms = Some(now_ms);
             entry.keep_until_ms = now_ms + TURN_MS;
             let depth = match previous_read_ms {
@@ -99,9 +100,27 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
                 Some(_) => 1,
                 None => 0,
             };
-            following.iter().take(depth).for_each(|it| enqueue(&mut self.expected, wanted(it)));
+            for (extent, distance) in following.iter().zip(1..=depth) {
+                self.enqueue(wanted(extent, distance));
+            }
         }
-        entry.result.clone()
+        result
+    }
+
+    fn enqueue(&mut self, wanted: Wanted<L>) {
+        let location = wanted.extent.batches;
+        let known = self.queue.iter().position(|it| it.extent.batches == location);
+        if let Some(at) = known {
+            if self.queue[at].distance <= wanted.distance {
+                self.queue[at].asked_ms = wanted.asked_ms;
+                return;
+            }
+            self.queue.remove(at);
+        }
+        let max_queued = if wanted.distance == 0 { MAX_QUEUED } else { MAX_QUEUED / 2 };
+        if self.queue.len() < max_queued && !self.entries.contains_key(&location) {
+            self.queue.push(wanted);
+        }
     }
 
     /// Notes that a read has reached the end of `extent`.
@@ -121,21 +140,13 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
         if self.entries.values().filter(|it| it.result.is_none()).count() >= MAX_DOWNLOADS {
             return None;
         }
-        for queue in [&mut self.demanded, &mut self.expected] {
-            while queue.front().is_some_and(|it| self.entries.contains_key(&it.extent.batches)) {
-                queue.pop_front();
-            }
-        }
-        let is_demanded = !self.demanded.is_empty();
-        let queue = if is_demanded { &self.demanded } else { &self.expected };
-        let location = queue.front()?.extent.batches;
+        let (at, next) = self.queue.iter().enumerate().min_by_key(|(_, it)| it.distance)?;
+        let location = next.extent.batches;
+        let is_demanded = next.distance == 0;
         if !self.make_room(now_ms, cost(&location), is_demanded) {
-            // Its readers will have passed these extents by the time that there is room.
-            self.expected.clear();
             return None;
         }
-        let queue = if is_demanded { &mut self.demanded } else { &mut self.expected };
-        let Wanted { log, extent, .. } = queue.pop_front()?;
+        let Wanted { log, extent, .. } = self.queue.remove(at);
         let entry =
             Entry { result: None, keep_until_ms: u64::MAX, used_ms: now_ms, first_read_ms: None };
         self.entries.insert(location, entry);
@@ -179,8 +190,7 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
             Some(Ok(_)) => now_ms < entry.used_ms + IDLE_MS,
             Some(Err(_)) => now_ms < entry.keep_until_ms,
         });
-        self.demanded.retain(|it| now_ms < it.asked_ms + TURN_MS);
-        self.expected.retain(|it| now_ms < it.asked_ms + TURN_MS);
+        self.queue.retain(|it| now_ms < it.asked_ms + TURN_MS);
     }
 
     /// The memory that is used or reserved.
@@ -192,14 +202,6 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
     /// Whether time changes nothing.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.entries.is_empty() && self.demanded.is_empty() && self.expected.is_empty()
-    }
-}
-
-fn enqueue<L>(queue: &mut VecDeque<Wanted<L>>, wanted: Wanted<L>) {
-    if let Some(known) = queue.iter_mut().find(|it| it.extent.batches == wanted.extent.batches) {
-        *known = wanted;
-    } else if queue.len() < MAX_QUEUED {
-        queue.push_back(wanted);
+        self.entries.is_empty() && self.queue.is_empty()
     }
 }
