@@ -123,12 +123,13 @@ impl Upload {
         let ranges =
             self.images.iter().filter_map(|it| it.tiered_range(key.topic_id, key.partition));
         let keep_from = ranges.map(|range| range.start).min();
-        if keep_from.is_none() && !host.is_backup_enabled() {
+        let bounds = log.view.bounds;
+        let is_unused = bounds.log_end == Offset::ZERO && self.base.log(key).is_none();
+        if is_unused || keep_from.is_none() && !host.is_backup_enabled() {
             return Ok(None);
         }
         let summary = host.partitions.summarize(&log.spec.partition).await;
         let summary = summary.map_err(Failure::transient)?;
-        let bounds = log.view.bounds;
         let end = if host.is_backup_enabled() {
             bounds.log_end
         } else {
