@@ -1,4 +1,4 @@
-//! Keeps the broker's reasons for invalid records, which a `ProduceError` has no room for.
+//! Keeps the broker's reasons for rejected records, which a `ProduceError` has no room for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,24 +7,32 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 use parking_lot::Mutex;
 
-/// The last reason for each topic. Clones share them.
+/// The last reason for each topic and error code. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Rejections(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct Rejections(Arc<Mutex<BTreeMap<(String, i16), String>>>);
 
 impl Rejections {
     /// Why the broker last rejected a batch for `topic` with INVALID_RECORD.
     #[must_use]
     pub fn last(&self, topic: &str) -> Option<String> {
-        self.0.lock().get(topic).cloned()
+        self.last_with(topic, ResponseError::InvalidRecord)
+    }
+
+    /// Why the broker last rejected a batch for `topic` with `error`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_with(&self, topic: &str, error: ResponseError) -> Option<String> {
+        self.0.lock().get(&(topic.to_owned(), error.code())).cloned()
     }
 
     pub(super) fn note(&self, response: &ProduceResponse) {
         for topic in &response.responses {
             for partition in &topic.partition_responses {
-                if partition.error_code == ResponseError::InvalidRecord.code()
+                if partition.error_code != 0
                     && let Some(reason) = &partition.error_message
                 {
-                    self.0.lock().insert(topic.name.to_string(), reason.to_string());
+                    let key = (topic.name.to_string(), partition.error_code);
+                    self.0.lock().insert(key, reason.to_string());
                 }
             }
         }
@@ -32,7 +40,7 @@ impl Rejections {
 }
 
 impl super::Producer {
-    /// The broker's reasons for invalid records.
+    /// The broker's reasons for rejected records.
     #[doc(hidden)]
     #[must_use]
     pub fn rejections(&self) -> &Rejections {

@@ -1,9 +1,10 @@
 //! What a mirror follows, and how its topics become writable.
 
-use ottla_integration::tools::{Python, or_skip};
+use ottla_integration::tools::{self, Python, or_skip};
 use serde_json::json;
 
 use super::{Site, options};
+use crate::monitoring::run;
 use crate::transactions::Client;
 
 #[test]
@@ -39,9 +40,16 @@ fn topics_move_one_by_one_and_a_forgotten_producer_is_reported() {
     source.feed("produce orders", "first\n");
     source.feed("produce clicks", "first\n");
     copy.mirror(&source);
+    copy.wait_for_end("orders", 1);
+    let refused = run("produce orders", &copy.0, "early\n");
+    assert!(refused.code == 1 && refused.err.contains("ottla mirror promote"), "{refused:?}");
+    let mut kcat = tools::kcat().expect("kcat is there");
+    let value = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&value, "moved").unwrap();
+    kcat.args(["-P", "-b", &copy.0, "-t", "orders"]).arg(value.path());
     std::thread::scope(|scope| {
         // This producer has moved early, and retries until the promotion.
-        scope.spawn(|| copy.feed("produce orders", "moved\n"));
+        scope.spawn(|| assert!(kcat.status().unwrap().success()));
         source.feed("produce orders", "second\n");
         copy.succeed("mirror promote old --topic orders --timeout 2m");
     });

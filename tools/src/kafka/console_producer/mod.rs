@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use encoding::Input;
+use kafka_protocol::error::ResponseError;
 use ottla_client::{NewRecord, ProduceError, Producer, RecordMetadata};
 use rules::Rules;
 use serde_json::json;
@@ -171,11 +172,16 @@ impl Sender {
             self.producer.close(Duration::ZERO).await;
             return Err(Stop::Exit(INTERRUPTED));
         }
-        if let Some(reason) = self.producer.rejections().last(&self.shared.topic) {
-            eprintln!("The broker's reason: {reason}");
+        let failed = self.shared.failed.load(Ordering::Relaxed);
+        // The second code is also how a mirrored topic makes producers retry.
+        for error in [ResponseError::InvalidRecord, ResponseError::NotEnoughReplicas] {
+            let reason = self.producer.rejections().last_with(&self.shared.topic, error);
+            if let Some(reason) = reason.filter(|_| failed > 0 || read.is_err()) {
+                eprintln!("The broker's reason: {reason}");
+            }
         }
         read?;
-        match self.shared.failed.load(Ordering::Relaxed) {
+        match failed {
             0 => Ok(()),
             // Exit with 1 and no message: each failed record has already been reported on stderr.
             _ => Err(Stop::Exit(1)),
