@@ -1,6 +1,7 @@
 //! Shows mirrors and their lag.
 
 use ottla_inspect::mirrors::{self, Mirror};
+use ottla_metadata::mirror::MirrorState;
 use serde_json::json;
 
 use super::{Command, Report, explained};
@@ -32,6 +33,7 @@ impl Command<'_> {
 
     pub(super) async fn status(&self) -> Result<Report, Stop> {
         let status = mirrors::describe(&self.admin, self.name).await.map_err(explained)?;
+        let is_promoted = status.state == MirrorState::Promoted;
         let mirror = Mirror::from(status);
         let Mirror { name, from, state, .. } = &mirror;
         let rate = mirror.throttle.and_then(|rate| i64::try_from(rate).ok()).map(format_bytes);
@@ -47,7 +49,7 @@ impl Command<'_> {
             ]
         });
         lines.extend(aligned(["TOPIC", "STATE", "PARTITIONS", "LAG", "BEHIND"], rows));
-        if !mirror.groups.is_empty() {
+        if !mirror.groups.is_empty() && !is_promoted {
             let groups = counted(mirror.groups.len(), "group");
             lines.push(match mirror.group_offsets_age_seconds {
                 Some(age) => format!("The offsets of {groups} are {age:.1} s old."),
