@@ -3,10 +3,11 @@
 //! Each request is one attempt, which the command repeats. So a promotion that is interrupted while
 //! it waits for the source does not happen later by surprise.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_inspect::mirrors;
-use ottla_metadata::mirror::{MirrorRequest, Promotion};
+use ottla_metadata::mirror::{MirrorRequest, PromotedTopic, Promotion};
 use serde_json::json;
 
 use super::{Command, Report, explained, printable};
@@ -49,16 +50,36 @@ impl Command<'_> {
         })
     }
 
+    /// The topics that are known to be behind. A failover goes ahead even if this fails.
+    async fn known_lags(&self) -> BTreeMap<String, u64> {
+        let status = mirrors::describe(&self.admin, self.name).await.unwrap_or_default();
+        let lags = status.topics.into_iter().map(|topic| {
+            let lag: u64 = topic.partitions.iter().filter_map(|it| it.lag()).sum();
+            (topic.name, lag)
+        });
+        lags.filter(|(_, lag)| *lag > 0).collect()
+    }
+
     /// Repeats the request until the topics are writable, or the time is up.
     async fn repeat(&self, request: MirrorRequest) -> Result<Report, Stop> {
         let timeout = self.timeout()?;
+        let lags = match request {
+            MirrorRequest::Promote { .. } => BTreeMap::new(),
+            _ => self.known_lags().await,
+        };
         let started = Instant::now();
         let mut reported_at = started;
         let mut reported = Vec::new();
         loop {
-            let promotion: Promotion =
+            let mut promotion: Promotion =
                 mirrors::request(&self.admin, &request).await.map_err(explained)?;
             if promotion.waiting_for.is_empty() {
+                for PromotedTopic { name, .. } in &promotion.topics {
+                    if let Some(lag) = lags.get(name) {
+                        let warning = format!("{name} had a lag of {lag}, so it may lack records");
+                        promotion.warnings.push(warning);
+                    }
+                }
                 let lines = self.describe_promotion(&promotion);
                 return Ok(Report { value: json!(promotion), lines, has_failed: false });
             }

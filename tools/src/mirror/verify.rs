@@ -55,13 +55,14 @@ impl Command<'_> {
 
 fn describe(result: &Verification) -> Vec<String> {
     let mut lines = Vec::from_iter(result.notes.iter().map(|note| format!("Note: {note}")));
-    if result.lag > 0 {
-        lines.push(format!("Note: the copy has a lag of {}", result.lag));
-    }
+    let verdict = match result.lag {
+        0 => "Equal on both sides".to_owned(),
+        lag => format!("Incomplete, with a lag of {lag}. Equal so far"),
+    };
     lines.extend(result.differences.iter().map(|it| format!("Difference: {it}")));
     lines.push(match result.differences.len() {
         0 => format!(
-            "Equal on both sides: {} in {}, and the offsets of {}.",
+            "{verdict}: {} in {}, and the offsets of {}.",
             counted(usize::try_from(result.records).unwrap_or(usize::MAX), "record"),
             counted(result.partitions, "partition"),
             counted(result.groups, "group")

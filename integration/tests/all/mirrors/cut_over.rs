@@ -61,7 +61,7 @@ fn topics_move_one_by_one_and_a_forgotten_producer_is_reported() {
     copy.wait_for("doctor", "topic orders: is promoted, but only the source has");
     copy.fail("mirror verify old", "orders-0: the source ends at offset 3, and the copy at 2");
     copy.succeed("mirror verify old --topic clicks");
-    copy.succeed("mirror delete old");
+    assert!(copy.succeed("mirror delete old").contains("orders had a lag of 1"));
     assert_eq!(copy.json("mirror list"), json!([]));
     copy.feed("produce clicks", "moved\n");
     for topic in ["orders", "clicks"] {
