@@ -28,7 +28,7 @@ fn batches(offsets: impl IntoIterator<Item = i64>, epoch: i32, value: &str) -> V
 }
 
 fn header(batch: &Bytes) -> BatchHeader {
-    BatchHeader::parse(batch).unwrap()
+    BatchHeader::parse_any(batch).unwrap()
 }
 
 struct World {
@@ -228,4 +228,19 @@ fn the_throttle_limits_the_fetched_bytes() {
     world.machine.set_rate(NonZeroU64::new(1_000));
     world.run();
     assert!((9_500..10_500).contains(&world.machine.fetched_bytes()));
+}
+
+#[test]
+fn messages_without_leader_epochs_are_compared_by_checksum() {
+    // Format 0 with no key and a value of eight bytes. Only the log verifies the checksum.
+    let message = |offset: i64, crc: u8| {
+        let fields = [0, 0, 0, 22, 0, 0, 0, crc, 0, 0, 255, 255, 255, 255, 0, 0, 0, 8];
+        Bytes::from([&offset.to_be_bytes()[..], &fields[..], &[0; 8][..]].concat())
+    };
+    for (crc, stop, copied) in [(1, None, 2), (2, Some(StopReason::Diverged(Offset(0))), 1)] {
+        let source = vec![message(0, crc), message(1, 3)];
+        let mut world = World { source, copy: vec![message(0, 1)], ..World::new(None) };
+        world.run();
+        assert_eq!((world.stop, world.copy.len()), (stop, copied));
+    }
 }
