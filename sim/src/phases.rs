@@ -51,7 +51,7 @@ pub(crate) async fn run(
         let load = async {
             cluster.clients.create_topics().await?;
             let backups = Backups::start(cluster).await?;
-            let bank = try_join_all(backups.iter().map(Backups::run));
+            let bank = try_join_all(backups.iter().map(|it| it.run(length)));
             try_join(inject_under_load(cluster, begun, length, plan), bank).await?;
             Ok::<_, String>(backups)
         };

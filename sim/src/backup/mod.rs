@@ -28,10 +28,8 @@ use tokio::time::{Instant, sleep};
 use crate::clients::{Clients, one_of, pause, text};
 use crate::cluster::Cluster;
 
-/// The number of instants per minute at which the bucket is copied for a drill.
-const SNAPSHOTS_PER_MINUTE: u32 = 8;
-/// Later copies replace earlier ones, so that a long run takes bounded memory.
-const MAX_SNAPSHOTS: usize = 16;
+/// The number of instants at which the bucket is copied for a drill.
+const SNAPSHOTS: u32 = 8;
 /// How long `backup now` waits for its point.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -81,7 +79,7 @@ impl<'a> Backups<'a> {
     ///
     /// # Errors
     /// The bank does not finish.
-    pub(crate) async fn run(&self) -> Result<(), String> {
+    pub(crate) async fn run(&self, length: Duration) -> Result<(), String> {
         let Clients { env, done, .. } = &self.cluster.clients;
         let bank = async {
             // a loss of acknowledged records would unbalance the books without any backup
@@ -93,7 +91,7 @@ impl<'a> Backups<'a> {
             }
         };
         let surroundings = async {
-            join3(self.disturb_store(), self.request_points(), self.take_snapshots()).await;
+            join3(self.disturb_store(), self.request_points(), self.take_snapshots(length)).await;
             step("close the bank", std::future::pending()).await
         };
         let result = tokio::select! {
@@ -127,15 +125,11 @@ impl<'a> Backups<'a> {
         }
     }
 
-    async fn take_snapshots(&self) {
-        while !self.cluster.clients.done.get() {
-            sleep(Duration::from_secs(60) / SNAPSHOTS_PER_MINUTE).await;
+    async fn take_snapshots(&self, length: Duration) {
+        for _ in 0..SNAPSHOTS {
+            sleep(length / (SNAPSHOTS + 1)).await;
             let Some(confirmed) = self.confirmed.borrow().last().copied() else { continue };
-            let mut snapshots = self.snapshots.borrow_mut();
-            if snapshots.len() == MAX_SNAPSHOTS {
-                snapshots.remove(one_of(&Vec::from_iter(0..MAX_SNAPSHOTS)));
-            }
-            snapshots.push(Snapshot { store: self.store.snapshot(), confirmed });
+            self.snapshots.borrow_mut().push(Snapshot { store: self.store.snapshot(), confirmed });
         }
     }
 }

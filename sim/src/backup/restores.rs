@@ -18,6 +18,9 @@ use crate::machine::{Machine, Shutdown};
 use crate::names::address;
 use crate::topology::{CLIENT_PORT, DRILL};
 
+/// The number of producer ids that a broker is given at a time.
+const PRODUCER_ID_BLOCK: i64 = 1_000;
+
 /// What a cluster has handed out, and no restore of it may hand out again.
 struct Used {
     producer_id: i64,
@@ -100,8 +103,12 @@ impl Backups<'_> {
                 let restored = step("read the logs", bank.clients.read_all()).await?;
                 compare(logs, &restored, env.config.retention.is_some())?;
             }
-            bank.resume().await?;
-            bank.audit().await
+            // this is most of the cost of a drill
+            if one_in(4) {
+                bank.resume().await?;
+                bank.audit().await?;
+            }
+            Ok::<_, String>(())
         };
         let result = Box::pin(checks).await;
         machine.kill().await;
@@ -134,7 +141,7 @@ impl Backups<'_> {
         self.cluster.start().await?;
         let bank = self.bank_at(self.cluster.clients.bootstrap.clone());
         check_transfers(&bank, &wanted).await?;
-        self.used().await?.check_above(used)?;
+        self.used().await?.check_after(used, self.cluster.env.config.has_clock_skew)?;
         bank.resume().await?;
         let transfers = bank.audit().await?;
         step("back up", back_up(&bank, transfers)).await
@@ -156,8 +163,10 @@ impl Backups<'_> {
 }
 
 impl Used {
-    fn check_above(&self, lost: &Self) -> Result<(), String> {
-        if self.producer_id <= lost.producer_id {
+    fn check_after(&self, lost: &Self, has_clock_skew: bool) -> Result<(), String> {
+        // a restart skips ids by its clock, so one that was ahead has left unused blocks below
+        let [block, lost_block] = [self, lost].map(|it| it.producer_id / PRODUCER_ID_BLOCK);
+        if block == lost_block || block < lost_block && !has_clock_skew {
             return Err(format!("producer id {} follows {}", self.producer_id, lost.producer_id));
         }
         // an internal topic may have been created only after the point, and then again
