@@ -6,7 +6,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -117,8 +117,10 @@ def read_remote(cluster: Cluster, side: str) -> Figures:
     cluster.stack.close()
     cluster.start(0)
     cluster.wait_until_ready()
+    idle = usage.megabytes(cluster.pids[0])
     result = cluster.bench("consume --topic a --partitions 4 --once", 3600)
-    return {"mb_per_s": result["wire_mb_per_s"], "peak_mb": usage.megabytes(cluster.pids[0])}
+    peak = usage.megabytes(cluster.pids[0])
+    return {"mb_per_s": result["wire_mb_per_s"], "idle_mb": idle, "peak_mb": peak}
 
 
 def restore_node(run: Run, point: str, side: str) -> Figures:
@@ -131,11 +133,15 @@ def restore_node(run: Run, point: str, side: str) -> Figures:
         command = [run.ottla, "restore", f"s3://{BUCKET}/data", file, "--time", point]
         began = time.monotonic()
         with process(*command, stdout=subprocess.DEVNULL) as child:
-            _, status, resources = os.wait4(child.pid, 0)
+            # The peak that wait4 reports would include this process's own, from before the exec.
+            while child.poll() is None:
+                with suppress(OSError, ValueError):
+                    peak = usage.megabytes(child.pid)
+                time.sleep(0.01)
         took = time.monotonic() - began
-        require(status == 0, "the restore failed")
+        require(child.returncode == 0, "the restore failed")
         size = sum(it.stat().st_size for it in Path(name).glob("data/a-*/*.log"))
-        return {"mb_per_s": size / 1e6 / took, "peak_mb": resources.ru_maxrss * 1024 / 1e6}
+        return {"mb_per_s": size / 1e6 / took, "peak_mb": peak}
 
 
 def restore(run: Run, gigabytes: float = 1.0) -> None:
