@@ -96,7 +96,7 @@ impl PartitionActor {
         })
     }
 
-    /// Raises the tiered start, and then handles `prune` again for the local log. The metadata comes
+    /// Raises the tiered start, then handles `prune` again for the local log. The metadata comes
     /// first, so that no later leader serves the records from the bucket.
     pub(super) fn prune_tiered(&self, log: &TieredLog, prune: PruneLog, ctx: &mut Context<Self>) {
         let change = TieredChange {
