@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use ottla_bucket::{EXTENT_BYTES, Extent, Pack, PackBuilder, PackId};
 use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::LogSlice;
@@ -25,7 +26,7 @@ pub(super) struct LogCopy {
     pub(super) next: Offset,
     pub(super) extents: Vec<Extent>,
     /// The batches of the next extent.
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     /// The aborted transactions that overlap them, by the offset of their marker.
     aborted: BTreeMap<Offset, AbortedTxn>,
 }
@@ -38,6 +39,10 @@ impl LogCopy {
     /// Blocks on reading the slice.
     fn append(&mut self, slice: &LogSlice, aborted: Vec<AbortedTxn>) -> Result<(), Failure> {
         let position = self.buffer.len();
+        // A large log will fill the extent, and growing it by steps would copy it once more.
+        if !self.extents.is_empty() || position >= EXTENT_BYTES / 4 {
+            self.buffer.reserve(EXTENT_BYTES.saturating_sub(position));
+        }
         self.buffer.resize(position + slice.length as usize, 0);
         let (_, added) = self.buffer.split_at_mut(position);
         slice.read_into(added).map_err(Failure::transient)?;
@@ -51,7 +56,7 @@ impl LogCopy {
     /// Ends the extent. Blocks on its checksums.
     fn seal(&mut self, packs: &Mutex<OpenPack>) -> Result<(), Failure> {
         if !self.buffer.is_empty() {
-            let batches = std::mem::take(&mut self.buffer).into();
+            let batches = std::mem::take(&mut self.buffer).freeze();
             let aborted: Vec<_> = std::mem::take(&mut self.aborted).into_values().collect();
             let extent = packs.lock().builder.push(batches, &aborted);
             self.extents.push(extent.map_err(Failure::transient)?);
