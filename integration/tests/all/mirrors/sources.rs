@@ -33,6 +33,8 @@ fn copy_through_kills(source: &Source, mut crash: impl FnMut(usize)) {
     let copy = Site(cluster.bootstrap());
     copy.wait_for("cluster status", "healthy");
     let from = &source.from;
+    // On a busy machine, the first TLS handshake of a JVM can outlast the mirror's timeout.
+    copy.wait_for(&format!("mirror create old {from} --dry-run"), "To copy: 3 topics");
     println!("{}", copy.succeed(&format!("mirror create old {from} --replication-factor 3")));
     for (index, id) in (1..=3).enumerate() {
         load.call(&json!({"do": "progress"}));
