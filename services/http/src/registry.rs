@@ -9,7 +9,7 @@ use actix_web::web::{Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse};
 use ottla_registry::api::{
     Arguments, Call, ENDPOINTS, Endpoint, FROM_GO, FROM_JAVA, FROM_JAVASCRIPT, FROM_KAFKAJS, Kind,
-    LOOKUP, Need, REGISTER,
+    LOOKUP, Need, ON_READ_ONLY_NODE, REGISTER,
 };
 use ottla_registry::{Registry, RegistryError, Rights};
 use percent_encoding::percent_decode_str;
@@ -85,6 +85,7 @@ async fn serve(
         parameters.insert(name.to_owned(), percent_decode_str(value).decode_utf8_lossy().into());
     }
     parameters.extend(client_flags(&request));
+    parameters.insert(ON_READ_ONLY_NODE.to_owned(), caller.options().read_only.to_string());
     let mut call = Call { endpoint, arguments: Arguments { parameters, body: Value::Null } };
     if let Some(payload) = payload {
         caller.registry()?.authorize(&call).await?;

@@ -22,4 +22,15 @@ impl Audit {
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.0.skipped()
     }
+
+    /// The subjects whose latest version has nested Protobuf messages that clients may confuse.
+    pub fn with_ambiguous_indexes(&self) -> impl Iterator<Item = &str> {
+        let state = &self.0;
+        let found = state.all().filter(move |it| {
+            let latest = state.versions(&it.subject).rfind(|version| !version.deleted);
+            latest.is_some_and(|latest| latest.version == it.version)
+                && state.has_map_before_nested_message(it)
+        });
+        found.map(|it| it.subject.as_str())
+    }
 }

@@ -37,7 +37,7 @@ impl Registry {
         Checker { registry: self, topic, part, rule, accepted: BTreeMap::new() }
     }
 
-    /// Reads a version that has `id`, is not deleted, and is under `subject` if that is given.
+    /// Reads a version that has `id`, is in use, and is under `subject` if that is given.
     fn registered<T>(
         &self,
         id: SchemaId,
@@ -51,7 +51,7 @@ impl Registry {
         let state = self.store().ok_or_else(missing)?.state();
         let found = state
             .with_id("", id)
-            .find(|it| !it.deleted && subject.is_none_or(|name| it.subject == name));
+            .find(|it| subject.is_none_or(|name| it.subject == name) && state.is_in_use(it));
         read(&state, found.ok_or_else(missing)?)
     }
 }

@@ -25,6 +25,13 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
     section.summary =
         format!("{}, {} skipped", counted(audit.versions(), "version"), audit.skipped().count());
     audit.skipped().take(MAX_LISTED).for_each(|skipped| report(skipped, &mut section));
+    for subject in audit.with_ambiguous_indexes().take(MAX_LISTED) {
+        let what = "has a map field before a nested Protobuf message, so clients may read a \
+                    record of a nested message as another type; top-level messages are safe";
+        let advice = "declare nested messages before map fields, register that file with `ottla \
+                      schemas register`, and generate the producers' code from it";
+        section.add(Severity::Warning, format!("subject {subject:?}"), what, advice);
+    }
     if topic.partitions.len() > 1 {
         let what = "has several partitions, so its records have no order";
         section.add(Severity::Error, TOPIC, what, "copy the schemas into a topic with one");

@@ -3,6 +3,7 @@
 
 mod context;
 mod deletes;
+mod indexes;
 mod reads;
 mod register;
 mod settings;
@@ -30,6 +31,8 @@ pub const FROM_GO: &str = "ottla.go";
 pub const FROM_JAVASCRIPT: &str = "ottla.javascript";
 /// The same for KafkaJS.
 pub const FROM_KAFKAJS: &str = "ottla.kafkajs";
+/// The parameter with which a read-only server marks its calls.
+pub const ON_READ_ONLY_NODE: &str = "ottla.read.only";
 /// The field of an import that holds the source's descriptor of a `.proto` text.
 pub(crate) const DESCRIPTOR: &str = "ottla.descriptor";
 
@@ -40,7 +43,8 @@ pub enum Kind {
     Fixed,
     /// Reads the current state.
     Query,
-    /// Also parses the caller's schema, which may take long.
+    /// Also parses the caller's schema, which may take long, and may assign an id to its Protobuf
+    /// message indexes.
     Check,
     /// May also append records.
     Change,
@@ -149,6 +153,16 @@ fn text(version: Result<Value>) -> Result<Value> {
     Ok(version?["schema"].take())
 }
 
+/// Whether this is how Python's serializer asks with `use.latest.version`. Java's and JavaScript's
+/// do not write `protoc`'s message indexes.
+fn asks_for_latest_descriptor(parameters: &BTreeMap<String, String>) -> bool {
+    let has = |name: &str, value: &str| parameters.get(name).is_some_and(|it| it == value);
+    has("version", "latest")
+        && has("format", "serialized")
+        && !has(FROM_JAVA, "true")
+        && !has(FROM_JAVASCRIPT, "true")
+}
+
 /// A request to an endpoint.
 #[derive(Clone, Debug)]
 pub struct Call {
@@ -186,6 +200,16 @@ impl Call {
     pub fn body(mut self, body: Value) -> Self {
         self.arguments.body = body;
         self
+    }
+
+    /// The endpoint's kind, unless this call does more than others.
+    pub(crate) fn kind(&self) -> Kind {
+        let is_version =
+            [&VERSION, &VERSION_TEXT].into_iter().any(|it| std::ptr::eq(it, self.endpoint));
+        if is_version && asks_for_latest_descriptor(&self.arguments.parameters) {
+            return Kind::Check;
+        }
+        self.endpoint.kind
     }
 
     /// Whether a serializer needs this call to go on with a schema that is registered already.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::context::Context;
+use super::indexes::{VERBATIM, show_variant};
 use super::settings::{LEVEL, MODE, VALIDATE, require_writable, validates_new_schemas};
 use crate::error::{
     ID_DIFFERS, INCOMPATIBLE, INVALID_SUBJECT, INVALID_VERSION, NO_SCHEMA, NOT_PERMITTED, Result,
@@ -115,16 +116,16 @@ pub(super) fn lookup(cx: &mut Context<'_>) -> Result<Value> {
     if let Some(found) = find(cx, &given, &versions).or_else(substitute) {
         return cx.show(found);
     }
-    cx.require(Operation::Read, cx.subject)?;
-    let mut text = format!("{} has no version with this schema", cx.subject);
-    if let Some(close) = versions.iter().rfind(|it| cx.state.equivalent(&given, it).is_some()) {
-        text += &format!(
-            ": version {} gives its nested messages other indexes. Let this serializer register \
-             its schema once, or declare nested messages before map fields",
-            close.version
-        );
+    versions.retain(|it| !it.deleted && cx.state.equivalent(&given, it).is_some());
+    if let Some(known) = versions.pop() {
+        if given.origin == Origin::Legacy {
+            // Go prints maps first, so the registered text tells their positions better.
+            return show_variant(cx, &known.clone().counted_like_protoc(), known);
+        }
+        return show_variant(cx, &given, known);
     }
-    fail(NO_SCHEMA, text)
+    cx.require(Operation::Read, cx.subject)?;
+    fail(NO_SCHEMA, format!("{} has no version with this schema", cx.subject))
 }
 
 pub(super) fn test(cx: &mut Context<'_>) -> Result<Value> {
@@ -219,8 +220,7 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
     subject::check(cx.subject)?;
     subject::topic_of(cx.subject).ok_or_else(|| error(INVALID_SUBJECT, "the subject is empty"))?;
     require_writable(cx)?;
-    let last = cx.state.versions(cx.subject).next_back().map_or(0, |it| it.version);
-    let next = successor(last, "version")?;
+    let next = next_version(cx)?;
     let mut new = match (MODE.effective(cx) == "IMPORT", id) {
         (true, Some(id)) => imported(cx, given, id, number)?,
         (true, None) => return fail(NOT_PERMITTED, "in the mode IMPORT a schema needs an id"),
@@ -231,8 +231,25 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
         (false, None) => evolved(cx, &given, &live)?,
     };
     new.version = number.unwrap_or(next);
-    cx.records.push(new.to_record(false));
+    store(cx, &new)?;
+    if cx.state.has_map_before_nested_message(&new) {
+        tracing::warn!(
+            subject = cx.subject,
+            version = new.version,
+            "clients may read a record of a nested Protobuf message as another type: declare \
+             nested messages before map fields, and register that file"
+        );
+    }
     cx.show(&new)
+}
+
+pub(super) fn store(cx: &mut Context<'_>, new: &Version) -> Result<()> {
+    cx.records.push(new.to_record(new.deleted));
+    Ok(())
+}
+
+pub(super) fn next_version(cx: &Context<'_>) -> Result<i32> {
+    successor(cx.state.versions(cx.subject).next_back().map_or(0, |it| it.version), "version")
 }
 
 fn successor(last: i32, what: &str) -> Result<i32> {
@@ -267,6 +284,18 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
     if new.definition != given.definition && !cx.state.is_same(given, &new) {
         return Err(invalid_schema("the descriptor has no equivalent text: send the .proto file"));
     }
+    let mut new = assign_id(cx, given, new)?;
+    let is_verbatim = cx.body["schema"].as_str() == Some(new.definition.text.as_str())
+        && !cx.flag(super::FROM_JAVA)
+        && !cx.flag(super::FROM_GO);
+    if is_verbatim && schema.has_ambiguous_indexes() {
+        new.rest.insert(VERBATIM.to_owned(), true.into());
+    }
+    Ok(new)
+}
+
+/// Gives `new` the id that its schema has in the context, or else the next one.
+pub(super) fn assign_id(cx: &Context<'_>, given: &Version, mut new: Version) -> Result<Version> {
     let context = subject::split(cx.subject).0;
     let count = new.definition.references.len();
     let known = cx.state.within(context).find(|it| {

@@ -58,6 +58,28 @@ impl State {
         })
     }
 
+    /// Whether both differ in their message indexes, and in nothing else.
+    pub(crate) fn is_variant(&self, it: &Version, of: &Version) -> bool {
+        it.definition.format == Format::Protobuf
+            && self.equivalent(it, of).is_some_and(|[one, other]| one != other)
+            && it.contract() == of.contract()
+    }
+
+    /// Whether a version is not deleted, or is a variant of one that is not.
+    pub(crate) fn is_in_use(&self, it: &Version) -> bool {
+        !it.deleted
+            || self.versions(&it.subject).rev().any(|of| !of.deleted && self.is_variant(it, of))
+    }
+
+    /// Whether clients disagree on the indexes of nested messages, however the maps are spelled.
+    pub(crate) fn has_map_before_nested_message(&self, it: &Version) -> bool {
+        it.definition.format == Format::Protobuf
+            && it.definition.text.contains("map")
+            && self.parsed(it).is_ok_and(|schema| {
+                schema.has_ambiguous_indexes() || schema.normalized_text().is_some()
+            })
+    }
+
     /// Whether clients have been using an id with both ways of counting nested messages.
     fn has_two_readings(&self, it: &Version) -> bool {
         it.origin == Origin::Legacy && self.has_ambiguous_indexes(it)

@@ -31,7 +31,7 @@ fn spellings_share_an_id_only_if_their_message_indexes_agree() {
     let normalizing = REGISTER.of("normal").with("normalize", true).body(event(SPELLED_MAP));
     assert_eq!(log.call(normalizing)["id"], 1);
     assert_eq!(log.register("file", event(MAP)), 1);
-    assert_eq!(log.call(LOOKUP.of("file").body(event(SPELLED_MAP))), 40403);
+    assert_eq!(log.call(LOOKUP.of("file").body(event(SPELLED_MAP)))["id"], 2);
     assert_eq!(log.register("plain", event(SPELLED_MAP)), 2);
     assert_eq!(
         [second_nested(&log, "normal"), second_nested(&log, "plain")],
@@ -114,7 +114,7 @@ fn go_counts_an_earlier_map_and_javascript_does_not() {
 
     let mut log = Log::default();
     log.register("map-first", event(MAP));
-    assert_eq!(log.call(from_go(LOOKUP.of("map-first"))), 40403);
+    assert_eq!(log.call(from_go(LOOKUP.of("map-first")))["id"], 2);
     assert_eq!(log.call(from_go(REGISTER.of("map-first")))["id"], 2);
 
     let mut log = Log::default();
@@ -166,4 +166,57 @@ fn the_sorted_records_of_karapace_have_javas_message_indexes() {
         log.append(Record { key: key.into(), value });
         assert_eq!(second_nested(&log, "a"), "Event.B");
     }
+}
+
+#[test]
+fn a_serializer_with_other_indexes_gets_an_id_but_no_live_version() {
+    for call in [
+        LOOKUP.of("a").body(descriptor(SPELLED_MAP)),
+        LOOKUP.of("a").body(event(SPELLED_MAP)),
+        LOOKUP.of("a").with(FROM_GO, true).body(event(&format!(" {MAP}"))),
+        VERSION.of("a").with("version", "latest").with("format", "serialized"),
+    ] {
+        let mut log = Log::default();
+        log.register("a", event(MAP));
+        for _ in 0..2 {
+            let found = log.call(call.clone());
+            assert_eq!(json!([found["id"], found["version"]]), json!([2, 1]), "{call:?}");
+        }
+        assert_eq!(log.records.len(), 2);
+        assert_eq!(log.call(VERSIONS.of("a")), json!([1]));
+        let variant = log.state.version("a", 2).unwrap().clone();
+        let record = Framed::parse(&[0, 0, 0, 0, 2, 4, 0, 2], None).unwrap();
+        assert_eq!(log.state.parsed(&variant).unwrap().record_name(&record).unwrap(), "Event.A");
+        assert!(log.state.is_in_use(&variant));
+        log.call(DELETE_VERSION.of("a").with("version", 1));
+        assert!(!log.state.is_in_use(&variant));
+    }
+}
+
+#[test]
+fn a_read_only_registry_serves_variants_but_adds_none() {
+    let mut log = Log::default();
+    log.register("a", event(MAP));
+    let lookup = LOOKUP.of("a").body(descriptor(SPELLED_MAP));
+    assert_eq!(log.call(lookup.clone().with(ON_READ_ONLY_NODE, true)), 40403);
+    for (mode, id) in [("READONLY", None), ("READWRITE", Some(2)), ("READONLY", Some(2))] {
+        log.call(SET_GLOBAL_MODE.call().body(json!({"mode": mode})));
+        assert_eq!(log.call(lookup.clone())["id"].as_i64(), id);
+    }
+}
+
+#[test]
+fn the_audit_names_a_subject_until_its_nested_messages_come_first() {
+    let mut log = Log::default();
+    log.register("file", event(MAP));
+    log.register("python", descriptor(SPELLED_MAP));
+    log.register("cured", event(MAP));
+    let text =
+        format!("syntax = 'proto3'; message Event {{ message A {{}} message B {{}} {MAP} }}");
+    log.register("cured", json!({"schemaType": "PROTOBUF", "schema": text}));
+    let mut audit = crate::Audit::default();
+    for (record, offset) in log.records.iter().zip(0..) {
+        audit.add(offset, &record.key, record.value.as_ref().unwrap().as_bytes());
+    }
+    assert_eq!(Vec::from_iter(audit.with_ambiguous_indexes()), ["file", "python"]);
 }

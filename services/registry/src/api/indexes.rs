@@ -1,0 +1,90 @@
+//! Gives a serializer an id with its own Protobuf message indexes, if the registered version counts
+//! nested messages in another way.
+//!
+//! Such a variant is stored as a soft-deleted version of the subject. So every registry that reads
+//! `_schemas` serves it by id, with the subject's rights, and it is never the latest version.
+
+use serde_json::Value;
+
+use super::context::Context;
+use super::register::{assign_id, next_version, store};
+use super::settings::MODE;
+use crate::Operation;
+use crate::error::{NO_SCHEMA, Result, fail};
+use crate::state::Version;
+
+/// The field of a record whose text has the order of its `.proto` file. Java's and Go's clients and
+/// other registries print fields first, whatever the file has.
+pub(super) const VERBATIM: &str = "ottla.verbatim";
+
+/// How many variants of a version the callers without the right to write may cause.
+const MAX_VARIANTS: usize = 4;
+
+/// Shows `known` with an id that has the indexes of `given`.
+pub(super) fn show_variant(
+    cx: &mut Context<'_>,
+    given: &Version,
+    known: &Version,
+) -> Result<Value> {
+    let state = cx.state;
+    let variants: Vec<_> =
+        state.versions(cx.subject).filter(|it| state.is_variant(it, known)).collect();
+    let found = variants.iter().find(|it| state.fingerprint(it) == state.fingerprint(given));
+    let mut variant = match found {
+        Some(found) => Version::clone(found),
+        None => {
+            if variants.len() >= MAX_VARIANTS {
+                cx.require(Operation::Write, cx.subject)?;
+            }
+            add_variant(cx, given, known)?
+        }
+    };
+    // Serializers put this number into references, which must name a live version.
+    variant.version = known.version;
+    variant.deleted = false;
+    cx.show(&variant)
+}
+
+fn add_variant(cx: &mut Context<'_>, given: &Version, known: &Version) -> Result<Version> {
+    let refuse = |cure: &str| {
+        let text = format!(
+            "version {} of {} gives its nested messages other indexes than this serializer: \
+             declare nested messages before map fields, or {cure}",
+            known.version, known.subject
+        );
+        fail(NO_SCHEMA, text)
+    };
+    // While a registry is frozen or imported into, another one may be assigning the next id.
+    if MODE.effective(cx) != "READWRITE" || cx.flag(super::ON_READ_ONLY_NODE) {
+        return refuse("let it look up its schema once on a writable node in the mode READWRITE");
+    }
+    // A text that is printed from the descriptor states the indexes, and has no caller's comments.
+    let mut definition = known.definition.clone();
+    definition.text = cx.state.parsed(given)?.serialized().unwrap_or_default().to_owned();
+    let printed = cx.state.parsed(&Version::new(cx.subject, definition, known.contract()))?;
+    let new = Version::new(cx.subject, printed.definition().clone(), known.contract());
+    let mut new = assign_id(cx, given, new)?;
+    if cx.state.fingerprint(&new) != cx.state.fingerprint(given) {
+        return refuse("let it register its schema once");
+    }
+    new.version = next_version(cx)?;
+    new.deleted = true;
+    store(cx, &new)?;
+    Ok(new)
+}
+
+/// Shows the latest version to a serializer that writes the indexes of its generated code.
+pub(super) fn show_latest(cx: &mut Context<'_>, latest: &Version) -> Result<Value> {
+    if latest.deleted || !latest.rest.contains_key(VERBATIM) {
+        return cx.show(latest);
+    }
+    let generated = latest.clone().counted_like_protoc();
+    if cx.state.can_stand_for(&generated, latest) {
+        return cx.show(latest);
+    }
+    match show_variant(cx, &generated, latest) {
+        // Consumers make the same call, and need no variant.
+        Err(error) if !error.is_retriable() => cx.show(latest),
+        result => result,
+    }
+}
