@@ -21,7 +21,8 @@ fn includes(found: &Value, expected: &Value) -> bool {
 fn karapaces_topic_keeps_its_answers_and_ids_with_either_tombstone() {
     let broker = OttlaOptions::default().with_http().start();
     let (http, at) = (broker.http(), &broker.bootstrap());
-    for tombstone in ["", "NULL"] {
+    // The id that the first round assigns stays taken after its topic is deleted.
+    for (tombstone, next_id) in [("", 11), ("NULL", 12)] {
         wait_for("an empty registry", Duration::from_secs(60), || {
             (http.get("/subjects").body == "[]").then_some(())
         });
@@ -40,7 +41,8 @@ fn karapaces_topic_keeps_its_answers_and_ids_with_either_tombstone() {
         }
         let mark = cli(at, "consume _schemas --max-messages 21 --timeout-ms 60000", "").unwrap();
         assert!(mark.ends_with("{\"ottla.max.id\":10}\n"), "{mark}");
-        assert_eq!(http.post("/subjects/new/versions", &fixed(1)).ok()["id"], 11);
+        assert_eq!(http.post("/subjects/new/versions", &fixed(1)).ok()["id"], next_id);
+        http.get(&format!("/schemas/ids/{next_id}")).ok();
         let refusal = cli(at, "topics --delete --topic _schemas", "").unwrap_err();
         assert!(refusal.contains("cleanup.policy=delete"), "{refusal}");
         cli(at, "configs --alter --topic _schemas --add-config cleanup.policy=delete", "").unwrap();

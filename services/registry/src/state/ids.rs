@@ -18,6 +18,8 @@ pub(super) struct Ids {
     highest: i32,
     /// The highest that a record of its own protects from compaction.
     marked: i32,
+    /// The highest that this process has seen before it loaded the topic, which may be a new one.
+    inherited: i32,
     /// The digests of the schema that each erased id had.
     erased: BTreeMap<i32, [Uuid; 2]>,
 }
@@ -58,7 +60,15 @@ impl State {
     }
 
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
-        self.ids.get(context).map_or(0, |ids| ids.highest)
+        self.ids.get(context).map_or(0, |ids| ids.highest.max(ids.inherited))
+    }
+
+    /// An empty state that assigns none of this one's ids.
+    pub(crate) fn emptied(&self) -> Self {
+        let ids = self.ids.keys().map(|context| {
+            (context.clone(), Ids { inherited: self.highest_id(context), ..Ids::default() })
+        });
+        Self { ids: ids.collect(), ..Self::default() }
     }
 
     /// Whether the id of `new` has another schema. One that cannot be parsed may be corrected.

@@ -36,6 +36,11 @@ impl Replica {
         Arc::clone(&self.state.read())
     }
 
+    fn clear(&self) {
+        let mut state = self.state.write();
+        *state = Arc::new(state.emptied());
+    }
+
     fn position(&self) -> Option<i64> {
         self.state.read().position
     }
@@ -85,21 +90,22 @@ impl Replica {
     /// Loads the topic and applies its new records. Returns when the topic is created or deleted.
     async fn follow(&self, client: &Client) -> Result<(), Error> {
         let Some(id) = topic::id(client).await? else {
-            *self.state.write() = Arc::default();
+            self.clear();
             self.wake.notified().await;
             return Ok(());
         };
         let fetching = FetcherConfig { max_wait_ms: 2000, ..client.consumer_config(None).fetching };
         let mut reader = TableReader::start_with(client, fetching).await?;
         reader.add(topic::partition(), None);
-        let (end, mut loading) = (topic::high_watermark(client).await?, Some(State::default()));
+        let end = topic::high_watermark(client).await?;
+        let mut loading = Some(self.snapshot().emptied());
         loop {
             let records = tokio::select! {
                 records = reader.poll(IDLE_CHECK) => records?,
                 () = self.wake.notified() => Vec::new(),
             };
             if topic::id(client).await? != Some(id) {
-                *self.state.write() = Arc::default();
+                self.clear();
                 return Ok(());
             }
             let mut current = self.state.write();
