@@ -175,13 +175,23 @@ impl FileFormat {
     }
 }
 
+/// Follows the name of a format if the text has escapes after its start. In other cells, such as
+/// all that earlier releases have exported, an apostrophe there is data.
+const INNER_ESCAPES: &str = "-escaped";
+
+fn without_leading_escape(cell: &str) -> &str {
+    cell.strip_prefix('\'').unwrap_or(cell)
+}
+
 /// The text and the format of a key or a value, such as `avro:7`. If the schema may encode the
 /// text to other bytes, the stored ones follow in base64, after another colon.
 fn cells(data: Option<Data>) -> (String, String) {
     let Some(Data { format, text, schema_id, base64, .. }) = data else {
         return (String::new(), "null".to_owned());
     };
-    let name = format!("{format:?}").to_ascii_lowercase();
+    let cell = escape(&text);
+    let suffix = if without_leading_escape(&cell) == text { "" } else { INNER_ESCAPES };
+    let name = format!("{format:?}{suffix}").to_ascii_lowercase();
     let id = schema_id.map(|id| id.to_string()).unwrap_or_default();
     let bytes = base64.filter(|_| format.has_schema());
     let format = match bytes {
@@ -189,7 +199,7 @@ fn cells(data: Option<Data>) -> (String, String) {
         None if id.is_empty() => name,
         None => format!("{name}:{id}"),
     };
-    (escape(&text), format)
+    (cell, format)
 }
 
 /// Reverses [`cells`]. A cell without a format is not from an export, and is taken as it is.
@@ -202,7 +212,11 @@ fn from_cells(text: &str, format: &str) -> ApiResult<Option<Json>> {
         format => {
             let id: Option<i32> = integer(parts.next().unwrap_or_default(), "schema id")?;
             let bytes = parts.next().filter(|_| !text.is_empty());
-            json!({"format": format, "text": unescape(text), "schema_id": id, "base64": bytes})
+            let (format, text) = match format.strip_suffix(INNER_ESCAPES) {
+                Some(format) => (format, unescape(text)),
+                None => (format, without_leading_escape(text).to_owned()),
+            };
+            json!({"format": format, "text": text, "schema_id": id, "base64": bytes})
         }
     };
     to_raw_value(&data).map(Some).map_err(invalid)
