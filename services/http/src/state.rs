@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_client::machine::fetcher::DecompressionLimits;
 use ottla_client::{Client, ClientConfig};
 use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::HashMap;
@@ -21,6 +22,10 @@ use crate::unsent::Unsent;
 const MEMORY_BYTES: usize = 512 << 20;
 /// What a worker may hold outside the budgets, such as decoded texts.
 const WORKER_BYTES: usize = 32 << 20;
+/// The decompressed records that one search, tail or consumer instance keeps.
+const READER_BYTES: usize = 16 << 20;
+/// The largest decompressed batch, as for any consumer.
+const BATCH_BYTES: usize = 1 << 30;
 const MAX_SEARCHES: usize = 32;
 const MAX_TAILS: usize = 64;
 /// The most clients that are kept for further requests of the same user and address.
@@ -91,6 +96,7 @@ pub(crate) struct State {
     pub(crate) logins: Logins,
     /// The estimated bytes that requests hold: bodies, what those are parsed into, and matches.
     pub(crate) memory: Limit,
+    pub(crate) decompression: Arc<DecompressionLimits>,
     pub(crate) unsent: Unsent,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
@@ -117,6 +123,12 @@ impl State {
             parts,
             logins,
             memory: Limit::new(memory, "bytes for HTTP requests"),
+            decompression: Arc::new(DecompressionLimits {
+                reader_bytes: fit_memory_limit(READER_BYTES, 256),
+                record_bytes: fit_memory_limit(BATCH_BYTES, 16),
+                batch_bytes: fit_memory_limit(BATCH_BYTES, 4),
+                turn: Mutex::new(()),
+            }),
             unsent,
             searches,
             tails,

@@ -19,7 +19,9 @@ use super::shared::{Shared, State};
 use super::{ConsumerActor, ConsumerConfig, ConsumerError};
 use crate::cluster::Cluster;
 use crate::machine::Fetcher;
-use crate::machine::fetcher::{ConsumerRecord, FetchError, IsolationLevel, Position, SeekTo};
+use crate::machine::fetcher::{
+    ConsumerRecord, DecompressionLimits, FetchError, IsolationLevel, Position, SeekTo,
+};
 use crate::{ClientConfig, ClientError, GroupProtocol, PartitionAssignor};
 
 /// The maximum number of offset and metadata lookups that a consumer has in flight for the
@@ -137,6 +139,12 @@ impl Consumer {
     /// Fetching from a partition failed. The next poll continues with the other partitions.
     pub async fn poll(&self, limit: Duration) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         self.read(self.max_poll_records, Some(limit), |_| {}).await
+    }
+
+    /// Decompresses later fetches within `limits`. Internal to Ottla.
+    #[doc(hidden)]
+    pub fn limit_decompression(&self, limits: Arc<DecompressionLimits>) {
+        self.shared.lock().fetcher.limits = Some(limits);
     }
 
     /// Waits for the next record, without a timeout. Cancel safe: dropping the future loses no

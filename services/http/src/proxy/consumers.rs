@@ -21,6 +21,7 @@ use super::instances::{Instances, Locked};
 use crate::origin::{header, own_url};
 use crate::records::decode::{Decoder, Formats};
 use crate::records::encode::invalid;
+use crate::records::scan::reserve_polled;
 use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
 const MAX_NAME_BYTES: usize = 255;
@@ -29,6 +30,8 @@ const MAX_WAIT_MS: u64 = 60_000;
 /// How long the first poll waits for the group's rebalance, so that it is not always empty.
 const JOIN_TIME: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: i32 = 1 << 20;
+/// Polled records are held as bytes, as text, as JSON and in the response.
+const POLL_COPIES: usize = 4;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 type Reply = ApiResult<HttpResponse>;
@@ -325,6 +328,7 @@ async fn poll(
         records = consumer.poll(Duration::from_millis(wait_ms.min(MAX_WAIT_MS))).await?;
     }
     let mut polled = Polled { consumer, records: records.into(), delivered: 0 };
+    let _reserved = reserve_polled(&caller, &polled.records, POLL_COPIES)?;
     let (decoder, records) =
         (Decoder::new(&caller, Formats::default())?, Arc::clone(&polled.records));
     let decoded =

@@ -71,10 +71,12 @@ impl Instances {
         if table.contains_key(&key) {
             return Err(ApiError::new(40902, "a consumer instance with this name exists"));
         }
-        let (permit, consumer) = (self.limit.take(1)?, Some(Consumer::start(config)?));
+        let permit = self.limit.take(1)?;
+        let consumer = Consumer::start(config)?;
+        consumer.limit_decompression(Arc::clone(&caller.state.decompression));
         let instance = Arc::new_cyclic(|instance| {
             Mutex::new(Instance {
-                consumer,
+                consumer: Some(consumer),
                 format,
                 is_joining: false,
                 used: Instant::now(),

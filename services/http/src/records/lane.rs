@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use bytes::Bytes;
 use ottla_client::ConsumerRecord;
+use ottla_client::machine::fetcher::{detach, size_of_record};
 
 const FIRST_WINDOW: i64 = 64;
 /// A window grows while it has fewer bytes than this, and is given up at four times as many.
@@ -36,13 +36,6 @@ pub(super) struct Window {
     bytes: usize,
     kept_bytes: usize,
     timestamps: Option<(i64, i64)>,
-}
-
-/// About the memory that a record takes.
-pub(crate) fn size_of_record(record: &ConsumerRecord) -> usize {
-    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-    let headers = record.headers.iter().map(|it| 64 + it.key.len() + length(&it.value));
-    128 + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
 impl Lane {
@@ -143,17 +136,9 @@ impl Lane {
     }
 }
 
-/// Copies a record's bytes, which would keep a whole fetch in memory.
-pub(super) fn detach(mut record: ConsumerRecord) -> ConsumerRecord {
-    let headers = record.headers.iter_mut().flat_map(|it| it.value.iter_mut().chain([&mut it.key]));
-    for bytes in record.key.iter_mut().chain(&mut record.value).chain(headers) {
-        *bytes = Bytes::copy_from_slice(bytes);
-    }
-    record
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use ottla_client::{LeaderEpoch, Offset, TimestampType};
     use proptest::prelude::*;
 

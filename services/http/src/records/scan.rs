@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{OffsetSpec, TopicDescription};
-use ottla_client::machine::fetcher::FetchedRecords;
+pub(crate) use ottla_client::machine::fetcher::size_of_record;
+use ottla_client::machine::fetcher::{DecompressionLimits, FetchedRecords, detach};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, Offset, TopicPartition};
 use ottla_wire::base::HashMap;
+use ottla_wire::record::RecordError;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use utoipa::{IntoParams, ToSchema};
 
 use super::filter::Filter;
-pub(crate) use super::lane::size_of_record;
 use super::lane::{Lane, Window};
 use crate::state::Limit;
 use crate::{ApiError, ApiResult, Caller};
@@ -86,9 +87,28 @@ pub(crate) fn unknown_partition(topic: &str, partition: i32) -> ApiError {
     ApiError::new(40402, format!("topic {topic} has no partition {partition}"))
 }
 
+fn unreadable(error: RecordError) -> ApiError {
+    if !matches!(error, RecordError::DecompressedTooLarge { .. }) {
+        return ApiError::internal(error);
+    }
+    ApiError::new(422, format!("{error}: use a Kafka client, or raise this node's memory limit"))
+}
+
+/// Reserves the memory for `copies` of polled records. The largest poll fits if it is alone.
+pub(crate) fn reserve_polled(
+    caller: &Caller,
+    records: &[ConsumerRecord],
+    copies: usize,
+) -> ApiResult<OwnedSemaphorePermit> {
+    let memory = &caller.state.memory;
+    let bytes: usize = records.iter().map(size_of_record).sum();
+    memory.take((copies * bytes).min(memory.most / 4 * 3))
+}
+
 /// Some partitions of a topic, as one caller reads them.
 pub(crate) struct Source {
     admin: Admin,
+    limits: Arc<DecompressionLimits>,
     topic: String,
     pub(super) isolation: IsolationLevel,
     pub(super) online: Vec<i32>,
@@ -114,7 +134,14 @@ impl Source {
         let [online, offline] = [true, false].map(|is_led| {
             all.iter().filter(|it| it.leader.is_some() == is_led).map(|it| it.partition).collect()
         });
-        Ok(Self { admin: caller.admin().await?, topic: topic.into(), isolation, online, offline })
+        Ok(Self {
+            admin: caller.admin().await?,
+            limits: Arc::clone(&caller.state.decompression),
+            topic: topic.into(),
+            isolation,
+            online,
+            offline,
+        })
     }
 
     pub(crate) fn require_online(&self) -> ApiResult<()> {
@@ -151,7 +178,9 @@ impl Source {
                 from = start;
                 continue;
             }
-            return fetched.map_err(|error| ApiError::from(error).at(&name));
+            let mut fetched = fetched.map_err(|error| ApiError::from(error).at(&name))?;
+            fetched.limit_decompression(Arc::clone(&self.limits));
+            return Ok(fetched);
         }
     }
 
@@ -213,7 +242,7 @@ impl Work {
     ) -> ApiResult<bool> {
         let (matches, end) = (self.filter.matcher(), pass.rest().end);
         for record in fetched.by_ref() {
-            let record = record.map_err(ApiError::internal)?;
+            let record = record.map_err(unreadable)?;
             if record.offset.0 >= end {
                 break;
             }
@@ -439,8 +468,8 @@ pub(super) async fn read_one(
     }
     let mut fetched = source.fetch(partition, offset, 0).await?;
     match caller.compute(move || (fetched.next(), fetched.next_offset())).await? {
-        (Some(Ok(record)), _) if record.offset.0 == offset => Ok(super::lane::detach(record)),
-        (Some(Err(error)), _) => Err(ApiError::internal(error)),
+        (Some(Ok(record)), _) if record.offset.0 == offset => Ok(detach(record)),
+        (Some(Err(error)), _) => Err(unreadable(error)),
         (None, next) if next.0 == offset => Err(ApiError::new(429, "a quota is exceeded")),
         _ => Err(missing),
     }

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::filter::Filter;
-use super::scan::Source;
+use super::scan::{Source, reserve_polled};
 use crate::origin::header;
 use crate::{ApiError, ApiResult, Caller};
 
@@ -73,6 +73,7 @@ impl Tail {
         config.fetching.max_bytes = BUFFER_BYTES;
         config.fetching.buffer_bytes = BUFFER_BYTES as usize;
         let consumer = Consumer::start(config)?;
+        consumer.limit_decompression(Arc::clone(&caller.state.decompression));
         let all = source.online.iter().chain(&source.offline);
         let all: Vec<_> = all.map(|it| TopicPartition::new(topic, *it)).collect();
         consumer.assign(&all);
@@ -94,6 +95,7 @@ impl Tail {
             && let Some(left) = HEARTBEAT.checked_sub(began.elapsed())
         {
             let (records, filter) = (self.consumer.poll(left).await?, Arc::clone(&self.filter));
+            let _reserved = reserve_polled(&self.caller, &records, 1)?;
             self.positions.extend(records.iter().map(|it| (it.partition, it.offset.0 + 1)));
             let examine = move || {
                 let (matches, mut found) = (filter.matcher(), Vec::new());

@@ -1,5 +1,8 @@
 //! Iterates over the records that one Fetch response returned for a partition.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicPartition};
 use ottla_wire::record::{
@@ -8,6 +11,7 @@ use ottla_wire::record::{
 
 use super::AbortedTransactions;
 use super::config::{FetcherConfig, IsolationLevel};
+use super::limits::DecompressionLimits;
 use super::record::ConsumerRecord;
 
 /// The size limit for a decompressed batch.
@@ -25,6 +29,10 @@ pub(super) struct Fetched {
     pub(super) next: Offset,
     pub(super) epoch: LeaderEpoch,
     aborted: AbortedTransactions,
+    /// Only for a reader that takes records, not batches.
+    pub(super) limits: Option<Arc<DecompressionLimits>>,
+    /// The next records of the batch at `at`, if that is too large to stay open.
+    excerpt: VecDeque<ConsumerRecord>,
 }
 
 /// The offset after the last complete batch in `bytes`, if any, and the total size of the complete
@@ -50,6 +58,8 @@ impl Fetched {
             next: from,
             epoch: LeaderEpoch::NONE,
             aborted: AbortedTransactions::new(aborted),
+            limits: None,
+            excerpt: VecDeque::new(),
         }
     }
 
@@ -87,6 +97,11 @@ impl Fetched {
                         self.skip_batch(&header);
                     }
                 }
+            }
+            if let Some(record) = self.excerpt.pop_front() {
+                self.next = record.offset.plus(1);
+                self.epoch = record.leader_epoch;
+                return Some(Ok(record));
             }
             match self.open_next(config) {
                 Ok(true) => {}
@@ -135,8 +150,17 @@ impl Fetched {
                 self.skip_batch(&header);
                 continue;
             }
-            let records = RecordIter::of_batch(&bytes, &batch, MAX_DECOMPRESSED_BYTES)?;
-            self.open = Some((header, records));
+            let limit = self.limits.as_ref().map_or(MAX_DECOMPRESSED_BYTES, |it| it.reader_bytes);
+            match (RecordIter::of_batch(&bytes, &batch, limit), &self.limits) {
+                (Err(RecordError::DecompressedTooLarge { .. }), Some(limits)) => {
+                    self.excerpt = limits.excerpt(&self.partition, &batch, self.next)?;
+                    if self.excerpt.is_empty() {
+                        self.skip_batch(&header);
+                        continue;
+                    }
+                }
+                (records, _) => self.open = Some((header, records?)),
+            }
             return Ok(true);
         }
         self.at = bytes.len();
@@ -172,6 +196,12 @@ impl FetchedRecords {
 
     pub(crate) fn check_crcs(&mut self, check: bool) {
         self.1.check_crcs = check;
+    }
+
+    /// Decompresses within `limits`.
+    #[doc(hidden)]
+    pub fn limit_decompression(&mut self, limits: Arc<DecompressionLimits>) {
+        self.0.limits = Some(limits);
     }
 
     /// The offset after all that has been returned or skipped.

@@ -23,6 +23,7 @@ mod batches;
 mod config;
 mod error;
 mod fetched;
+mod limits;
 mod offsets;
 mod partition;
 pub mod read_queue;
@@ -31,6 +32,7 @@ mod responses;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 pub use aborted::AbortedTransactions;
 pub use batches::FetchedBatches;
@@ -39,6 +41,7 @@ pub use error::FetchError;
 use fetched::Fetched;
 pub use fetched::FetchedRecords;
 use kafka_protocol::messages::FetchRequest;
+pub use limits::{DecompressionLimits, detach, size_of_record};
 use ottla_wire::base::{
     BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicId, TopicName, TopicPartition,
 };
@@ -139,6 +142,7 @@ struct Node {
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     config: FetcherConfig,
+    pub(crate) limits: Option<Arc<DecompressionLimits>>,
     partitions: BTreeMap<TopicPartition, Partition>,
     nodes: BTreeMap<BrokerId, Node>,
     /// Fetched data that is not consumed yet, in arrival order.
@@ -159,6 +163,7 @@ impl Fetcher {
     pub(crate) fn new(config: FetcherConfig) -> Self {
         Self {
             config,
+            limits: None,
             partitions: BTreeMap::new(),
             nodes: BTreeMap::new(),
             fetched: VecDeque::new(),
@@ -333,8 +338,9 @@ impl Fetcher {
         }
         let mut records = Vec::new();
         let mut held = VecDeque::new();
+        let mut bytes_left = self.limits.as_ref().map_or(usize::MAX, |it| it.reader_bytes);
         while let Some(mut fetched) = self.fetched.pop_front() {
-            if records.len() >= limit {
+            if records.len() >= limit || bytes_left == 0 {
                 self.fetched.push_front(fetched);
                 break;
             }
@@ -345,7 +351,7 @@ impl Fetcher {
             }
             records
                 .reserve((limit - records.len()).min(fetched.size() / size_of::<ConsumerRecord>()));
-            let failed = fill(&mut records, limit, &mut fetched, &self.config);
+            let failed = fill(&mut records, limit, &mut bytes_left, &mut fetched, &self.config);
             let next = fetched.next;
             debug_assert!(next >= state.position.offset, "{}: back to {next}", fetched.partition);
             state.position.offset = next;
@@ -354,7 +360,9 @@ impl Fetcher {
             }
             self.touched.insert(fetched.partition.clone());
             match failed {
-                None if records.len() >= limit => self.fetched.push_front(fetched),
+                None if records.len() >= limit || bytes_left == 0 => {
+                    self.fetched.push_front(fetched)
+                }
                 None => {
                     state.buffered = state.buffered.saturating_sub(fetched.size());
                     state.halted &= state.buffered > 0;
@@ -499,11 +507,17 @@ impl Fetcher {
 fn fill(
     records: &mut Vec<ConsumerRecord>,
     limit: usize,
+    bytes_left: &mut usize,
     fetched: &mut Fetched,
     config: &FetcherConfig,
 ) -> Option<ottla_wire::record::RecordError> {
-    while records.len() < limit {
+    while records.len() < limit && *bytes_left > 0 {
         match fetched.next_record(config) {
+            Some(Ok(record)) if fetched.limits.is_some() => {
+                *bytes_left = bytes_left.saturating_sub(size_of_record(&record));
+                // The last record may be large, and keeps at most one batch in memory.
+                records.push(if *bytes_left == 0 { record } else { detach(record) });
+            }
             Some(Ok(record)) => records.push(record),
             Some(Err(error)) => return Some(error),
             None => return None,

@@ -100,7 +100,8 @@ impl Fetcher {
             None => state.halted = true,
         }
         state.buffered = state.buffered.saturating_add(bytes.len());
-        let fetched = Fetched::new(partition, from, bytes, aborted.collect());
+        let mut fetched = Fetched::new(partition, from, bytes, aborted.collect());
+        fetched.limits.clone_from(&self.limits);
         self.fetched.push_back(fetched);
     }
 
