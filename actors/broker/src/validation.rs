@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use ottla_config::SchemaRules;
-use ottla_runtime::{blocking, now, timeout};
+use ottla_runtime::{blocking, fit_memory_limit, now, timeout};
 use ottla_wire::base::TopicName;
 use ottla_wire::record::{
     Compression, RecordError, RecordIter, Records, Validated, ValidationRules, decompress,
@@ -17,6 +17,9 @@ use tokio::sync::Semaphore;
 
 /// How long a batch with an unknown schema may hold up its partition.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Under a memory limit, fewer threads validate, so that each can decompress a batch of this size.
+const THREAD_BYTES: usize = 32 << 20;
 
 pub(crate) const UNSUPPORTED: &str = "schema validation needs a build with the feature `schemas`";
 
@@ -87,11 +90,19 @@ pub struct Validation {
     validator: OnceLock<Option<Weak<dyn RecordValidator>>>,
     /// Limits the worker threads, and so the decompressed batches in memory.
     turns: Semaphore,
+    /// Each thread's share of the memory limit, for a decompressed batch.
+    batch_bytes: usize,
 }
 
 impl Validation {
     pub(crate) fn new(threads: usize) -> Arc<Self> {
-        Arc::new(Self { validator: OnceLock::new(), turns: Semaphore::new(threads) })
+        let bytes = fit_memory_limit(usize::MAX, 8);
+        let threads = threads.min(bytes / THREAD_BYTES).max(1);
+        Arc::new(Self {
+            validator: OnceLock::new(),
+            turns: Semaphore::new(threads),
+            batch_bytes: bytes / threads,
+        })
     }
 
     /// Sets the validator once, or states that this build has none. Until then, producers retry.
@@ -137,7 +148,12 @@ impl Validation {
     ) -> Vec<Verdict> {
         // The semaphore is never closed.
         let _turn = self.turns.acquire().await;
-        let (validator, rules, count) = (Arc::clone(validator), rules.clone(), batches.len());
+        let validator = Arc::clone(validator);
+        let count = batches.len();
+        let mut rules = rules.clone();
+        if self.batch_bytes < rules.format.decompressed_limit {
+            Arc::make_mut(&mut rules.format).decompressed_limit = self.batch_bytes;
+        }
         let work = move || batches.into_iter().map(|it| rules.check(&*validator, it)).collect();
         blocking(work)
             .await

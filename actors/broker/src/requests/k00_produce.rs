@@ -176,7 +176,10 @@ fn append_checked(
             {
                 let Some((records, _)) = convert(&node.budget, set).await else { continue };
                 append.records = records;
-            } else if let Some(spec) = spec.filter(|_| needs_offload(&append.records)) {
+            } else if let Some(spec) = spec.filter(|_| needs_offload(&append.records))
+                // Schema validation checks the format itself, within its own memory limit.
+                && spec.schemas.is_none()
+            {
                 let Append { records, .. } = &mut append;
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();

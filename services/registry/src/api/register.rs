@@ -243,7 +243,13 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
     cx.show(&new)
 }
 
+/// Adds a version if there is memory for it. What `_schemas` has already is always loaded.
 pub(super) fn store(cx: &mut Context<'_>, new: &Version) -> Result<()> {
+    let limit = ottla_runtime::fit_memory_limit(usize::MAX, 16);
+    if cx.state.bytes + new.memory() > limit {
+        let cure = "delete unused versions permanently, or raise this node's memory limit";
+        return fail(TOO_LARGE, format!("all schemas may take {} MiB: {cure}", limit >> 20));
+    }
     cx.records.push(new.to_record(new.deleted));
     Ok(())
 }

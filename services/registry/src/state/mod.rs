@@ -37,6 +37,8 @@ pub(crate) struct State {
     /// The offset before which every record is applied; `None` until the topic is loaded.
     pub(crate) position: Option<i64>,
     subjects: BTreeMap<String, BTreeMap<i32, Arc<Version>>>,
+    /// The estimated memory of all versions, without their parsed schemas.
+    pub(crate) bytes: usize,
     by_id: Index<SchemaId>,
     referrers: Index<Place>,
     settings: BTreeMap<(KeyType, String), Fields>,
@@ -133,6 +135,7 @@ impl State {
     }
 
     fn insert(&mut self, new: Version) {
+        self.bytes += new.memory();
         self.update_indexes(&new, true);
         self.subjects.entry(new.subject.clone()).or_default().insert(new.version, Arc::new(new));
     }
@@ -141,6 +144,7 @@ impl State {
         let Some(old) = self.subjects.get_mut(subject).and_then(|it| it.remove(&version)) else {
             return;
         };
+        self.bytes -= old.memory();
         self.update_indexes(&old, false);
         if self.versions(subject).next().is_none() {
             self.subjects.remove(subject);

@@ -105,6 +105,12 @@ impl Version {
         json
     }
 
+    /// About the bytes that this version takes in the state.
+    pub(crate) fn memory(&self) -> usize {
+        let others = json!([self.subject, self.definition.references, self.rest]).to_string();
+        self.definition.text.len() + ottla_schema::json_memory(others.as_bytes())
+    }
+
     pub(crate) fn key(&self) -> Vec<u8> {
         record::key(KeyType::Schema, &self.subject, Some(self.version))
     }
