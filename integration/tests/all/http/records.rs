@@ -103,6 +103,10 @@ fn an_export_is_imported_byte_for_byte() {
     http.send("POST", "/api/topics/t/import?format=csv", saved.as_bytes()).ok();
     assert_eq!(texts(search(&http, "t", "key=a")), ["'1,5"]);
     let import = |csv: String| http.send("POST", "/api/topics/t/import?format=csv", csv.as_bytes());
+    // Earlier releases escaped only the start of a cell.
+    import("key,value,value_format\nold,'=a;'=b,text\n".to_owned()).ok();
+    import(http.get("/api/topics/t/export?format=csv&key=old").body).ok();
+    assert_eq!(texts(search(&http, "t", "key=old")), ["=a;'=b"; 2]);
     import(format!("value\n{}\n", "v".repeat(5000))).ok();
     assert_refused(import(",".repeat(5000)), 422, "the first row is too long");
     assert_eq!(import(String::new()).ok()["written"], 0);

@@ -61,6 +61,29 @@ fn every_codec_is_read_from_the_fetch_offset() {
 }
 
 #[test]
+fn a_batch_that_is_too_large_to_keep_is_read_in_excerpts() {
+    let value = "x".repeat(300);
+    let config = FetcherConfig::default();
+    for codec in Compression::ALL.into_iter().filter(|it| *it != Compression::None) {
+        let limited = |record_bytes, batch_bytes| {
+            let bytes = [batch(0, &[value.as_str(); 8], codec), batch(8, &["a"], codec)].concat();
+            let turn = parking_lot::Mutex::new(());
+            let limits =
+                DecompressionLimits { reader_bytes: 1000, record_bytes, batch_bytes, turn };
+            Fetched { limits: Some(Arc::new(limits)), ..fetched(1, bytes, &[]) }
+        };
+        let mut reader = limited(1000, 4000);
+        assert_eq!(reader.next_record(&config).unwrap().unwrap().offset, Offset(1));
+        assert!(reader.open.is_none() && reader.excerpt.len() == 1, "{codec:?}");
+        assert_eq!(offsets(&mut reader, &config), [2, 3, 4, 5, 6, 7, 8]);
+        for mut reader in [limited(300, 4000), limited(1000, 2000)] {
+            let error = reader.next_record(&config).unwrap().unwrap_err();
+            assert!(matches!(error, RecordError::DecompressedTooLarge { .. }), "{codec:?}");
+        }
+    }
+}
+
+#[test]
 fn a_partial_last_batch_is_fetched_again() {
     let mut bytes = [batch(0, &["a"], Compression::None), batch(1, &["b"], Compression::None)];
     bytes[1].truncate(70);
