@@ -19,7 +19,7 @@ use super::plan::PlannedLog;
 use super::writer::LogWriter;
 
 /// No further read starts while this many bytes are requested and not yet taken.
-const READ_AHEAD_BYTES: u64 = 32 << 20;
+const READ_AHEAD_BYTES: u64 = 24 << 20;
 /// The most reads in flight. Small extents need many to hide the store's latency.
 const MAX_READS: usize = 64;
 /// The most write-backs and fsyncs in flight.
