@@ -120,6 +120,7 @@ const MODULES: [Layers; 5] = [
             "requests",
             "metrics",
             "broker",
+            "restore",
         ],
     },
     Layers {
