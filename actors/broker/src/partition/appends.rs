@@ -108,7 +108,9 @@ impl PartitionActor {
         };
         let ack = AckPort { acks, deadline_ms, leader_epoch: context.leader_epoch, reply };
         let first_sequence = conditions.is_new_producer.then_some(0).or(context.first_sequence);
-        let context = AppendContext { expected_offset, bumps_epoch, first_sequence, ..context };
+        let mirrored_end = self.machine.mirrored_end();
+        let context =
+            AppendContext { expected_offset, bumps_epoch, first_sequence, mirrored_end, ..context };
         self.tell_log(move |log| AppendLog { log, records, context, ack });
     }
 

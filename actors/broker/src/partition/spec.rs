@@ -80,6 +80,7 @@ impl TopicSpec {
             internal: internal.is_some(),
             unclean_election: topic.unclean_leader_election_enable,
             writers: Writers::All,
+            mirrored_end: None,
         };
         let mut log = log_config(topic);
         if let Some(internal) = internal {

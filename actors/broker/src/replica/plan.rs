@@ -152,6 +152,7 @@ impl Planner<'_> {
             spec.rules.writers =
                 if mirrored.state.is_copy() { Writers::Mirror } else { Writers::Markers };
         }
+        spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
         if self.image.is_merging(topic.id, index) {
             spec.leadership.leader = BrokerId(-1);
         }

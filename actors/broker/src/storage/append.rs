@@ -270,12 +270,6 @@ impl Slot {
 fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
     let code = match &error {
         AppendError::Invalid(invalid) => invalid.response_error(),
-        // On this code librdkafka starts a new producer epoch, while the other is fatal.
-        AppendError::Sequence(SequenceError::OutOfOrder { producer_id, .. })
-            if slot.log.is_source_producer(*producer_id) =>
-        {
-            ResponseError::UnknownProducerId
-        }
         AppendError::Sequence(SequenceError::OutOfOrder { .. }) => {
             ResponseError::OutOfOrderSequenceNumber
         }

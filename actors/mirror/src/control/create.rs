@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_metadata::mirror::{
     ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan, MirrorUpdate,
 };
-use ottla_metadata::{ApiError, MetadataImage, SCHEMAS};
+use ottla_metadata::{ApiError, MetadataImage, SCHEMAS, TRANSACTION_STATE};
 use ottla_runtime::{monotonic_ms, new_id};
 use ottla_wire::base::BrokerId;
 
@@ -110,10 +110,10 @@ fn notes(image: &MetadataImage, options: &MirrorOptions, plan: &MirrorPlan) -> V
     if plan.skipped.iter().any(|topic| topic.name == SCHEMAS) {
         notes.push("Schemas are not copied, because the topic _schemas is not.");
     }
-    if image.next_producer_id().0 > 0 {
+    if image.topic(TRANSACTION_STATE).is_some() {
         notes.push(
-            "Restart the producers that use this cluster now before they write to these topics: \
-             the source may have used their producer ids.",
+            "Restart the transactional producers that use this cluster now before they write to \
+             these topics: the source may have used their producer ids.",
         );
     }
     notes.into_iter().map(str::to_owned).collect()

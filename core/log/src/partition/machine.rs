@@ -146,6 +146,8 @@ pub struct PartitionRules {
     pub unclean_election: bool,
     /// Who may write.
     pub writers: Writers,
+    /// The offset at which the partition was promoted, if a mirror has created it.
+    pub mirrored_end: Option<Offset>,
 }
 
 impl PartitionRules {
@@ -173,6 +175,7 @@ impl Default for PartitionRules {
             internal: false,
             unclean_election: false,
             writers: Writers::All,
+            mirrored_end: None,
         }
     }
 }

@@ -24,6 +24,12 @@ impl<A, W> PartitionMachine<A, W> {
         self.rules.writers
     }
 
+    /// The offset at which the partition was promoted, if a mirror has created it.
+    #[must_use]
+    pub fn mirrored_end(&self) -> Option<Offset> {
+        self.rules.mirrored_end
+    }
+
     /// Whether the log is a copy of a log in another cluster.
     #[must_use]
     pub fn is_mirrored(&self) -> bool {

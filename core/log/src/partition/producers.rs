@@ -22,6 +22,10 @@ pub(crate) const BATCHES_TO_RETAIN: usize = 5;
 /// The number of producers per partition above which the longest idle ones are evicted.
 pub(crate) const DEFAULT_MAX_PRODUCERS: usize = 200_000;
 
+/// Every cluster counts producer ids from 0, so two producers may share an id below this one. The
+/// higher ones follow from the clock, as do all that a cluster hands out once it has a mirror.
+const FIRST_UNIQUE_ID: ProducerId = ProducerId(1 << 40);
+
 /// The fields of a batch that the sequence check needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerBatch {
@@ -211,15 +215,14 @@ impl ProducerState {
         self.current_txn_first_offset.take_if(|first| *first >= from);
     }
 
-    /// Returns the retained batch of this epoch that `batch` duplicates, if any.
-    fn duplicate_of(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
-        if self.epoch != batch.producer_epoch {
-            return None;
-        }
+    /// The retained batches of this epoch that have the sequences of `batch`.
+    fn duplicates_of(&self, batch: &ProducerBatch) -> impl Iterator<Item = BatchMetadata> {
+        let batches = if self.epoch == batch.producer_epoch { self.batches() } else { &[] };
+        let first = batch.base_sequence;
         let last = batch.last_sequence();
-        self.batches()
+        batches
             .iter()
-            .find(|seen| seen.last_sequence == last && seen.first_sequence() == batch.base_sequence)
+            .filter(move |seen| seen.last_sequence == last && seen.first_sequence() == first)
             .copied()
     }
 
@@ -516,7 +519,7 @@ impl ProducerStates {
                 continue;
             }
             let known = self.producers.get(&batch.producer_id);
-            if let Some(seen) = known.and_then(|state| state.duplicate_of(batch)) {
+            if let Some(seen) = known.and_then(|state| state.duplicates_of(batch).next()) {
                 return Ok(SequenceVerdict::Duplicate(seen));
             }
             let mut state = match scratch.take() {
@@ -528,6 +531,43 @@ impl ProducerStates {
                 state.apply(batch);
                 scratch = Some((batch.producer_id, state));
             }
+        }
+        Ok(SequenceVerdict::Fresh)
+    }
+
+    /// Takes the place of [`Self::check`] in a log that was mirrored up to `mirrored_end`.
+    ///
+    /// Mirrored batches serve to recognise retries, but reject no sequence: they may be those of
+    /// another producer with the same id, and a failover may have lost their successors. For
+    /// librdkafka, every sequence error is fatal once it has retried the batch.
+    pub(crate) fn check_promoted(
+        &mut self,
+        batch: &ProducerBatch,
+        mirrored_end: Offset,
+        has_create_time: bool,
+    ) -> Result<SequenceVerdict, SequenceError> {
+        let id = batch.producer_id;
+        let Some(known) = self.producers.get(&id) else { return Ok(SequenceVerdict::Fresh) };
+        let is_mirrored = |seen: &BatchMetadata| seen.last_offset < mirrored_end;
+        let is_retry = |seen: &BatchMetadata| match has_create_time {
+            _ if id >= FIRST_UNIQUE_ID => true,
+            true => seen.timestamp == batch.max_timestamp,
+            false => !is_mirrored(seen),
+        };
+        if let Some(seen) = known.duplicates_of(batch).find(is_retry) {
+            return Ok(SequenceVerdict::Duplicate(seen));
+        }
+        let is_of_source = match known.last_batch() {
+            Some(last) => is_mirrored(last),
+            // A producer without transactions has no markers.
+            None => known.coordinator_epoch >= 0 && !batch.transactional,
+        };
+        // The followers keep the higher epoch, and would reject the marker after an election.
+        let is_fenced = batch.transactional && batch.producer_epoch < known.epoch;
+        if !is_of_source || is_fenced || known.current_txn_first_offset.is_some() {
+            known.check(true, batch)?;
+        } else if batch.producer_epoch < known.epoch {
+            self.producers.remove(&id);
         }
         Ok(SequenceVerdict::Fresh)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use ottla_wire::base::{TopicId, TopicName};
+use ottla_wire::base::{Offset, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -133,7 +133,7 @@ pub struct MirroredTopic {
     pub id: TopicId,
     /// Its name in both clusters.
     pub name: TopicName,
-    /// The name of its mirror.
+    /// The name of its mirror; empty once that is deleted.
     pub mirror: String,
     /// Its id in the source; nil before Kafka 2.8.
     pub source_id: TopicId,
@@ -188,6 +188,14 @@ impl MetadataImage {
         self.mirrors.topics.get(&id).filter(|topic| topic.state != TopicState::Promoted)
     }
 
+    /// The offset at which a partition was promoted, also after its mirror is deleted.
+    #[must_use]
+    pub fn mirrored_end(&self, id: TopicId, partition: i32) -> Option<Offset> {
+        let topic = self.mirrors.topics.get(&id).filter(|it| it.state == TopicState::Promoted)?;
+        let ends = &topic.cut_over.as_ref()?.end_offsets;
+        ends.get(usize::try_from(partition).ok()?).copied().map(Offset)
+    }
+
     /// The topics of a mirror. A promoted one is listed even after its deletion, so that it is not
     /// copied again.
     pub fn topics_of_mirror<'a>(
@@ -220,7 +228,12 @@ impl MetadataImage {
             }
             MirrorRecord::Remove(name) => {
                 mirrors.by_name.remove(name);
-                mirrors.topics.retain(|_, topic| topic.mirror != *name);
+                let mut topics = std::mem::take(&mut mirrors.topics);
+                topics.retain(|id, it| it.mirror != *name || self.topic_by_id(*id).is_some());
+                for topic in topics.values_mut().filter(|it| it.mirror == *name) {
+                    Arc::make_mut(topic).mirror.clear();
+                }
+                Arc::make_mut(&mut self.mirrors).topics = topics;
             }
             MirrorRecord::Topic(topic) => {
                 let before = mirrors.topics.insert(topic.id, Arc::clone(topic));
@@ -242,7 +255,7 @@ impl MetadataImage {
         }
         let is_mirrored = self.mirrored_topic(id).is_some();
         let mirrors = Arc::make_mut(&mut self.mirrors);
-        if is_mirrored {
+        if is_mirrored || mirrors.topics.get(&id).is_some_and(|it| it.mirror.is_empty()) {
             mirrors.topics.remove(&id);
         }
         if mirrors.deleted_ids.len() >= MAX_DELETED_IDS {

@@ -47,6 +47,8 @@ pub struct AppendContext {
     pub first_sequence: Option<i32>,
     /// Whether a marker is of transaction version 2, and so has the epoch after its transaction's.
     pub bumps_epoch: bool,
+    /// The offset at which the partition was promoted, if a mirror has created it.
+    pub mirrored_end: Option<Offset>,
 }
 
 impl AppendContext {
@@ -60,6 +62,7 @@ impl AppendContext {
             is_verified: false,
             first_sequence: None,
             bumps_epoch: false,
+            mirrored_end: None,
         }
     }
 }
@@ -244,9 +247,13 @@ impl PartitionLog {
             if producer.transactional && !context.is_verified {
                 return Err(AppendError::NoTransaction);
             }
-            let batches = std::slice::from_ref(&producer);
-            let verdict = self.producers.check(batches).map_err(AppendError::Sequence)?;
-            if let SequenceVerdict::Duplicate(seen) = verdict {
+            let verdict = match context.mirrored_end {
+                None => self.producers.check(std::slice::from_ref(&producer)),
+                Some(end) => {
+                    self.producers.check_promoted(&producer, end, checked.log_append_time < 0)
+                }
+            };
+            if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)? {
                 let (first, last) = (seen.first_offset(), seen.last_offset);
                 return Ok(Some(self.duplicate(first, last, seen.timestamp)));
             }

@@ -10,7 +10,6 @@ use ottla_wire::record::{
 };
 
 use super::gather::{NextBatch, PendingWrite};
-use super::mirror::Mirroring;
 use super::{AppendInfo, BatchMeta, PartitionLog, StorageError, abort_markers};
 use crate::partition::ProducerBatch;
 use crate::storage::{LogDir, Truncation};
@@ -159,9 +158,7 @@ impl PartitionLog {
     /// If the partition `is_replicated`, the epoch includes the offsets of a lost tail, so that a
     /// replica that returns with records there truncates them.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch, is_replicated: bool) {
-        if self.mirroring == Mirroring::Active {
-            self.mirroring = Mirroring::EndedAt(self.log.log_end_offset());
-        }
+        self.is_mirrored = false;
         if self.epochs.latest_epoch().is_none_or(|latest| latest < epoch) {
             let start = self.log.lost_tail_start().filter(|_| is_replicated);
             self.epochs_dirty |=

@@ -3,41 +3,23 @@
 //! No local epoch ends the source's last one. So a follower or a consumer may know an epoch that
 //! this log has not reached, where an ordinary leader always has the newest.
 
-use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, Tick};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 
 use super::{PartitionLog, Replicated, StorageError};
 use crate::mirror::MirrorWrite;
 use crate::storage::{LogDir, TruncationReason};
 
-/// Whether a log has been mirrored since it was opened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Mirroring {
-    #[default]
-    Never,
-    Active,
-    /// The first local leader epoch began at this offset.
-    EndedAt(Offset),
-}
-
 impl PartitionLog {
     /// Takes the place of [`Self::begin_epoch`] while the partition is mirrored.
     pub fn begin_mirroring(&mut self) {
-        self.mirroring = Mirroring::Active;
-    }
-
-    /// Whether the last batch of a producer was mirrored. After a failover, the batches that follow
-    /// it may be missing although the source has acknowledged them.
-    #[must_use]
-    pub fn is_source_producer(&self, id: ProducerId) -> bool {
-        let Mirroring::EndedAt(end) = self.mirroring else { return false };
-        self.producers.get(id).and_then(|it| it.last_batch()).is_some_and(|it| it.last_offset < end)
+        self.is_mirrored = true;
     }
 
     /// The largest epoch not above `requested`, and its end offset.
     pub(super) fn epoch_end(&self, requested: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let end = self.log.log_end_offset();
         self.epochs.end_offset_for(requested, end).or_else(|| {
-            let is_ahead = self.mirroring == Mirroring::Active && requested.0 >= 0;
+            let is_ahead = self.is_mirrored && requested.0 >= 0;
             is_ahead.then(|| (self.epochs.latest_epoch().unwrap_or(requested), end))
         })
     }

@@ -88,7 +88,8 @@ pub struct PartitionLog {
     /// anyway, because replacing a file can block for as long as the disk is busy.
     has_old_epochs: bool,
     pending: Option<Arc<PendingBatches>>,
-    mirroring: mirror::Mirroring,
+    /// Whether this broker last led the partition as a mirror's copy.
+    is_mirrored: bool,
 }
 
 /// Whether appending `records` blocks on an fsync of the abort journal.

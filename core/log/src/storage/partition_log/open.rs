@@ -59,7 +59,7 @@ impl PartitionLog {
             changed: false,
             epochs_dirty: false,
             has_old_epochs: false,
-            mirroring: Default::default(),
+            is_mirrored: false,
             pending: None,
         })
     }
@@ -133,7 +133,7 @@ impl PartitionLog {
             changed,
             epochs_dirty: false,
             has_old_epochs: false,
-            mirroring: Default::default(),
+            is_mirrored: false,
             pending: load_pending(open, &files)?,
         };
         if this.pending.is_some() {
