@@ -11,12 +11,15 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
+    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
 };
 use ottla_client::{Admin, ClientError, Route};
 use ottla_metadata::ApiError;
+use ottla_metadata::mirror::{COPIED_OFFSET_EPOCH, MirrorRequest};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use ottla_wire::codec::text;
 use ottla_wire::messages::describe_share_group_offsets_request as describe;
@@ -115,6 +118,28 @@ pub(crate) async fn read(admin: &Admin, group: &Group) -> Result<Positions, Clie
     }
 }
 
+/// The offsets of a consumer group in this cluster that a mirror has committed.
+pub(crate) async fn read_copied(local: &Admin, id: &str) -> Result<Positions, ClientError> {
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(text(id).into())
+        .with_topics(None)
+        .with_unknown_tagged_field(MirrorRequest::TAG, Default::default());
+    let request = OffsetFetchRequest::default().with_groups(vec![group]);
+    let code = |it: &OffsetFetchResponse| it.groups.first().map_or(0, |it| it.error_code);
+    let route = Route::Coordinator(id.to_owned());
+    let response = local.request_with(route, 9, move |_| request.clone(), code).await?;
+    ClientError::check(code(&response))?;
+    let mut positions = Positions::new();
+    for topic in response.groups.iter().flat_map(|group| &group.topics) {
+        let all = topic.partitions.iter();
+        for it in all.filter(|it| it.committed_leader_epoch == COPIED_OFFSET_EPOCH) {
+            let at = TopicPartition::new(topic.name.as_str(), it.partition_index);
+            positions.insert(at, Position { offset: it.committed_offset, ..Position::default() });
+        }
+    }
+    Ok(positions)
+}
+
 async fn read_share(admin: &Admin, id: &str) -> Result<Positions, ClientError> {
     let group = describe::DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(text(id).into())
@@ -163,12 +188,13 @@ fn by_topic<T>(positions: &Positions, entry: fn(i32, &Position) -> T) -> BTreeMa
     topics
 }
 
-/// Commits without leader epochs: the source's may be one in which it has written nothing.
+/// Commits without the source's leader epochs, in which it may have written nothing.
 async fn commit(local: &Admin, id: &str, positions: &Positions) -> Result<i16, ClientError> {
     let topics = by_topic(positions, |index, position| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(index)
             .with_committed_offset(position.offset)
+            .with_committed_leader_epoch(COPIED_OFFSET_EPOCH)
             .with_committed_metadata(Some(text(&position.metadata)))
     });
     let topics = topics.into_iter().map(|(name, partitions)| {

@@ -24,6 +24,7 @@ use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::Resource;
+use ottla_metadata::mirror::{COPIED_OFFSET_EPOCH, MirrorRequest};
 use ottla_wire::base::{HashMap, HashSet};
 
 use super::topic_ids::TopicIds;
@@ -95,6 +96,9 @@ async fn serve(
         _ => None,
     });
     let mut fetched: Vec<_> = fetched.collect();
+    if !groups.iter().any(|it| it.unknown_tagged_fields.contains_key(&MirrorRequest::TAG)) {
+        hide_copied_epochs(&mut fetched);
+    }
     if request.node.access.is_some() || ids.is_by_id {
         hide_unauthorized(&request, &ids, &groups, &mut fetched);
     }
@@ -105,6 +109,16 @@ async fn serve(
     let wanted = groups.first().and_then(|group| group.topics.as_deref()).unwrap_or_default();
     let response = response(fetched, wanted, request.header.version);
     request.respond(&response);
+}
+
+/// Removes the epoch that marks a mirror's offsets, which librdkafka would try to validate.
+fn hide_copied_epochs(fetched: &mut [OffsetFetchResponseGroup]) {
+    let topics = fetched.iter_mut().flat_map(|group| &mut group.topics);
+    for partition in topics.flat_map(|topic| &mut topic.partitions) {
+        if partition.committed_leader_epoch == COPIED_OFFSET_EPOCH {
+            partition.committed_leader_epoch = -1;
+        }
+    }
 }
 
 /// Removes the offsets of the topics that the client may not describe. Those that it has named get

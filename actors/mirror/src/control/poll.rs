@@ -295,6 +295,11 @@ impl Poller {
     ) -> Result<bool, ClientError> {
         let Local { admin, host, .. } = &*self.local;
         let local = groups::read(admin, group).await?;
+        // An earlier controller may have copied them, or a commit whose response was lost.
+        if !group.is_share && !self.state.borrow().copied.explains(group, &local) {
+            let copied = groups::read_copied(admin, &group.id).await?;
+            self.state.borrow_mut().copied.on_written(group, copied);
+        }
         let here = |at: &TopicPartition| local.get(at).map(|it| it.offset);
         let mut writes = self.state.borrow_mut().copied.on_local(group, &local, targets);
         writes.retain(|at, position| is_latest || here(at) < Some(position.offset));

@@ -96,6 +96,12 @@ impl Targets {
 pub(crate) struct CopiedOffsets(BTreeMap<String, Offsets>);
 
 impl CopiedOffsets {
+    /// Whether all `local` positions of `group` are known to be copies.
+    pub(crate) fn explains(&self, group: &Group, local: &Positions) -> bool {
+        let copied = self.0.get(&group.id);
+        local.iter().all(|(at, it)| copied.and_then(|all| all.get(at)) == Some(&it.offset))
+    }
+
     /// Returns the positions of `group` to write, given its `local` ones.
     pub(crate) fn on_local(
         &mut self,

@@ -29,3 +29,7 @@ pub use topics::SourceTopic;
 
 #[cfg(test)]
 mod tests;
+
+/// The leader epoch with which a mirror commits group offsets, so that they can be told from those
+/// committed here. OffsetFetch shows it only for a group that is tagged [`MirrorRequest::TAG`].
+pub const COPIED_OFFSET_EPOCH: i32 = -1040;

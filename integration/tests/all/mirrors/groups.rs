@@ -5,7 +5,7 @@ use super::{Site, options};
 #[test]
 fn offsets_follow_resets_and_late_commits_but_keep_local_progress() {
     let options = options().set("share.coordinator.state.topic.num.partitions", 1);
-    let brokers = [options.clone().start(), options.start()];
+    let mut brokers = [options.clone().start(), options.start()];
     let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
     let set = |site: &Site, group: &str, offset: usize| {
         let target = format!("--group {group} --topic orders --to-offset {offset}");
@@ -26,11 +26,15 @@ fn offsets_follow_resets_and_late_commits_but_keep_local_progress() {
     copy.wait_for("share-groups --describe --group jobs", "orders 0 5");
 
     set(&copy, "moved", 4);
+    brokers[1].stop();
     set(&source, "moved", 2);
     set(&source, "stays", 1);
+    brokers[1].start_again();
     expect("stays", 1);
     copy.succeed("mirror promote old --timeout 2m");
+    brokers[1].stop();
     set(&source, "stays", 5);
+    brokers[1].start_again();
     expect("stays", 5);
     expect("moved", 4);
 }
