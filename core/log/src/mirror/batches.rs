@@ -20,6 +20,10 @@ pub(super) fn is_same_history(
         // Compaction preserves no field of a compressed message.
         return ours.crc == theirs.crc || is_compacted && ours.is_wrapper();
     }
+    if ours.records_count == 0 && ours.max_timestamp < 0 && theirs.records_count > 0 {
+        // Ours stands for offsets at which the source had returned nothing.
+        return false;
+    }
     let identity = |it: &BatchHeader| {
         let producer = (it.producer_id, it.producer_epoch, it.base_sequence);
         (it.base_offset, it.last_offset_delta, it.partition_leader_epoch, producer)

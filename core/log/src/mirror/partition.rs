@@ -1,8 +1,9 @@
 //! What a mirror fetcher knows about one partition: its step, the ends of both logs, and its lag.
 
+use bytes::Bytes;
 use ottla_metadata::mirror::PartitionProgress;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick};
-use ottla_wire::record::BatchHeader;
+use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 
 use super::{Assignment, LogEnd};
 
@@ -19,6 +20,9 @@ const FRESH_MS: i64 = 2_000;
 /// The least time that the first copy of a compacted partition may take. Otherwise a topic with a
 /// very short `delete.retention.ms` could never be copied.
 const FIRST_COPY_MS: i64 = 60 * 60 * 1_000;
+
+/// How many responses must show that the source has no batch between the same two offsets.
+const EMPTY_RESPONSES: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -68,6 +72,8 @@ pub(super) struct Partition {
     /// The Unix time until which the source keeps every tombstone that the copy needs.
     tombstones_until_ms: Option<i64>,
     failure: Option<Failure>,
+    /// The offsets for which the source has returned no batch, and how often.
+    empty_tail: (std::ops::Range<Offset>, u32),
 }
 
 impl Partition {
@@ -86,6 +92,7 @@ impl Partition {
             caught_up_ms: None,
             tombstones_until_ms: None,
             failure: None,
+            empty_tail: (Offset::ZERO..Offset::ZERO, 0),
         }
     }
 
@@ -142,6 +149,19 @@ impl Partition {
 
     pub(super) fn may_miss_tombstones(&self, now: Tick) -> bool {
         self.is_compacted() && self.tombstones_until_ms.is_some_and(|until| until < now.wall_ms)
+    }
+
+    /// Notes that the source has no batch from the copy's end to its high watermark. Before
+    /// KAFKA-17076, compaction could remove the last batch of a log. Once that is certain, returns
+    /// the empty batch that later versions leave, without which no replica could reach the end.
+    pub(super) fn on_empty_tail(&mut self) -> Option<Bytes> {
+        let tail = self.end()..self.source_end?;
+        let last_offset = tail.end.plus(-1);
+        let count = if self.empty_tail.0 == tail { self.empty_tail.1.saturating_add(1) } else { 1 };
+        self.empty_tail = (tail, count);
+        let epoch = self.last_batch.map_or(LeaderEpoch::NONE, |it| it.partition_leader_epoch);
+        (self.is_compacted() && count >= EMPTY_RESPONSES)
+            .then(|| BatchBuilder::new().build(last_offset, epoch, Compression::None))
     }
 
     /// Notes that all records of a response, if it had any, are committed here.

@@ -91,6 +91,8 @@ fn fetch(partitions: &[&Partition], max_bytes: i32) -> FetchRequest {
     let requested = |it: &&Partition| {
         // If compaction has removed the last batch, only its epoch can show a truncation.
         let compared = it.last_batch.filter(|_| !it.is_verified && it.is_compacted());
+        // An empty batch may have been added here, with the epoch of its predecessor.
+        let compared = compared.filter(|last| last.records_count > 0);
         FetchPartition::default()
             .with_partition(it.assignment.partition.partition)
             .with_current_leader_epoch(it.leader.map_or(-1, |leader| leader.epoch.0))

@@ -149,8 +149,13 @@ impl MirrorMachine {
         self.count_response(now, bytes);
         let mut commands = Vec::new();
         let mut raises = Vec::new();
+        // Until a partition has returned records, no size limit keeps the next from doing so.
+        let mut has_room = response.throttle_time_ms == 0;
         for ticket in self.finish(broker) {
-            let Some(partition) = self.partitions.get_mut(&ticket) else { continue };
+            let Some(partition) = self.partitions.get_mut(&ticket) else {
+                has_room = false;
+                continue;
+            };
             partition.state = State::Ready;
             let assignment = partition.assignment.clone();
             let index = assignment.partition.partition;
@@ -158,7 +163,9 @@ impl MirrorMachine {
             let by_name = || answers.get(&(&*assignment.partition.topic, TopicId::nil(), index));
             // A response that a quota has throttled has no partitions.
             let Some(data) = by_id.or_else(by_name).copied() else { continue };
-            let step = partition.on_fetched(now, data);
+            has_room &= data.records.as_ref().is_none_or(Bytes::is_empty);
+            let is_exhausted = has_room && data.preferred_read_replica.0 < 0;
+            let step = partition.on_fetched(now, data, is_exhausted);
             let start = Offset(data.log_start_offset).min(partition.end());
             let is_sound = step.is_ok() && data.error_code == 0 && partition.is_verified;
             if is_sound && start > partition.deleted_to {
@@ -166,12 +173,6 @@ impl MirrorMachine {
                 out.push(MirrorOutput::DeleteRecords(assignment.clone(), start));
             }
             match step {
-                Ok(Step::Nothing)
-                    if is_sound && bytes == 0 && partition.end < partition.source_end =>
-                {
-                    let why = "the source returns no records below its high watermark";
-                    partition.fail(now, why.to_owned());
-                }
                 Ok(Step::Nothing) => {}
                 Ok(Step::Append(records)) => {
                     partition.served_in = self.responses;
@@ -285,7 +286,13 @@ impl Partition {
         MirrorOutput::Stop(self.assignment.clone(), reason)
     }
 
-    fn on_fetched(&mut self, now: Tick, data: &PartitionData) -> Result<Step, Rejection> {
+    /// `is_exhausted` says that the source has sent no batch although it could have.
+    fn on_fetched(
+        &mut self,
+        now: Tick,
+        data: &PartitionData,
+        is_exhausted: bool,
+    ) -> Result<Step, Rejection> {
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
             self.state = State::OutOfRange;
             return Ok(Step::Nothing);
@@ -301,12 +308,20 @@ impl Partition {
         }
         let has_last_batch = self.fetch_offset() < end;
         self.source_end = Some(Offset(data.high_watermark));
-        let records = data.records.clone().unwrap_or_default();
+        let mut records = data.records.clone().unwrap_or_default();
         if self.is_ahead() {
             self.note_failure(now, "the source's high watermark is behind the copy".to_owned());
             return Ok(Step::Nothing);
         }
-        if let Some(ours) = self.last_batch.filter(|_| !self.is_verified) {
+        if is_exhausted && self.end < self.source_end {
+            let Some(empty_batch) = self.on_empty_tail() else {
+                self.fail(now, "the source returns no records below its high watermark".to_owned());
+                return Ok(Step::Nothing);
+            };
+            records = empty_batch;
+            // If the source has a batch there after all, the next comparison stops the copy.
+            self.is_verified = false;
+        } else if let Some(ours) = self.last_batch.filter(|_| !self.is_verified) {
             let mut batches = BatchIter::new(&records).map_while(Result::ok);
             let theirs = batches.find(|it| it.header.next_offset() >= end);
             let Some(theirs) = theirs.filter(|_| has_last_batch) else {

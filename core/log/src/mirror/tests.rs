@@ -38,6 +38,8 @@ struct World {
     cluster_id: &'static str,
     source: Vec<Bytes>,
     source_start: Offset,
+    /// The source's high watermark, if that is beyond its last batch.
+    source_end: Offset,
     copy: Vec<Bytes>,
     copy_start: Offset,
     stop: Option<StopReason>,
@@ -61,6 +63,7 @@ impl World {
             cluster_id: "source",
             source: batches(0..5, 1, "a"),
             source_start: Offset::ZERO,
+            source_end: Offset::ZERO,
             copy: batches(0..5, 1, "a"),
             copy_start: Offset::ZERO,
             stop: None,
@@ -128,6 +131,7 @@ impl World {
     /// Returns one batch and, as Kafka may, the start of another.
     fn fetch(&self, from: Offset) -> PartitionData {
         let end = self.source.last().map_or(self.source_start, |it| header(it).next_offset());
+        let end = end.max(self.source_end);
         if !(self.source_start..=end).contains(&from) {
             return PartitionData::default()
                 .with_error_code(ResponseError::OffsetOutOfRange.code());
@@ -243,4 +247,27 @@ fn messages_without_leader_epochs_are_compared_by_checksum() {
         world.run();
         assert_eq!((world.stop, world.copy.len()), (stop, copied));
     }
+}
+
+#[test]
+fn only_a_compacted_copy_passes_a_tail_without_batches() {
+    let compacted = Some(DAY_MS.cast_signed());
+    for (retention_ms, kept, end) in [(None, 5, 5), (compacted, 5, 9), (compacted, 3, 9)] {
+        let source = batches(0..kept, 1, "a");
+        let mut world = World { source, source_end: Offset(9), ..World::new(retention_ms) };
+        world.run();
+        assert_eq!(world.machine.progress(world.now)[0].local_end, Some(end));
+        world.source.extend(batches([9], 2, "b"));
+        world.run();
+        assert_eq!((world.copy.last(), world.stop), (world.source.last(), None));
+    }
+}
+
+#[test]
+fn records_that_appear_in_a_passed_tail_stop_the_copy() {
+    let mut world = World { source_end: Offset(9), ..World::new(Some(DAY_MS.cast_signed())) };
+    world.run();
+    world.source = batches(0..9, 1, "a");
+    world.run();
+    assert_eq!(world.stop, Some(StopReason::Diverged(Offset(8))));
 }
