@@ -106,8 +106,8 @@ impl MirrorFetcher {
             }
             MirrorOutput::Apply { source: broker, commands } => {
                 let work = join_all(commands.into_iter().map(|command| {
-                    let partitions = Arc::clone(&self.handles.partitions);
-                    async move { (command.ticket, local::apply(&partitions, command).await) }
+                    let handles = self.handles.clone();
+                    async move { (command.ticket, local::apply(&handles, command).await) }
                 }));
                 self.spawn(ctx, work, move |machine, results, _| {
                     machine.on_applied(now(), broker, results);

@@ -8,7 +8,7 @@ use ottla_log::mirror::{Assignment, LogEnd, MirrorCommand, MirrorWrite};
 use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
 use ottla_log::storage::LogSlice;
 use ottla_metadata::MetadataImage;
-use ottla_metadata::mirror::Mirror;
+use ottla_metadata::mirror::{Mirror, MirrorChange};
 use ottla_runtime::{ReplyPort, blocking};
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::record::BatchHeader;
@@ -57,11 +57,22 @@ pub(super) fn throttle_share(image: &MetadataImage, mirror: &Mirror) -> Option<N
 }
 
 pub(super) async fn apply(
-    partitions: &Partitions,
+    handles: &MirrorHandles,
     command: MirrorCommand,
 ) -> Result<LogEnd, PartitionError> {
-    let MirrorCommand { assignment, write, .. } = command;
+    let MirrorCommand { assignment, write, missed, .. } = command;
     let Assignment { partition, topic_id, leader_epoch: epoch, .. } = assignment;
+    if let Some(missed) = missed {
+        let reason = format!(
+            "the source deleted offsets {} to {} of partition {} before they were copied",
+            missed.start,
+            missed.end.plus(-1),
+            partition.partition
+        );
+        let record = handles.controller.change_mirror(MirrorChange::RecordGap { topic_id, reason });
+        Box::pin(record).await.map_err(|_| PartitionError::Busy)?;
+    }
+    let partitions = &*handles.partitions;
     let is_append = matches!(write, MirrorWrite::Append { .. });
     let (reply, written) = ReplyPort::oneshot();
     partitions.send(&partition, WriteMirrored { topic_id, epoch, write, reply });

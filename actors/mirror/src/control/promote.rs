@@ -75,6 +75,8 @@ impl Poller {
         let mut checked = self.check(&discovered, &topics).await.unwrap_or_else(|error| {
             Promotion { waiting_for: vec![error.to_string()], ..Promotion::default() }
         });
+        let gaps = topics.iter().filter_map(|it| Some((&it.name, it.reason.as_ref()?)));
+        checked.warnings.extend(gaps.map(|(name, gap)| format!("topic {name}: {gap}")));
         for skipped in &self.state.borrow().skipped {
             let sentence = format!("topic {} is not copied: {}", skipped.name, skipped.reason);
             // The source may have given a chosen topic more partitions than its copy has.

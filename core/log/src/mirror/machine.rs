@@ -144,5 +144,5 @@ impl MirrorMachine {
 }
 
 pub(super) fn command(ticket: Ticket, partition: &Partition, write: MirrorWrite) -> MirrorCommand {
-    MirrorCommand { ticket, assignment: partition.assignment.clone(), write }
+    MirrorCommand { ticket, assignment: partition.assignment.clone(), write, missed: None }
 }

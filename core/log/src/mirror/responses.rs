@@ -230,10 +230,18 @@ impl MirrorMachine {
             let Some(partition) = self.partitions.get_mut(&ticket) else { continue };
             let name = partition.assignment.partition.clone();
             let end = partition.end();
+            let is_same_topic =
+                partition.is_verified || !partition.assignment.source_topic_id.is_nil();
             match answers.get(&(&*name.topic, name.partition)).cloned() {
+                Some(Ok(start)) if start > end && !is_same_topic => {
+                    out.push(partition.stop(now, StopReason::StartsLater(start)));
+                }
                 Some(Ok(start)) if start > end => {
                     partition.state = State::Locating;
-                    commands.push(command(ticket, partition, MirrorWrite::StartAt(start)));
+                    let has_begun = end > Offset::ZERO || partition.source_end.is_some();
+                    let restart = command(ticket, partition, MirrorWrite::StartAt(start));
+                    commands
+                        .push(MirrorCommand { missed: has_begun.then_some(end..start), ..restart });
                 }
                 // The source has deleted the batch that was to be compared.
                 Some(Ok(start)) if start == end => {

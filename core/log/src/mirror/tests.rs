@@ -195,6 +195,7 @@ fn the_copy_follows_the_log_start_offset_of_the_source() {
     for (start, end) in [(3, 9), (5, 9), (7, 9), (9, 9)] {
         let source = batches(start..end, 1, "a");
         let mut world = World { source, source_start: Offset(start), ..World::new(None) };
+        world.assignment.source_topic_id = TopicId::from_u128(1);
         world.run();
         assert_eq!((world.copy_start, world.stop), (Offset(start), None));
         assert_eq!(world.machine.progress(world.now)[0].local_end, Some(end));
@@ -270,4 +271,12 @@ fn records_that_appear_in_a_passed_tail_stop_the_copy() {
     world.source = batches(0..9, 1, "a");
     world.run();
     assert_eq!(world.stop, Some(StopReason::Diverged(Offset(8))));
+}
+
+#[test]
+fn a_source_without_topic_ids_that_starts_later_may_be_another_topic() {
+    let source = batches(7..9, 1, "a");
+    let mut world = World { source, source_start: Offset(7), ..World::new(None) };
+    world.run();
+    assert_eq!((world.stop, world.copy.len()), (Some(StopReason::StartsLater(Offset(7))), 5));
 }

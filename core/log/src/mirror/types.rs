@@ -54,6 +54,8 @@ pub struct MirrorCommand {
     pub assignment: Assignment,
     /// The write.
     pub write: MirrorWrite,
+    /// The offsets that the write skips, which must be recorded in the metadata first.
+    pub missed: Option<std::ops::Range<Offset>>,
 }
 
 /// The result of a [`MirrorCommand`], once the ISR has the whole log.
@@ -109,6 +111,10 @@ pub enum StopReason {
     /// The source has another batch at this offset.
     #[error("the source was truncated or recreated: it has other records at offset {0}")]
     Diverged(Offset),
+    /// The source starts at this offset beyond the copy's end, and nothing shows that it is the
+    /// same topic.
+    #[error("the source was truncated or recreated: it starts at offset {0}, after the copy's end")]
+    StartsLater(Offset),
     /// The batch at this offset has a lower leader epoch than its predecessor.
     #[error("the source's leader epoch goes back at offset {0}")]
     EpochDecreased(Offset),

@@ -160,7 +160,7 @@ pub struct TopicStatus {
     pub name: String,
     /// Its state.
     pub state: TopicState,
-    /// Why it is stopped.
+    /// Why it is stopped; or while it is copied, the first records that it has missed.
     pub reason: Option<String>,
     /// Where its copy ended.
     pub cut_over: Option<CutOver>,

@@ -73,6 +73,13 @@ pub enum MirrorChange {
         /// Why, for the operator.
         reason: String,
     },
+    /// Records that a copy has missed records, unless an earlier gap is still reported.
+    RecordGap {
+        /// The topic's id in this cluster.
+        topic_id: TopicId,
+        /// Which records, for the operator.
+        reason: String,
+    },
     /// Ends the copying of topics, and fences their fetchers with new leader epochs.
     BeginPromotion {
         /// The mirror's name.
@@ -178,6 +185,12 @@ pub fn change_mirror(
             let stopped = image.entry_in(*topic_id, TopicState::Mirroring).map(stop);
             Ok(stopped.into_iter().map(MetadataRecord::from).collect())
         }
+        MirrorChange::RecordGap { topic_id, reason } => {
+            let topic = image.entry_in(*topic_id, TopicState::Mirroring);
+            let record =
+                |it| MetadataRecord::from(MirroredTopic { reason: Some(reason.clone()), ..it });
+            Ok(topic.filter(|it| it.reason.is_none()).map(record).into_iter().collect())
+        }
         MirrorChange::BeginPromotion { name, topics, is_whole } => {
             begin_promotion(image, name, topics, *is_whole)
         }
@@ -260,6 +273,10 @@ fn apply_update(image: &MetadataImage, name: &str, update: &MirrorUpdate, wall_m
         for topic in all.filter_map(|it| image.entry_in(it.id, TopicState::Stopped)) {
             let state = TopicState::Mirroring;
             records.push(MirroredTopic { state, reason: None, since_ms: wall_ms, ..topic }.into());
+        }
+        let with_gaps = image.topics_of_mirror(name).filter(|it| it.reason.is_some());
+        for topic in with_gaps.filter_map(|it| image.entry_in(it.id, TopicState::Mirroring)) {
+            records.push(MirroredTopic { reason: None, ..topic }.into());
         }
     }
     Ok(records)

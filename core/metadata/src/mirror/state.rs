@@ -141,7 +141,7 @@ pub struct MirroredTopic {
     pub state: TopicState,
     /// When it was created, or last resumed after a stop, in milliseconds since the Unix epoch.
     pub since_ms: i64,
-    /// Why it is stopped.
+    /// Why it is stopped; or while it is copied, the first records that it has missed.
     pub reason: Option<String>,
     /// The source's settings as last seen. Only their changes are applied, so local ones last.
     pub source_settings: BTreeMap<String, String>,

@@ -74,6 +74,29 @@ fn a_truncated_recreated_or_deleted_topic_stops_and_keeps_its_records() {
     copy.wait_for("mirror verify old --topic truncated", "Equal on both sides: 2 records");
 }
 
+#[test]
+fn records_that_the_source_deletes_before_they_are_copied_are_reported() {
+    let mut brokers = [options().start(), options().start()];
+    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    source.feed("produce orders", "a\n");
+    copy.mirror(&source);
+    copy.wait_for_end("orders", 1);
+    brokers[1].stop();
+    source.feed("produce orders", "b\nc\nd\n");
+    let file = NamedTempFile::new().unwrap();
+    let partitions = json!([{"topic": "orders", "partition": 0, "offset": 3}]);
+    std::fs::write(&file, json!({"version": 1, "partitions": partitions}).to_string()).unwrap();
+    source.succeed(&format!("delete-records --offset-json-file {}", file.path().display()));
+    brokers[1].start_again();
+    copy.wait_for_end("orders", 4);
+    let gap = "the source deleted offsets 1 to 2 of partition 0";
+    for words in ["mirror status old", "doctor", "mirror verify old"] {
+        copy.wait_for(words, gap);
+    }
+    copy.succeed("mirror resume old");
+    assert!(!copy.succeed("mirror status old").contains(gap));
+}
+
 const LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
 /// Starts a broker with the super user `admin` and the user `reader`.

@@ -197,6 +197,14 @@ fn check_topics(status: &MirrorStatus, section: &mut Section) {
                 );
                 section.add(Severity::Error, place, what, advice);
             }
+            (TopicState::Mirroring, _) => {
+                let Some(gap) = &topic.reason else { continue };
+                let advice = format!(
+                    "consumers here have missed them, and maybe more; raise the source's retention \
+                     or the throttle, and clear this with `ottla mirror resume {mirror}`"
+                );
+                section.add(Severity::Warning, place, gap, advice);
+            }
             (TopicState::Promoted, Some(lag @ 1..)) => {
                 let what = format!("is promoted, but only the source has its last {lag} offsets");
                 let advice = "move the producers that still write there, and send those records \

@@ -9,7 +9,7 @@ use kafka_protocol::messages::MetadataRequest;
 use ottla_client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, Route};
-use ottla_metadata::mirror::{MirrorStatus, TopicStatus};
+use ottla_metadata::mirror::{MirrorStatus, TopicState, TopicStatus};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 
@@ -54,8 +54,14 @@ pub async fn verify(
         result.differences.push(format!("{}: is not copied: {}", skipped.name, skipped.reason));
     }
     let mut pairs = Vec::new();
-    for TopicStatus { name, reason, cut_over, partitions, .. } in &status.topics {
-        result.differences.extend(reason.iter().map(|it| format!("{name}: is stopped: {it}")));
+    for TopicStatus { name, state, reason, cut_over, partitions, .. } in &status.topics {
+        match (state, reason) {
+            (_, None) => {}
+            (TopicState::Stopped, Some(why)) => {
+                result.differences.push(format!("{name}: is stopped: {why}"))
+            }
+            (_, Some(gap)) => result.notes.push(format!("{name}: {gap}")),
+        }
         let copied = cut_over.as_ref().map_or(partitions.len(), |it| it.end_offsets.len());
         let original = counts.get(name).copied().unwrap_or(0);
         if original != copied {
