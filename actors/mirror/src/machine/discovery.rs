@@ -43,13 +43,28 @@ const NEVER_COPIED: [&str; 6] = [
 ];
 
 /// The settings that a copy gets, given all effective settings of its source.
-pub(crate) fn settings_to_copy(entries: Vec<ConfigEntry>) -> BTreeMap<String, String> {
+pub(crate) fn settings_to_copy(mut entries: Vec<ConfigEntry>) -> BTreeMap<String, String> {
+    split_timestamp_limit(&mut entries);
     let is_copied = |entry: &ConfigEntry| {
         let is_local = NEVER_COPIED.iter().any(|prefix| entry.name.starts_with(prefix));
         ALWAYS_COPIED.contains(&entry.name.as_str())
             || entry.source != ConfigSource::DEFAULT && !is_local
     };
     entries.into_iter().filter(is_copied).filter_map(|it| Some((it.name, it.value?))).collect()
+}
+
+/// Before Kafka 4.0, one setting limits timestamps in each direction that has no limit of its own.
+/// By default it allows any, whereas this cluster rejects those more than an hour ahead.
+fn split_timestamp_limit(entries: &mut Vec<ConfigEntry>) {
+    let found = entries.iter().position(|it| it.name == "message.timestamp.difference.max.ms");
+    let Some(both) = found.map(|at| entries.remove(at)) else { return };
+    let unlimited = Some(i64::MAX.to_string());
+    for name in ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"] {
+        entries.retain(|it| it.name != name || it.value != unlimited);
+        if entries.iter().all(|it| it.name != name) {
+            entries.push(ConfigEntry { name: name.to_owned(), ..both.clone() });
+        }
+    }
 }
 
 /// What to do about the source's topics.

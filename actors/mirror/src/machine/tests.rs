@@ -85,6 +85,7 @@ fn a_topic_stops_when_it_is_recreated_or_stays_missing() {
 fn retention_is_copied_even_at_its_default_and_replication_never() {
     let entries = [
         ("retention.ms", ConfigSource::DEFAULT),
+        ("message.timestamp.difference.max.ms", ConfigSource::DEFAULT),
         ("segment.ms", ConfigSource::DEFAULT),
         ("segment.bytes", ConfigSource::STATIC_BROKER),
         ("min.insync.replicas", ConfigSource::TOPIC),
@@ -97,7 +98,13 @@ fn retention_is_copied_even_at_its_default_and_replication_never() {
         read_only: false,
         synonyms: Vec::new(),
     });
-    assert!(settings_to_copy(entries.into()).keys().eq(["retention.ms", "segment.bytes"]));
+    let copied = [
+        "message.timestamp.after.max.ms",
+        "message.timestamp.before.max.ms",
+        "retention.ms",
+        "segment.bytes",
+    ];
+    assert!(settings_to_copy(entries.into()).keys().eq(copied));
 }
 
 fn targets(target: Target) -> Targets {
