@@ -51,13 +51,24 @@ class Load(threading.Thread):
     def __init__(self) -> None:
         super().__init__(daemon=True)
         self.rounds = 0
+        self.awaited_rounds = 0
         self.stopping = threading.Event()
+
+    def advance(self, rounds: int) -> None:
+        """Waits for that many more transactions."""
+        self.awaited_rounds = self.rounds + rounds
+        while self.rounds < self.awaited_rounds:
+            time.sleep(0.05)
+
+    def pause(self) -> float:
+        """The seconds between rounds. They are long while brokers restart and need the CPU."""
+        return 0.1 if self.rounds < self.awaited_rounds else 3
 
     def run(self) -> None:
         plain = Producer({**BASE, "enable.idempotence": True, "compression.type": "lz4"})
         producer = None
         # A failed transaction is ended by the next producer, so the load does not stop after one.
-        while not self.stopping.wait(0.1) or producer is None:
+        while not self.stopping.wait(self.pause()) or producer is None:
             for number in range(20):
                 plain.produce("plain", f"round {self.rounds} " * 9, str(number), headers={"h": "1"})
             try:
@@ -145,8 +156,9 @@ def start(load: Load, replicas: int) -> None:
     for created in admin.create_topics(topics).values():
         created.result(TIMEOUT)
     load.start()
-    while load.rounds < 12 or (0, 0) in read(SOURCE, "latest", "read_uncommitted"):
-        time.sleep(0.5)
+    load.advance(12)
+    while (0, 0) in read(SOURCE, "latest", "read_uncommitted"):
+        load.advance(2)
 
 
 def execute(load: Load, command: dict[str, Any]) -> None:
@@ -155,9 +167,7 @@ def execute(load: Load, command: dict[str, Any]) -> None:
         case "start":
             start(load, command["replicas"])
         case "progress":
-            target = load.rounds + 6
-            while load.rounds < target:
-                time.sleep(0.05)
+            load.advance(3)
         case "stop":
             load.stopping.set()
             load.join()
