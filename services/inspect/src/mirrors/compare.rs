@@ -17,6 +17,8 @@ use crate::Error;
 const FETCH_BYTES: i32 = 1 << 20;
 /// A broker that enforces a quota responds without records for a while.
 const MAX_EMPTY_FETCHES: u32 = 300;
+/// After this many, the rest of a compacted log counts as removed, as it can be before Kafka 4.0.
+const COMPACTED_EMPTY_FETCHES: u32 = 50;
 const EMPTY_FETCH_PAUSE: Duration = Duration::from_millis(100);
 /// For how many keys of a partition the last record is checked.
 const MAX_KEYS: usize = 1_000_000;
@@ -28,6 +30,8 @@ pub(super) struct Reader<'a> {
     isolation: IsolationLevel,
     remaining: Range<Offset>,
     fetched: Option<FetchedRecords>,
+    /// Whether the range may end in offsets without a batch.
+    may_end_early: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -37,7 +41,7 @@ impl<'a> Reader<'a> {
         isolation: IsolationLevel,
         range: Range<Offset>,
     ) -> Self {
-        Self { admin, partition, isolation, remaining: range, fetched: None }
+        Self { admin, partition, isolation, remaining: range, fetched: None, may_end_early: false }
     }
 
     pub(super) async fn read(&mut self) -> Result<Option<ConsumerRecord>, Error> {
@@ -55,7 +59,9 @@ impl<'a> Reader<'a> {
                 self.remaining.start = fetched.next_offset();
             }
             let from = self.remaining.start;
-            if self.remaining.is_empty() {
+            if self.remaining.is_empty()
+                || self.may_end_early && empty_fetches > COMPACTED_EMPTY_FETCHES
+            {
                 return Ok(None);
             } else if empty_fetches > MAX_EMPTY_FETCHES {
                 return Err(Error::Unavailable(format!("no records arrive from offset {from}")));
@@ -94,6 +100,7 @@ impl Comparison {
         is_compacted: bool,
     ) -> Result<Self, Error> {
         let mut comparison = Self { is_compacted, ..Self::default() };
+        source.may_end_early = is_compacted;
         let mut next_original = source.read().await?;
         let mut next_copied = copy.read().await?;
         while comparison.difference.is_none() {

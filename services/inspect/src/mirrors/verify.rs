@@ -58,7 +58,7 @@ pub async fn verify(
         match (state, reason) {
             (_, None) => {}
             (TopicState::Stopped, Some(why)) => {
-                result.differences.push(format!("{name}: is stopped: {why}"))
+                result.differences.push(format!("{name}: is stopped: {why}"));
             }
             (_, Some(gap)) => result.notes.push(format!("{name}: {gap}")),
         }
