@@ -256,3 +256,34 @@ fn an_engine_restores_only_into_an_empty_directory() {
         }
     });
 }
+
+#[test]
+fn an_empty_mount_point_does_not_take_the_place_of_a_bucket_with_tiered_records() {
+    let Some(_) = or_skip(kcat()) else { return };
+    let site = Site::new();
+    let options = site.options(true).set("log.initial.task.delay.ms", 0);
+    let options = options.set("remote.log.manager.task.interval.ms", 100);
+    let mut broker = options.set("log.retention.check.interval.ms", 100).start();
+    let tiered = "--config remote.storage.enable=true --config local.retention.ms=1";
+    site.ask(&broker, &format!("topics --create --topic t {tiered}"));
+    site.produce(&broker, "a\n");
+    site.take_point(&broker);
+    wait_for("local retention", LIMIT, || {
+        let start = site.ask(&broker, "get-offsets --topic t --time earliest-local");
+        start.contains("t:0:1").then_some(())
+    });
+    broker.stop();
+
+    fs::rename(site.path("bucket"), site.path("unmounted")).unwrap();
+    broker.start_again();
+    site.produce(&broker, "b\n");
+    wait_for("the warning", LIMIT, || broker.log().contains("lacks tiered records").then_some(()));
+    broker.kill();
+    fails(&site.run(&format!("backup list {}", site.url())), "no restore point");
+
+    fs::remove_dir_all(site.path("bucket")).unwrap();
+    fs::rename(site.path("unmounted"), site.path("bucket")).unwrap();
+    broker.start_again();
+    site.take_point(&broker);
+    assert_records(&broker, "0=a 1=b");
+}

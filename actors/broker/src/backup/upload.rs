@@ -80,7 +80,7 @@ impl Upload {
         let upload = &self;
         let saves = stream::iter(logs).map(|log| async move {
             upload.save(&log).await.map_err(|Failure { reason, .. }| {
-                Failure::transient(format_args!("cannot read {}: {reason}", log.spec.partition))
+                Failure::transient(format_args!("cannot save {}: {reason}", log.spec.partition))
             })
         });
         let results: Vec<_> = saves.buffer_unordered(CONCURRENT_LOGS).collect().await;
@@ -128,6 +128,7 @@ impl Upload {
         if is_unused || keep_from.is_none() && !host.is_backup_enabled() {
             return Ok(None);
         }
+        self.check_offloaded(key, bounds.log_start)?;
         let summary = host.partitions.summarize(&log.spec.partition).await;
         let summary = summary.map_err(Failure::transient)?;
         let end = if host.is_backup_enabled() {
@@ -155,6 +156,22 @@ impl Upload {
         let change = plan(self.base.log(key), &local, &mut merge_budget);
         self.merge_budget.set(merge_budget);
         Ok(change)
+    }
+
+    /// Fails if the bucket lacks tiered records that have left the disk, as an empty mount point or
+    /// an old copy does. An upload would turn them into a gap, and let more records leave the disk.
+    fn check_offloaded(&self, key: LogKey, local_start: Offset) -> Result<(), Failure> {
+        let [_, image] = &self.images;
+        let range = image.tiered_range(key.topic_id, key.partition).unwrap_or_default();
+        let start = range.start;
+        let end = range.end.min(local_start);
+        if end <= start || self.base.log(key).is_some_and(|it| it.start <= start && end <= it.end) {
+            return Ok(());
+        }
+        Err(Failure::transient(format_args!(
+            "the bucket lacks tiered records between offsets {start} and {end}: check \
+             ottla.remote.url and its mount; if they are lost, trim the partition to offset {end}"
+        )))
     }
 
     /// Reads the records of `change` into packs, or their first part if the round must stop.
