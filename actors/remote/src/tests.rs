@@ -50,6 +50,7 @@ fn local(partition: i32, start: Offset, end: Offset, epochs: &LeaderEpochCache) 
         stable: end,
         bytes: 0,
         is_compacted: false,
+        damage_end: Offset::ZERO,
         expired: Expired::default(),
         epochs,
     }

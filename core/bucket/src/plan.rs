@@ -4,7 +4,7 @@
 use ottla_log::partition::{Expired, LeaderEpochCache};
 use ottla_wire::base::Offset;
 
-use crate::{LogChange, LogKey, SavedLog};
+use crate::{Extent, LogChange, LogKey, SavedLog};
 
 /// How many bytes a broker uploads again in one round to merge small extents.
 pub const MERGE_BYTES: u64 = 32 << 20;
@@ -32,10 +32,24 @@ pub struct LocalLog<'a> {
     pub bytes: u64,
     /// Whether the topic is compacted.
     pub is_compacted: bool,
+    /// The end of the last damaged range, of which the bucket may have the only copy; 0 if none.
+    pub damage_end: Offset,
     /// What compaction has removed.
     pub expired: Expired,
     /// The leader epochs.
     pub epochs: &'a LeaderEpochCache,
+}
+
+impl LocalLog<'_> {
+    /// The offset from which this log can replace saved records without a loss.
+    fn complete_from(&self) -> Offset {
+        self.start.max(self.expired.end).max(self.damage_end)
+    }
+
+    /// A replica that started in the middle of a transaction does not know where it began.
+    fn knows_aborts_of(&self, extent: &Extent) -> bool {
+        extent.aborts.is_none_or(|it| it.first_offset >= self.start)
+    }
 }
 
 /// Returns the change, still without extents, that brings `saved` up to date; `None` if it is.
@@ -89,8 +103,9 @@ fn reusable_end(saved: &SavedLog, local: &LocalLog<'_>) -> Option<Offset> {
     let end = end?;
     // The saved part may have a record whose tombstone or marker the local rest has lost.
     let misses_removals = local.expired.missed_from(end).is_some_and(|it| it != saved.expired);
-    let is_mostly_obsolete =
-        local.is_compacted && saved.bytes() > 2 * local.bytes + LARGE_EXTENT_BYTES;
+    let is_mostly_obsolete = local.is_compacted
+        && local.damage_end <= local.start
+        && saved.bytes() > 2 * local.bytes + LARGE_EXTENT_BYTES;
     (!misses_removals && !is_mostly_obsolete).then_some(end)
 }
 
@@ -105,9 +120,7 @@ fn merge_start(saved: &SavedLog, local: &LocalLog<'_>, budget: &mut u64) -> Opti
     for (index, (extent, start)) in saved.extents.iter().rev().zip(starts).enumerate() {
         let size = u64::from(extent.batches.length);
         total += size;
-        // A replica that started in the middle of a transaction does not know where it began.
-        let is_local = start >= local.start.max(local.expired.end)
-            && extent.aborts.is_none_or(|it| it.first_offset >= local.start);
+        let is_local = start >= local.complete_from() && local.knows_aborts_of(extent);
         if size >= LARGE_EXTENT_BYTES || !is_local || total > *budget {
             break;
         }

@@ -26,6 +26,7 @@ fn local(epochs: &LeaderEpochCache, start: i64, end: i64) -> LocalLog<'_> {
         stable: Offset(end),
         bytes: ((end - start) * RECORD_BYTES) as u64,
         is_compacted: false,
+        damage_end: Offset::ZERO,
         expired: Expired::default(),
         epochs,
     }
@@ -139,4 +140,17 @@ fn records_are_not_stable_until_their_abort_is_saved() {
     };
     change.finish(Offset(30), &[abort(2, 29), abort(12, 30)]);
     assert_eq!((change.end, change.stable), (Offset(30), Offset(12)));
+}
+
+#[test]
+fn a_damaged_log_does_not_replace_its_intact_copy() {
+    let epochs = epochs(&[(0, 0)]);
+    let small = local(&epochs, 0, 17);
+    let compacted = LocalLog { is_compacted: true, bytes: 1, ..local(&epochs, 0, 100_001) };
+    for (saved, log) in [(saved(1..=16), small), (saved([100_000]), compacted)] {
+        for (damage_end, from) in [(Offset(0), Offset(0)), (Offset(2), saved.end)] {
+            let change = plan(Some(&saved), &LocalLog { damage_end, ..log }, &mut 10_000);
+            assert_eq!(change.unwrap().from, from);
+        }
+    }
 }

@@ -149,6 +149,7 @@ impl Upload {
             stable: log.last_stable_offset(),
             bytes: summary.bytes,
             is_compacted: log.spec.log.compact,
+            damage_end: summary.damage_end,
             expired: summary.expired,
             epochs: &summary.epochs,
         };

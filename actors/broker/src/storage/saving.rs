@@ -65,6 +65,8 @@ pub(crate) struct LogSummary {
     pub(crate) bytes: u64,
     /// The end of the closed segments that are below the high watermark.
     pub(crate) closed_end: Offset,
+    /// The end of the last damaged range; 0 if there is none.
+    pub(crate) damage_end: Offset,
     pub(crate) expired: Expired,
     pub(crate) epochs: LeaderEpochCache,
 }
@@ -105,6 +107,7 @@ impl StorageActor {
             UploadQuery::Summary(reply) => reply.send(Ok(LogSummary {
                 bytes: log.log().size_in_bytes(),
                 closed_end: log.log().segment_base(slot.high_watermark.get().unwrap_or_default()),
+                damage_end: log.log().damage().last().map_or(Offset::ZERO, |it| it.offsets.end),
                 expired: log.expired(),
                 epochs: log.epochs().clone(),
             })),
