@@ -67,6 +67,7 @@ pub(crate) struct ChainState {
     /// Whether this broker has claimed the head, and seen no sign of another writer since.
     is_writer: bool,
     is_superseded: bool,
+    has_checked_store: bool,
     pub(crate) checkpoints: BTreeSet<CheckpointId>,
     pub(crate) maintenance: Progress,
 }
@@ -150,7 +151,9 @@ impl Bucket {
         }
         let head = self.reload(state).await?;
         let catalog = if identity.owns(&head) {
-            self.publish(head)
+            let catalog = self.publish(head);
+            self.check_conditional_writes(state, &catalog).await?;
+            catalog
         } else {
             Box::pin(self.start_timeline(state, identity, &head)).await?
         };
@@ -180,7 +183,7 @@ impl Bucket {
             return Err(BucketError::ReadOnly);
         }
         let Catalog { logs, packs, .. } = self.rewind(head, restored_point).await?;
-        self.check_conditional_writes(head).await?;
+        self.check_conditional_writes(state, head).await?;
         let claim = Claim { id, sequence: head.sequence + 1, restored_point };
         let cluster_id = identity.cluster_id.to_string();
         let commit = head.next_commit(random(), Action::Claim { cluster_id, claim, logs, packs });
@@ -191,7 +194,15 @@ impl Bucket {
     }
 
     /// Some stores ignore `If-None-Match`. Two writers would overwrite each other's commits there.
-    async fn check_conditional_writes(&self, head: &Catalog) -> Result<(), BucketError> {
+    /// Each process checks, because the objects may have been moved to another store.
+    async fn check_conditional_writes(
+        &self,
+        state: &mut ChainState,
+        head: &Catalog,
+    ) -> Result<(), BucketError> {
+        if state.has_checked_store {
+            return Ok(());
+        }
         let key = new_pack_id(head).key();
         let probe = vec![Bytes::from_static(b"probe")];
         self.requests.create(&key, probe.clone()).await?;
@@ -202,6 +213,7 @@ impl Bucket {
             let reason = "does not support conditional writes (If-None-Match), which Ottla needs";
             return Err(BucketError::Config(format!("the store of {} {reason}", self.url())));
         }
+        state.has_checked_store = true;
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use ottla_wire::record::{BatchBuilder, Compression};
 
 use crate::chain::new_pack_id;
 use crate::file::FileStore;
-use crate::{Bucket, BucketError, Identity, MemoryStore, NewPoint, Store, StoreError};
+use crate::{Bucket, BucketError, Identity, MemoryStore, NewPoint, Store, StoreError, StoreFuture};
 
 const RETENTION_MS: i64 = 20_000;
 
@@ -322,6 +322,44 @@ fn a_directory_and_memory_behave_alike() {
             assert_eq!(store.list("a", "a/1", 2).await.unwrap(), ["a/2", "a/3"]);
             store.delete(vec!["a/1".into(), "a/9".into()]).await.unwrap();
             assert_eq!(store.get("a/1", None).await, Err(StoreError::NotFound));
+        }
+    });
+}
+
+/// A store that ignores `If-None-Match`.
+#[derive(Debug)]
+struct Overwriting(MemoryStore);
+
+impl Store for Overwriting {
+    fn create(&self, key: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
+        drop(self.0.delete(vec![key.to_owned()]));
+        self.0.create(key, parts)
+    }
+
+    fn get(&self, key: &str, range: Option<std::ops::Range<u64>>) -> StoreFuture<Bytes> {
+        self.0.get(key, range)
+    }
+
+    fn list(&self, folder: &str, after: &str, limit: usize) -> StoreFuture<Vec<String>> {
+        self.0.list(folder, after, limit)
+    }
+
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()> {
+        self.0.delete(keys)
+    }
+}
+
+#[test]
+fn a_store_without_conditional_writes_is_refused_whether_empty_or_in_use() {
+    simulate(1, async |store| {
+        let cluster = Cluster::new(&store);
+        let careless = Bucket::new(Arc::new(Overwriting(store.clone())), "memory");
+        for _ in 0..2 {
+            let before = store.objects();
+            let error = careless.claim(&cluster.identity).await.unwrap_err();
+            assert!(error.to_string().contains("If-None-Match"), "{error}");
+            assert_eq!(store.objects(), before);
+            cluster.take_point().await.unwrap();
         }
     });
 }
