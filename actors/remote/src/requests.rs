@@ -15,7 +15,8 @@ use crate::{BucketError, Store, StoreError, StoreFuture};
 pub(crate) const PAGE_KEYS: usize = 1_000;
 
 const ATTEMPTS: u32 = 3;
-const BACKOFF: Duration = Duration::from_millis(100);
+/// The attempts span more than a second, because some stores allow one write per key and second.
+const BACKOFF: Duration = Duration::from_millis(300);
 /// The timeout of a first attempt without a payload. It triples with each attempt, because the size
 /// of a response is not always known.
 const TIMEOUT: Duration = Duration::from_secs(10);
