@@ -10,6 +10,7 @@ use ottla_config::Settings;
 use ottla_metadata::{MetadataImage, Timeline};
 use ottla_runtime::{blocking, now, random};
 
+use crate::history::Head;
 use crate::maintenance::Progress;
 use crate::{Bucket, BucketError};
 
@@ -86,7 +87,7 @@ impl Bucket {
     /// [`BucketError::OtherCluster`] if it has none in a bucket that is in use.
     pub async fn refresh(&self, identity: &Identity) -> Result<Arc<Catalog>, BucketError> {
         let mut state = self.state.lock().await;
-        let head = self.reload(&mut state).await?;
+        let head = self.reload(&mut state, identity).await?;
         let own = self.rewind(&head, identity.last_commit(&head)?).await?;
         Ok(self.publish(own))
     }
@@ -149,7 +150,7 @@ impl Bucket {
         if let Some(known) = self.catalog().filter(|_| state.is_writer) {
             return Ok(known);
         }
-        let head = self.reload(state).await?;
+        let head = self.reload(state, identity).await?;
         let catalog = if identity.owns(&head) {
             let catalog = self.publish(head);
             self.check_conditional_writes(state, &catalog).await?;
@@ -157,7 +158,9 @@ impl Bucket {
         } else {
             Box::pin(self.start_timeline(state, identity, &head)).await?
         };
-        if state.checkpoints.is_empty() {
+        // With a checkpoint of its own, a timeline does not depend on the commits of earlier ones.
+        let claimed_at = catalog.timelines.last().map_or(0, |claim| claim.sequence);
+        if state.checkpoints.last().is_none_or(|newest| newest.sequence < claimed_at) {
             self.write_checkpoint(state, &catalog).await?;
         }
         state.is_writer = true;
@@ -302,11 +305,22 @@ impl Bucket {
         Ok(())
     }
 
-    async fn reload(&self, state: &mut ChainState) -> Result<Catalog, BucketError> {
+    /// Reads the head. That of another timeline may lack its logs: see [`Head`].
+    async fn reload(
+        &self,
+        state: &mut ChainState,
+        identity: &Identity,
+    ) -> Result<Catalog, BucketError> {
         state.is_writer = false;
         let checkpoints = self.checkpoints_from(0).await?;
         let known = self.catalog();
-        let head = Box::pin(self.load_head(&checkpoints, known.as_deref())).await?;
+        let Head { catalog: head, damage } =
+            Box::pin(self.load_head(&checkpoints, known.as_deref())).await?;
+        if let Some(cause) = damage
+            && identity.last_commit(&head)? == head.sequence
+        {
+            return Err(cause);
+        }
         if known.is_some_and(|known| known.sequence > head.sequence) {
             tracing::error!(url = self.url(), "commits have been deleted from the bucket");
             state.maintenance = Progress::default();

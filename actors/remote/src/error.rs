@@ -36,6 +36,14 @@ pub enum BucketError {
         /// What is wrong with it.
         error: FormatError,
     },
+    /// The wanted restore point is, or may be, behind a damaged or missing commit.
+    #[error("{cause}; select the last restore point before it with --time {}", rfc3339(*intact_ms))]
+    BrokenChain {
+        /// What is wrong with the commit.
+        cause: Box<BucketError>,
+        /// The time of that earlier point, in milliseconds since the Unix epoch.
+        intact_ms: i64,
+    },
     /// No cluster has written under the URL.
     #[error("there is no backup at this URL: check the bucket and the prefix")]
     Empty,
@@ -91,6 +99,11 @@ impl BucketError {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Missing { .. } | Self::Damaged { .. })
+    }
+
+    /// Like [`Self::is_damage`], except for an object that a later release can read.
+    pub(crate) fn is_loss(&self) -> bool {
+        self.is_damage() && !matches!(self, Self::Damaged { error: FormatError::Version(_), .. })
     }
 }
 

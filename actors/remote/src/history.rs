@@ -4,11 +4,38 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
 use ottla_bucket::keys::{self, CHECKPOINTS, COMMITS, CheckpointId};
-use ottla_bucket::{Catalog, Commit, Point};
+use ottla_bucket::{Action, Catalog, Commit, Point};
 use ottla_runtime::blocking;
 
 use crate::bucket::PARALLEL_READS;
 use crate::{Bucket, BucketError};
+
+/// How many damaged commits in a row a search for a restore point passes.
+const MAX_SKIPPED: usize = 1_000;
+
+/// The end of the chain.
+pub(crate) struct Head {
+    /// With `damage`, its logs and its point are those from before the damaged commit. It is then
+    /// good only for finding earlier points, and for a claim, which replaces all logs.
+    pub(crate) catalog: Catalog,
+    /// The first unreadable commit that the catalog depends on.
+    pub(crate) damage: Option<BucketError>,
+}
+
+/// Accepts the last point before a damaged commit only if no later one can have been meant.
+fn check_before_damage(
+    cause: BucketError,
+    intact: Option<Point>,
+    not_after_ms: Option<i64>,
+) -> Result<Point, BucketError> {
+    match intact {
+        Some(point) if not_after_ms.is_some_and(|limit| limit <= point.time_ms) => Ok(point),
+        Some(point) => {
+            Err(BucketError::BrokenChain { cause: Box::new(cause), intact_ms: point.time_ms })
+        }
+        None => Err(cause),
+    }
+}
 
 impl Bucket {
     /// Reads the newest catalog, whichever cluster wrote it.
@@ -16,8 +43,18 @@ impl Bucket {
     /// # Errors
     /// [`BucketError::Empty`] if there is none.
     pub async fn head(&self) -> Result<Catalog, BucketError> {
-        let head = self.load_head(&self.checkpoints_from(0).await?, None).await?;
-        if head.sequence == 0 { Err(BucketError::Empty) } else { Ok(head) }
+        self.head_for(None).await
+    }
+
+    /// Like [`Self::head`], for [`Self::find_point`] with the same time. Commits after that time
+    /// may be damaged, so the logs must come from [`Self::catalog_at`].
+    pub async fn head_for(&self, not_after_ms: Option<i64>) -> Result<Catalog, BucketError> {
+        let checkpoints = self.checkpoints_from(0).await?;
+        let Head { catalog, damage } = self.load_head(&checkpoints, None).await?;
+        if let Some(cause) = damage {
+            check_before_damage(cause, catalog.point, not_after_ms)?;
+        }
+        if catalog.sequence == 0 { Err(BucketError::Empty) } else { Ok(catalog) }
     }
 
     /// Reads the catalog after a commit.
@@ -47,8 +84,13 @@ impl Bucket {
         let newest = head.point.ok_or(BucketError::NoPoint)?;
         let Some(limit) = not_after_ms.filter(|it| *it < newest.time_ms) else { return Ok(newest) };
         let next = self.first_point_after(head, limit).await?;
-        let point = self.point_at(head, next.sequence - 1).await?;
-        point.ok_or(BucketError::TooEarly { oldest_ms: next.time_ms })
+        match self.point_at(head, next.sequence - 1).await {
+            Err(cause) if cause.is_loss() => {
+                let intact = self.readable_point_at(head, next.sequence - 1).await?;
+                check_before_damage(cause, intact, not_after_ms)
+            }
+            point => point?.ok_or(BucketError::TooEarly { oldest_ms: next.time_ms }),
+        }
     }
 
     /// Finds the oldest restore point.
@@ -70,7 +112,7 @@ impl Bucket {
         let mut next = Some(newest);
         while let Some(point) = next.filter(|_| points.len() < limit) {
             points.push(point);
-            next = self.point_at(head, point.sequence - 1).await?;
+            next = self.readable_point_at(head, point.sequence - 1).await?;
         }
         Ok(points)
     }
@@ -82,12 +124,27 @@ impl Bucket {
         let mut low = head.floor;
         while low < found.sequence {
             let middle = low.midpoint(found.sequence);
-            match self.point_at(head, middle).await? {
+            match self.readable_point_at(head, middle).await? {
                 Some(point) if point.time_ms > time_ms => found = point,
                 _ => low = middle + 1,
             }
         }
         Ok(found)
+    }
+
+    /// Like [`Self::point_at`], but goes back over damaged commits.
+    async fn readable_point_at(
+        &self,
+        head: &Catalog,
+        mut sequence: u64,
+    ) -> Result<Option<Point>, BucketError> {
+        for _ in 0..MAX_SKIPPED {
+            match self.point_at(head, sequence).await {
+                Err(error) if error.is_loss() => sequence -= 1,
+                other => return other,
+            }
+        }
+        self.point_at(head, sequence).await
     }
 
     /// The newest point at a commit, unless it has expired.
@@ -112,7 +169,7 @@ impl Bucket {
         &self,
         checkpoints: &BTreeSet<CheckpointId>,
         known: Option<&Catalog>,
-    ) -> Result<Catalog, BucketError> {
+    ) -> Result<Head, BucketError> {
         let newest = checkpoints.last().map_or(1, |it| it.sequence);
         let start = match known {
             Some(known) if known.sequence >= newest && self.is_in_chain(known).await? => {
@@ -122,8 +179,45 @@ impl Bucket {
         };
         // Reading until a commit is absent would take a lost commit for the end of the chain.
         let later = self.requests.list(COMMITS, &keys::commit(start.sequence)).await?;
-        let last = later.iter().filter_map(|key| keys::sequence_of(key)).max();
-        self.replay(start, last.unwrap_or(0)).await
+        let later: BTreeSet<u64> = later.iter().filter_map(|key| keys::sequence_of(key)).collect();
+        let mut head = self.replay_until_damage(start, later.last().copied().unwrap_or(0)).await?;
+        if let Some(cause) = head.damage.take_if(|_| head.catalog.point.is_none()) {
+            return Err(cause);
+        }
+        for sequence in later {
+            if sequence > head.catalog.sequence {
+                self.pass_commit(&mut head.catalog, sequence).await?;
+            }
+        }
+        // A claim needs no earlier commit. Its checkpoint is written before any later commit.
+        let Catalog { sequence, timelines, .. } = &head.catalog;
+        if head.damage.is_some()
+            && timelines.last().is_some_and(|claim| claim.sequence == *sequence)
+            && let Action::Claim { logs, packs, .. } = self.read_commit(*sequence).await?.action
+        {
+            let last_change = head.catalog.sequence;
+            let catalog = Catalog { logs, packs, last_change, is_at_point: false, ..head.catalog };
+            return Ok(Head { catalog, damage: None });
+        }
+        Ok(head)
+    }
+
+    /// Moves a catalog over a commit at or behind damage. It keeps track of who owns the bucket and
+    /// of what has expired, but not of the logs.
+    async fn pass_commit(&self, catalog: &mut Catalog, sequence: u64) -> Result<(), BucketError> {
+        catalog.sequence = sequence;
+        let commit = match self.read_commit(sequence).await {
+            Err(error) if error.is_loss() => return Ok(()),
+            other => other?,
+        };
+        catalog.nonce = commit.nonce;
+        match commit.action {
+            Action::Claim { claim, .. } => catalog.timelines.push(claim),
+            Action::RaiseFloor(floor) => catalog.floor = floor,
+            Action::Save(_) | Action::Repack { .. } => {}
+        }
+        catalog.point = catalog.point.filter(|it| it.sequence >= catalog.floor);
+        Ok(())
     }
 
     async fn is_in_chain(&self, catalog: &Catalog) -> Result<bool, BucketError> {
@@ -134,20 +228,28 @@ impl Bucket {
     }
 
     /// Applies the commits after `catalog`, up to and including `last`.
-    pub(crate) async fn replay(
+    pub(crate) async fn replay(&self, catalog: Catalog, last: u64) -> Result<Catalog, BucketError> {
+        let Head { catalog, damage } = self.replay_until_damage(catalog, last).await?;
+        damage.map_or(Ok(catalog), Err)
+    }
+
+    async fn replay_until_damage(
         &self,
         mut catalog: Catalog,
         last: u64,
-    ) -> Result<Catalog, BucketError> {
+    ) -> Result<Head, BucketError> {
         let reads = (catalog.sequence + 1..=last).map(|sequence| self.read_commit(sequence));
         let mut commits = stream::iter(reads).buffered(PARALLEL_READS);
         while let Some(commit) = commits.next().await {
-            let commit = commit?;
+            let commit = match commit {
+                Err(error) if error.is_loss() => return Ok(Head { catalog, damage: Some(error) }),
+                other => other?,
+            };
             let key = keys::commit(catalog.sequence + 1);
             let applied = blocking(move || catalog.apply(&commit)).await?;
             catalog = applied.map_err(|error| BucketError::Damaged { key, error })?;
         }
-        Ok(catalog)
+        Ok(Head { catalog, damage: None })
     }
 
     /// A checkpoint only saves a replay, so an earlier one can stand in for it.

@@ -363,3 +363,45 @@ fn a_store_without_conditional_writes_is_refused_whether_empty_or_in_use() {
         }
     });
 }
+
+#[test]
+fn the_points_before_a_damaged_commit_can_be_restored_and_continued() {
+    for damaged in 1..4 {
+        simulate(1, async |store| {
+            let original = Cluster::new(&store);
+            let mut points = Vec::new();
+            for _ in 0..4 {
+                points.push(original.take_point().await.unwrap());
+            }
+            let object = keys::commit(points[damaged].sequence);
+            store.delete(vec![object.clone()]).await.unwrap();
+            store.create(&object, vec!["damaged".into()]).await.unwrap();
+            let intact = points[damaged - 1];
+            let error = open(&store).head().await.unwrap_err();
+            let BucketError::BrokenChain { intact_ms, .. } = error else { panic!("{error}") };
+            assert_eq!(intact_ms, intact.time_ms);
+            assert!(open(&store).claim(&original.identity).await.unwrap_err().is_damage());
+
+            let mut restored = Cluster::new(&store);
+            let head = restored.bucket.head_for(Some(intact_ms)).await.unwrap();
+            restored.identity.timeline.restored_point = intact.sequence;
+            restored.identity.timeline.supersedes = head.timeline();
+            // The first attempt dies between its claim and its checkpoint.
+            let claimed = open(&store).claim(&restored.identity).await.unwrap();
+            let after = keys::prefix(keys::CHECKPOINTS, claimed.sequence);
+            store.delete(store.list(keys::CHECKPOINTS, &after, 1).await.unwrap()).await.unwrap();
+            assert_eq!(restored.bucket.claim(&restored.identity).await, Ok(claimed));
+
+            points.truncate(damaged);
+            points.push(restored.take_point().await.unwrap());
+            assert_eq!(original.take_point().await, Err(BucketError::Conflict));
+            let bucket = open(&store);
+            let head = bucket.head().await.unwrap();
+            for (point, end) in points.into_iter().zip(1..) {
+                assert_eq!(bucket.find_point(&head, Some(point.time_ms)).await, Ok(point));
+                let catalog = bucket.catalog_at(point.sequence).await.unwrap();
+                assert_eq!(catalog.logs[&key(0)].end, Offset(end));
+            }
+        });
+    }
+}

@@ -53,7 +53,7 @@ impl Plan {
     ) -> Result<Self, RestoreError> {
         check_settings(settings, bucket.url()).map_err(RestoreError::Settings)?;
         let me = BrokerId(settings.node_id);
-        let head = bucket.head().await?;
+        let head = bucket.head_for(not_after_ms).await?;
         let mut timeline = Timeline {
             restored_point: bucket.find_point(&head, not_after_ms).await?.sequence,
             supersedes: head.timeline(),

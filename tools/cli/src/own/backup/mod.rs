@@ -149,7 +149,7 @@ async fn list(
     limit: usize,
     output: Output,
 ) -> Result<(), Failure> {
-    let head = bucket.head().await.map_err(failed)?;
+    let head = bucket.head_for(choice.time).await.map_err(failed)?;
     let newest = bucket.find_point(&head, choice.time).await.map_err(failed)?;
     let oldest = bucket.oldest_point(&head).await.map_err(failed)?;
     let points = bucket.points(&head, newest, limit).await.map_err(failed)?;
@@ -172,7 +172,7 @@ async fn verify(
     choice: &PointChoice,
     output: Output,
 ) -> Result<ExitCode, Failure> {
-    let head = bucket.head().await.map_err(failed)?;
+    let head = bucket.head_for(choice.time).await.map_err(failed)?;
     let point = bucket.find_point(&head, choice.time).await.map_err(failed)?;
     let catalog = bucket.catalog_at(point.sequence).await.map_err(failed)?;
     let mut progress = DownloadProgress::new(catalog.bytes());
