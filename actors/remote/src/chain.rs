@@ -60,6 +60,8 @@ pub struct NewPoint {
     pub time_ms: i64,
     /// The encoded metadata at that instant.
     pub metadata: Bytes,
+    /// Whether the point must depend on no earlier commit and no earlier copy of the metadata.
+    pub is_full: bool,
 }
 
 /// What a broker knows of the chain besides its catalog.
@@ -235,9 +237,10 @@ impl Bucket {
             return Ok(Arc::new(base.clone()));
         }
         let mut commit = base.next_commit(random(), Action::Save(changes));
-        if let Some(NewPoint { time_ms, metadata }) = point {
+        let is_full = point.as_ref().is_some_and(|it| it.is_full);
+        if let Some(NewPoint { time_ms, metadata, .. }) = point {
             let metadata = match base.point {
-                Some(last) if last.metadata.check(&metadata).is_ok() => last.metadata,
+                Some(last) if !is_full && last.metadata.check(&metadata).is_ok() => last.metadata,
                 _ => {
                     let mut pack = PackBuilder::new(new_pack_id(base));
                     let location = pack.push_bytes(metadata);
@@ -249,7 +252,11 @@ impl Bucket {
             commit.point = Some(Point { sequence: commit.sequence, time_ms, timeline, metadata });
         }
         let mut state = self.state.lock().await;
-        self.append(&mut state, base, commit).await
+        let catalog = self.append(&mut state, base, commit).await?;
+        if is_full {
+            self.write_checkpoint(&mut state, &catalog).await?;
+        }
+        Ok(catalog)
     }
 
     pub(crate) async fn append(

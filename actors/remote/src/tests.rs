@@ -53,6 +53,7 @@ fn local(partition: i32, start: Offset, end: Offset, epochs: &LeaderEpochCache) 
         damage_end: Offset::ZERO,
         expired: Expired::default(),
         epochs,
+        rewrite_before: 0,
     }
 }
 
@@ -96,7 +97,11 @@ impl Cluster {
     async fn take_point(&self) -> Result<Point, BucketError> {
         let base = self.bucket.claim(&self.identity).await?;
         let changes = self.upload(&base, &[]).await;
-        let point = NewPoint { time_ms: now().wall_ms, metadata: Bytes::from_static(b"metadata") };
+        let point = NewPoint {
+            time_ms: now().wall_ms,
+            metadata: Bytes::from_static(b"metadata"),
+            is_full: false,
+        };
         let catalog = self.bucket.commit(&base, changes, Some(point)).await?;
         self.idle(1).await;
         Ok(catalog.point.unwrap())

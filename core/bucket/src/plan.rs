@@ -38,6 +38,8 @@ pub struct LocalLog<'a> {
     pub expired: Expired,
     /// The leader epochs.
     pub epochs: &'a LeaderEpochCache,
+    /// Records in packs with a lower sequence number are uploaded again; usually 0.
+    pub rewrite_before: u64,
 }
 
 impl LocalLog<'_> {
@@ -49,6 +51,11 @@ impl LocalLog<'_> {
     /// A replica that started in the middle of a transaction does not know where it began.
     fn knows_aborts_of(&self, extent: &Extent) -> bool {
         extent.aborts.is_none_or(|it| it.first_offset >= self.start)
+    }
+
+    fn must_rewrite(&self, extents: &[Extent]) -> bool {
+        self.rewrite_before > 0
+            && extents.iter().any(|it| it.batches.pack.sequence < self.rewrite_before)
     }
 }
 
@@ -83,7 +90,9 @@ pub fn plan(
         extents: Vec::new(),
     };
     let Some(saved) = saved else { return (end > Offset::ZERO).then_some(change) };
-    if from == saved.end {
+    if let Some(first) = rewrite_start(saved, local, start).filter(|first| *first < from) {
+        change.from = first;
+    } else if from == saved.end {
         if end > from {
             change.from = merge_start(saved, local, merge_budget).unwrap_or(from);
         } else if start == saved.start && change.stable == saved.stable {
@@ -106,7 +115,17 @@ fn reusable_end(saved: &SavedLog, local: &LocalLog<'_>) -> Option<Offset> {
     let is_mostly_obsolete = local.is_compacted
         && local.damage_end <= local.start
         && saved.bytes() > 2 * local.bytes + LARGE_EXTENT_BYTES;
-    (!misses_removals && !is_mostly_obsolete).then_some(end)
+    // Unlike a tiered log, any other may be replaced over several rounds.
+    let is_rewritten = local.keep_from.is_none() && local.must_rewrite(&saved.extents);
+    (!misses_removals && !is_mostly_obsolete && !is_rewritten).then_some(end)
+}
+
+/// The offset from which a tiered log that begins at `start` is rewritten, if it must be.
+fn rewrite_start(saved: &SavedLog, local: &LocalLog<'_>, start: Offset) -> Option<Offset> {
+    let first = start.max(local.complete_from());
+    let extents = Some(saved.extents_from(first)).filter(|it| local.must_rewrite(it))?;
+    let first = extents.iter().rfind(|it| !local.knows_aborts_of(it)).map_or(first, |it| it.end);
+    local.must_rewrite(saved.extents_from(first)).then_some(first)
 }
 
 /// The offset from which the small extents at the end of `saved` are uploaded again as one.

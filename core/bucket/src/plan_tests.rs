@@ -29,6 +29,7 @@ fn local(epochs: &LeaderEpochCache, start: i64, end: i64) -> LocalLog<'_> {
         damage_end: Offset::ZERO,
         expired: Expired::default(),
         epochs,
+        rewrite_before: 0,
     }
 }
 
@@ -38,7 +39,7 @@ fn upload(saved: &mut SavedLog, local: &LocalLog<'_>) -> i64 {
     let mut change = plan(Some(saved), local, &mut budget).unwrap();
     if change.from < change.end {
         let length = ((change.end.0 - change.from.0) * RECORD_BYTES) as u32;
-        let pack = PackId { sequence: 0, nonce: 0 };
+        let pack = PackId { sequence: local.rewrite_before, nonce: 0 };
         change.extents.push(Extent {
             base: change.from,
             end: change.end,
@@ -152,5 +153,18 @@ fn a_damaged_log_does_not_replace_its_intact_copy() {
             let change = plan(Some(&saved), &LocalLog { damage_end, ..log }, &mut 10_000);
             assert_eq!(change.unwrap().from, from);
         }
+    }
+}
+
+#[test]
+fn a_rewrite_replaces_the_local_records_once_and_keeps_the_tiered_ones() {
+    let epochs = epochs(&[(0, 15)]);
+    for (keep_from, min_end, ends) in [(None, 15, &[30][..]), (Some(Offset(0)), 30, &[10, 15, 30])]
+    {
+        let mut saved = saved([10, 20, 30]);
+        let log = LocalLog { keep_from, rewrite_before: 1, ..local(&epochs, 15, 30) };
+        assert_eq!(plan(Some(&saved), &log, &mut 0).unwrap().min_end, Offset(min_end));
+        assert_eq!(upload(&mut saved, &log), 15);
+        assert_eq!(saved.extents.iter().map(|it| it.end.0).collect::<Vec<_>>(), ends);
     }
 }

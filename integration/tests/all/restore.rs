@@ -287,3 +287,21 @@ fn an_empty_mount_point_does_not_take_the_place_of_a_bucket_with_tiered_records(
     site.take_point(&broker);
     assert_records(&broker, "0=a 1=b");
 }
+
+#[test]
+fn a_full_point_needs_no_earlier_pack_or_commit() {
+    let Some(_) = or_skip(kcat()) else { return };
+    let site = Site::new();
+    let mut broker = site.options(true).start();
+    site.produce(&broker, "a\n");
+    site.take_point(&broker);
+    for folder in ["bucket/packs", "bucket/commits"] {
+        files_under(&site.path(folder)).keys().for_each(|it| fs::write(it, "damaged").unwrap());
+    }
+    fails(&site.run(&format!("backup verify {}", site.url())), "damaged");
+    site.ask(&broker, "backup now --full");
+    broker.kill();
+    site.replace(&broker, "");
+    broker.start_again();
+    assert_records(&broker, "0=a");
+}

@@ -29,7 +29,7 @@ pub(crate) enum PeerRequest {
     /// A step of the round with this random id.
     Round { id: u64, step: Step },
     /// A client's request for a restore point, forwarded to the coordinator.
-    Now(Option<BackupTicket>),
+    Now { ticket: Option<BackupTicket>, is_full: bool },
 }
 
 impl PeerRequest {
@@ -47,8 +47,8 @@ pub(crate) enum Step {
     Pause { limit_ms: u64 },
     /// Record the offsets of the led logs, and resume writes.
     Cut,
-    /// Upload the logs up to those offsets.
-    Upload,
+    /// Upload the logs up to those offsets, and again what is in packs before this sequence number.
+    Upload { rewrite_before: u64 },
     /// Take note of the result.
     Finish(Summary),
 }
@@ -153,8 +153,8 @@ impl Shared {
     async fn answer(&self, request: PeerRequest) -> PeerResult {
         let (id, step) = match request {
             PeerRequest::Round { id, step } => (id, step),
-            PeerRequest::Now(ticket) => {
-                return self.await_point(ticket).await.map(PeerResponse::Now);
+            PeerRequest::Now { ticket, is_full } => {
+                return self.await_point(ticket, is_full).await.map(PeerResponse::Now);
             }
         };
         let not_running = || Failure::transient("the uploader is not running");

@@ -80,7 +80,11 @@ impl<'a> Round<'a> {
             self.step(Step::Cut).await;
             self.this_instant()
         };
-        let changes = self.upload(&cut.image).await.into_changes(&base, is_backup_enabled);
+        let mut rewrite_before = 0;
+        self.shared.status.send_modify(|status| rewrite_before = status.rewrite_before(sequence));
+        let is_full = rewrite_before > 0;
+        let collected = self.upload(&cut.image, rewrite_before).await;
+        let changes = collected.into_changes(&base, is_backup_enabled);
         let is_complete = self.failure.is_none() && !self.has_backlog;
         let mut point = None;
         if is_backup_enabled && is_complete {
@@ -88,7 +92,7 @@ impl<'a> Round<'a> {
             let metadata = blocking(move || encode_metadata(&image)).await;
             let metadata = metadata.map_err(Failure::transient)?;
             let is_due = is_point_wanted || !changes.is_empty() || !base.is_point_of(&metadata);
-            point = is_due.then_some(NewPoint { time_ms: cut.wall_ms, metadata });
+            point = is_due.then_some(NewPoint { time_ms: cut.wall_ms, metadata, is_full });
         }
         let is_point = point.is_some();
         let has_changes = !changes.is_empty();
@@ -170,9 +174,9 @@ impl<'a> Round<'a> {
         Ok(cut)
     }
 
-    async fn upload<'i>(&mut self, image: &'i MetadataImage) -> Collected<'i> {
+    async fn upload<'i>(&mut self, image: &'i MetadataImage, rewrite_before: u64) -> Collected<'i> {
         let mut collected = Collected::new(image);
-        for (broker, response) in self.step(Step::Upload).await {
+        for (broker, response) in self.step(Step::Upload { rewrite_before }).await {
             let PeerResponse::Uploaded(uploaded) = response else { continue };
             collected.add(broker, &uploaded.led, uploaded.changes);
             self.has_backlog |= uploaded.has_backlog;

@@ -31,6 +31,10 @@ pub(super) struct Status {
     pub(super) ended_rounds: u64,
     /// The round of the newest ticket.
     wanted_round: u64,
+    /// The round of the newest ticket for a full upload.
+    full_round: u64,
+    /// The sequence number of the catalog on which that upload has begun.
+    full_since: Option<u64>,
     /// The last round that has committed a restore point.
     pub(super) committed: Option<(u64, Point)>,
     /// The last cut that is wholly restorable, or the start of the broker.
@@ -45,6 +49,8 @@ impl Status {
             started_rounds: 0,
             ended_rounds: 0,
             wanted_round: 0,
+            full_round: 0,
+            full_since: None,
             committed: None,
             restorable_at: Instant::now(),
             failure: None,
@@ -53,6 +59,13 @@ impl Status {
 
     pub(super) fn is_point_wanted(&self) -> bool {
         self.wanted_round > self.committed.map_or(0, |(round, _)| round)
+    }
+
+    /// The sequence number before which a round on the catalog `base` replaces all packs; 0 unless
+    /// a full upload is wanted.
+    pub(super) fn rewrite_before(&mut self, base: u64) -> u64 {
+        let is_wanted = self.full_round > self.committed.map_or(0, |(round, _)| round);
+        if is_wanted { *self.full_since.get_or_insert(base) } else { 0 }
     }
 
     pub(super) fn note(&mut self, summary: &Summary) {
@@ -64,11 +77,15 @@ impl Status {
     }
 
     /// The round that a request waits for: that of its ticket, or else the next one.
-    fn admit(&mut self, ticket: Option<BackupTicket>) -> u64 {
+    fn admit(&mut self, ticket: Option<BackupTicket>, is_full: bool) -> u64 {
         let next = self.started_rounds + 1;
         let own = ticket.filter(|it| it.issuer == self.issuer);
         let round = own.map_or(next, |it| it.round.min(next));
         self.wanted_round = self.wanted_round.max(round);
+        if is_full && round > self.full_round {
+            self.full_round = round;
+            self.full_since = None;
+        }
         round
     }
 
@@ -90,12 +107,13 @@ impl Shared {
     pub(super) async fn await_point(
         &self,
         ticket: Option<BackupTicket>,
+        is_full: bool,
     ) -> Result<BackupProgress, Failure> {
         if !self.host.is_backup_enabled() {
             return Err(Failure::permanent(DISABLED));
         }
         let mut round = 0;
-        self.status.send_modify(|status| round = status.admit(ticket));
+        self.status.send_modify(|status| round = status.admit(ticket, is_full));
         self.point_wanted.notify_one();
         let mut changes = self.status.subscribe();
         drop(timeout(POLL_TIME, changes.wait_for(|it| it.verdict(round).is_some())).await);
@@ -130,10 +148,19 @@ impl BackupHandle {
     /// # Errors
     /// Backup is off, or cannot work until an operator acts.
     pub async fn now(&self, ticket: Option<BackupTicket>) -> Result<BackupProgress, ApiError> {
+        self.request_point(ticket, false).await
+    }
+
+    /// Like [`Self::now`]. With `is_full`, all local records are uploaded again first.
+    pub(crate) async fn request_point(
+        &self,
+        ticket: Option<BackupTicket>,
+        is_full: bool,
+    ) -> Result<BackupProgress, ApiError> {
         let refusal = |reason: &str| ApiError::new(ResponseError::InvalidConfig, reason);
         let shared = self.0.as_ref().ok_or_else(|| refusal(DISABLED))?;
         let coordinator = shared.host.coordinator().unwrap_or(shared.host.broker_id);
-        let reason = match shared.ask(coordinator, PeerRequest::Now(ticket)).await {
+        let reason = match shared.ask(coordinator, PeerRequest::Now { ticket, is_full }).await {
             Ok(PeerResponse::Now(progress)) => return Ok(progress),
             Ok(_) => format!("broker {coordinator} sent an unexpected response"),
             Err(failure) if failure.needs_operator => return Err(refusal(&failure.reason)),

@@ -36,6 +36,8 @@ pub(super) struct Upload {
     base: Arc<Catalog>,
     /// The metadata from before the cut, and from after it.
     images: [Arc<MetadataImage>; 2],
+    /// See [`LocalLog::rewrite_before`].
+    rewrite_before: u64,
     packer: Packer,
     /// Large logs are read one at a time, which bounds memory and takes one processor at most.
     bulk_turn: tokio::sync::Mutex<()>,
@@ -55,12 +57,14 @@ impl Upload {
         base: Arc<Catalog>,
         image_before_cut: Arc<MetadataImage>,
         may_merge: bool,
+        rewrite_before: u64,
     ) -> Self {
         Self {
             images: [image_before_cut, shared.host.image.load_full()],
             packer: Packer::new(shared.host.bucket.clone(), base.sequence),
             shared,
             base,
+            rewrite_before,
             bulk_turn: tokio::sync::Mutex::default(),
             started_at: Instant::now(),
             read_bytes: Cell::new(0),
@@ -152,6 +156,7 @@ impl Upload {
             damage_end: summary.damage_end,
             expired: summary.expired,
             epochs: &summary.epochs,
+            rewrite_before: self.rewrite_before,
         };
         let mut merge_budget = self.merge_budget.get();
         let change = plan(self.base.log(key), &local, &mut merge_budget);

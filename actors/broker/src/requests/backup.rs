@@ -20,7 +20,7 @@ pub(super) fn handle(request: Request, json: &[u8]) {
     fn right(body: &BackupRequest) -> Operation {
         match body {
             BackupRequest::Status => Operation::Describe,
-            BackupRequest::Now { .. } => Operation::Alter,
+            BackupRequest::Now { .. } | BackupRequest::Full { .. } => Operation::Alter,
         }
     }
     serve(
@@ -33,6 +33,9 @@ pub(super) fn handle(request: Request, json: &[u8]) {
             match body {
                 BackupRequest::Status => Ok(Response::Report(report(request))),
                 BackupRequest::Now { ticket } => backup.now(ticket).await.map(Response::Progress),
+                BackupRequest::Full { ticket } => {
+                    backup.request_point(ticket, true).await.map(Response::Progress)
+                }
             }
         },
     );

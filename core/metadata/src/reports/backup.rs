@@ -13,6 +13,11 @@ pub enum BackupRequest {
         /// `None` at first, and then the ticket of the last response.
         ticket: Option<BackupTicket>,
     },
+    /// Like [`Self::Now`], but first uploads all local records again.
+    Full {
+        /// `None` at first, and then the ticket of the last response.
+        ticket: Option<BackupTicket>,
+    },
 }
 
 impl BackupRequest {

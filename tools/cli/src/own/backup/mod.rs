@@ -18,6 +18,9 @@ use super::connection::Connection;
 use crate::failure::Failure;
 use crate::output::Output;
 
+const REMEDY: &str =
+    "If the cluster still has the records, `ottla backup now --full` uploads them again.";
+
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Arguments {
@@ -37,6 +40,9 @@ enum Action {
         /// Give up after this many seconds; the upload goes on
         #[arg(long, value_name = "SECONDS", default_value_t = 600)]
         timeout: u64,
+        /// Upload all local records again, to replace damaged or missing objects
+        #[arg(long)]
+        full: bool,
     },
     /// List the restore points, newest first
     List {
@@ -87,8 +93,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let output = arguments.output;
     block_on(async {
         match &arguments.action {
-            Action::Now { connection, timeout } => {
-                let point = take_point(&connect(connection)?, *timeout).await?;
+            Action::Now { connection, timeout, full } => {
+                let point = take_point(&connect(connection)?, *timeout, *full).await?;
                 let text = format!("Saved the restore point {}\n", format_time(point.time_ms));
                 output.print(&text, &point_json(point)).map(crate::done)
             }
@@ -119,10 +125,18 @@ async fn url_of_cluster(admin: &Admin) -> Result<String, Failure> {
     report.url.ok_or_else(|| failed("the cluster has no ottla.remote.url: give the bucket's URL"))
 }
 
-async fn take_point(admin: &Admin, timeout_seconds: u64) -> Result<ReportedPoint, Failure> {
+async fn take_point(
+    admin: &Admin,
+    timeout_seconds: u64,
+    is_full: bool,
+) -> Result<ReportedPoint, Failure> {
     let mut last_reason = "no broker has responded".to_owned();
+    let request_with = |ticket| match is_full {
+        true => BackupRequest::Full { ticket },
+        false => BackupRequest::Now { ticket },
+    };
     let ask = async {
-        let mut request = BackupRequest::Now { ticket: None };
+        let mut request = request_with(None);
         loop {
             let response = admin.operation(Route::Any, BackupRequest::TAG, &request).await;
             match response.map_err(Failure::Client)?.map_err(failed)? {
@@ -131,7 +145,7 @@ async fn take_point(admin: &Admin, timeout_seconds: u64) -> Result<ReportedPoint
                     if reason != last_reason {
                         eprintln!("waiting: {reason}");
                     }
-                    request = BackupRequest::Now { ticket };
+                    request = request_with(ticket);
                     last_reason = reason;
                 }
             }
@@ -181,7 +195,7 @@ async fn verify(
     let damage: Vec<_> = damage.iter().map(ToString::to_string).collect();
     let verdict = match damage.is_empty() {
         true => format!("is intact: {}", DecimalBytes(catalog.bytes())),
-        false => format!("is damaged:\n  {}", damage.join("\n  ")),
+        false => format!("is damaged:\n  {}\n{REMEDY}", damage.join("\n  ")),
     };
     let text = format!("The restore point {} {verdict}\n", format_time(point.time_ms));
     let point = point_json(reported(&point));
