@@ -305,3 +305,32 @@ fn a_full_point_needs_no_earlier_pack_or_commit() {
     broker.start_again();
     assert_records(&broker, "0=a");
 }
+
+#[test]
+fn a_start_from_an_old_copy_of_the_disk_does_not_mix_two_histories() {
+    let Some(_) = or_skip(kcat()) else { return };
+    let site = Site::new();
+    let mut broker = site.options(true).start();
+    site.produce(&broker, "a\n");
+    broker.stop();
+    let copy = site.path("copy");
+    succeeds(Command::new("cp").arg("-a").arg(broker.data_dir()).arg(&copy).output().unwrap());
+    broker.start_again();
+    site.produce(&broker, "discarded\n");
+    site.take_point(&broker);
+    broker.kill();
+
+    // The offset is used again before the first upload, which a link to itself holds up.
+    let bucket = site.path("bucket");
+    fs::rename(&bucket, site.path("aside")).unwrap();
+    std::os::unix::fs::symlink(&bucket, &bucket).unwrap();
+    let mut broker = site.options(true).data_dir(copy).start();
+    site.produce(&broker, "b\n");
+    std::os::unix::fs::symlink(site.path("aside"), site.path("link")).unwrap();
+    fs::rename(site.path("link"), &bucket).unwrap();
+    site.take_point(&broker);
+    broker.kill();
+    site.replace(&broker, "");
+    broker.start_again();
+    assert_records(&broker, "0=a 1=b");
+}

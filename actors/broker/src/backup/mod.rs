@@ -91,6 +91,8 @@ struct Shared {
     point_wanted: Notify,
     /// For how long writes have been paused in total.
     paused_micros: AtomicU64,
+    /// Packs with a lower sequence number were not uploaded by this process.
+    first_sequence: AtomicU64,
 }
 
 /// A broker's handle to its backup. Without a bucket it is empty, and starts nothing.
@@ -110,6 +112,7 @@ impl BackupHandle {
             status: watch::Sender::new(status::Status::new()),
             point_wanted: Notify::new(),
             paused_micros: AtomicU64::new(0),
+            first_sequence: AtomicU64::new(u64::MAX),
         })))
     }
 

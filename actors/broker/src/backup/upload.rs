@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -59,6 +60,7 @@ impl Upload {
         may_merge: bool,
         rewrite_before: u64,
     ) -> Self {
+        shared.first_sequence.fetch_min(base.sequence, Ordering::Relaxed);
         Self {
             images: [image_before_cut, shared.host.image.load_full()],
             packer: Packer::new(shared.host.bucket.clone(), base.sequence),
@@ -156,12 +158,26 @@ impl Upload {
             damage_end: summary.damage_end,
             expired: summary.expired,
             epochs: &summary.epochs,
-            rewrite_before: self.rewrite_before,
+            rewrite_before: if self.is_rolled_back(log) {
+                self.base.sequence
+            } else {
+                self.rewrite_before
+            },
         };
         let mut merge_budget = self.merge_budget.get();
         let change = plan(self.base.log(key), &local, &mut merge_budget);
         self.merge_budget.set(merge_budget);
         Ok(change)
+    }
+
+    /// Whether another process has saved records in this leader's epoch or a later one. The cluster
+    /// was then started from an older copy of its disks, and equal epochs prove nothing.
+    fn is_rolled_back(&self, log: &LedLog) -> bool {
+        let first_sequence = self.shared.first_sequence.load(Ordering::Relaxed);
+        let last = self.base.log(key_of(log)).and_then(|saved| saved.extents.last());
+        last.is_some_and(|it| {
+            it.last_epoch >= log.view.epoch && it.batches.pack.sequence < first_sequence
+        })
     }
 
     /// Fails if the bucket lacks tiered records that have left the disk, as an empty mount point or
