@@ -167,7 +167,12 @@ impl Upload {
         let mut merge_budget = self.merge_budget.get();
         let change = plan(self.base.log(key), &local, &mut merge_budget);
         self.merge_budget.set(merge_budget);
-        Ok(change)
+        // Replicas may delete the tiered range at any time, so a copy of it is replaced whole.
+        let tiered_end = log.spec.log.tiered.map_or(Offset::ZERO, |range| range.end);
+        let saved_end = self.base.log(key).map_or(Offset::ZERO, |saved| saved.end);
+        let kept_end = tiered_end.min(saved_end);
+        let change = change.filter(|it| it.end >= kept_end);
+        Ok(change.map(|it| LogChange { min_end: it.min_end.max(kept_end), ..it }))
     }
 
     /// Whether another process has saved records in this leader's epoch or a later one. The cluster

@@ -541,8 +541,15 @@ impl<A, W> PartitionMachine<A, W> {
             LogState::Failed => Err(PartitionError::StorageError),
             LogState::Opening => Err(self.not_leader()),
             LogState::Ready if !self.is_leader() => Err(self.not_leader()),
+            LogState::Ready if self.awaits_restart() => Err(self.not_leader()),
             LogState::Ready => Ok(()),
         }
+    }
+
+    /// Whether this leader's log has yet to restart at the end of the tiered range. Until then its
+    /// offsets would reset consumers, and make the uploader truncate the bucket's copy.
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.rules.tiered.is_some_and(|it| self.bounds.log_end < it.end)
     }
 
     fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), PartitionError> {

@@ -25,7 +25,7 @@ impl<A, W> PartitionMachine<A, W> {
     #[must_use]
     pub fn read_view(&self) -> Option<ReadView> {
         let is_leader = match &self.role {
-            Role::Leading(leading) if !leading.has_resigned => true,
+            Role::Leading(leading) if !leading.has_resigned && !self.awaits_restart() => true,
             Role::Following => false,
             Role::Leading(_) | Role::Idle => return None,
         };
@@ -114,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_leader_in_doubt_has_no_view() {
-        let doubts: [fn(&mut PartitionMachine<(), ()>); 4] = [
+        let doubts: [fn(&mut PartitionMachine<(), ()>); 5] = [
+            |machine| machine.rules.tiered = Some(ottla_metadata::TieredRange::empty_at(Offset(9))),
             |machine| machine.set_lease_expired(true, &mut Vec::new()),
             |machine| machine.on_detached(&mut Vec::new()),
             |machine| machine.on_log_failed(&mut Vec::new()),
