@@ -143,7 +143,7 @@ impl Bucket {
         state: &mut ChainState,
         identity: &Identity,
     ) -> Result<Arc<Catalog>, BucketError> {
-        if identity.timeline.is_drill {
+        if identity.timeline.is_drill() {
             return Err(BucketError::ReadOnly);
         }
         if state.is_superseded {

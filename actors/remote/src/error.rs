@@ -80,8 +80,8 @@ pub enum BucketError {
          its ottla.remote.url another prefix"
     )]
     Superseded,
-    /// The cluster is a drill.
-    #[error("this cluster was restored as a drill, so it does not write to the bucket")]
+    /// The cluster is a drill, or was restored and has had backup off since.
+    #[error("a restored cluster takes over the bucket only with ottla.backup.enable=true")]
     ReadOnly,
     /// The catalog was outdated. The operation can be planned again.
     #[error("the bucket's catalog has changed in the meantime")]

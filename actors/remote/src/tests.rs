@@ -197,7 +197,8 @@ fn only_the_newest_timeline_writes() {
         let stranger = Cluster::new(&store).take_point().await;
         assert!(matches!(stranger, Err(BucketError::OtherCluster { .. })));
         let mut drill = Cluster::restored(&store, point).await;
-        drill.identity.timeline.is_drill = true;
+        drill.identity.timeline.began_as_drill = true;
+        drill.identity.timeline.id = Timeline::default().id;
         assert_eq!(drill.take_point().await, Err(BucketError::ReadOnly));
         assert_eq!(drill.bucket.refresh(&drill.identity).await.unwrap().point, Some(point));
         assert_eq!(store.objects(), before);

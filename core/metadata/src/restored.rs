@@ -39,7 +39,7 @@ impl Timeline {
     /// Tells the nodes of one restore from others with their cluster id; nil without a restore.
     #[must_use]
     pub fn restore_id(&self) -> Uuid {
-        let origin = u128::from(self.restored_point) << 1 | u128::from(self.is_drill);
+        let origin = u128::from(self.restored_point) << 1 | u128::from(self.began_as_drill);
         Uuid::from_u128(self.supersedes.as_u128() ^ origin)
     }
 }
@@ -49,7 +49,7 @@ impl MetadataImage {
     /// cluster may be running.
     #[must_use]
     pub fn is_drill(&self) -> bool {
-        self.timeline().is_drill
+        self.timeline().is_drill()
     }
 
     /// Whether the cluster was restored, and `node` has not registered since.

@@ -15,8 +15,8 @@ pub struct Timeline {
     pub restored_point: u64,
     /// The timeline that was writing to the bucket at the restore. Only that one may be replaced.
     pub supersedes: Uuid,
-    /// Whether the cluster was restored as a drill, and so never writes to the bucket.
-    pub is_drill: bool,
+    /// Whether the cluster was restored as a drill. A promotion does not change this.
+    pub began_as_drill: bool,
     /// Lower producer ids are from before the restore.
     pub first_producer_id: ProducerId,
 }
@@ -25,11 +25,17 @@ impl Timeline {
     /// The record's type.
     pub(super) const API_KEY: u32 = 10_300;
 
+    /// Whether the cluster is still a drill. Only its promotion gives a drill's timeline an id.
+    #[must_use]
+    pub fn is_drill(&self) -> bool {
+        self.began_as_drill && self.id.is_nil()
+    }
+
     pub(super) fn encode(&self, w: &mut Writer) {
         w.uuid(self.id);
         w.i64(self.restored_point.cast_signed());
         w.uuid(self.supersedes);
-        w.bool(self.is_drill);
+        w.bool(self.began_as_drill);
         w.i64(self.first_producer_id.0);
         w.no_tagged();
     }
@@ -40,7 +46,7 @@ impl Timeline {
             id: r.uuid()?,
             restored_point: r.i64()?.cast_unsigned(),
             supersedes: r.uuid()?,
-            is_drill: r.bool()?,
+            began_as_drill: r.bool()?,
             first_producer_id: ProducerId(r.i64()?),
         })
     }

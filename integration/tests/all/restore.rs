@@ -164,7 +164,7 @@ fn a_failed_restore_blocks_the_start_until_it_is_repeated() {
 }
 
 #[test]
-fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone() {
+fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone_until_it_is_promoted() {
     let Some(_) = or_skip(kcat()) else { return };
     let site = Site::new();
     let http = format!("http://127.0.0.1:{}", free_ports(1)[0]);
@@ -185,6 +185,8 @@ fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone() {
         file.display()
     )));
     site.take_point(&original);
+    let promote = format!("backup promote --bootstrap-server {}", original.bootstrap());
+    fails(&site.run(&promote), "not restored as a drill");
     original.stop();
     let bucket = files_under(&site.path("bucket"));
 
@@ -198,8 +200,15 @@ fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone() {
     assert!(!has_copied("new"));
     succeeds(connect("resume copy"));
     wait_for("the resumed connector", LIMIT, || has_copied("new").then_some(()));
+    site.ask(&drill, "backup promote");
     drill.stop();
     assert!(files_under(&site.path("bucket")) == bucket, "the drill has changed the bucket");
+
+    let mut promoted = options(true).data_dir(&data).start();
+    site.take_point(&promoted);
+    promoted.kill();
+    site.replace(&promoted, "");
+    assert_records(&options(true).data_dir(&data).start(), "0=old 1=new");
 }
 
 #[test]

@@ -73,11 +73,11 @@ impl Rounds {
         let host = &self.shared.host;
         let image = host.image.load();
         let timeline = image.timeline();
-        // A restored cluster takes the bucket over only with backup on; until then it is a drill.
+        // A restored cluster takes the bucket over only with backup on.
         let uses_bucket = host.is_backup_enabled()
             || !timeline.id.is_nil()
             || image.has_tiered_logs() && timeline.restored_point == 0;
-        uses_bucket && !timeline.is_drill && host.coordinator() == Some(host.broker_id)
+        uses_bucket && !timeline.is_drill() && host.coordinator() == Some(host.broker_id)
     }
 
     /// Runs a round, and returns the time until the next.

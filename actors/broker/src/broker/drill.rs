@@ -16,8 +16,8 @@ pub(crate) fn check_drill(settings: &Settings) -> Result<(), SettingError> {
         value: settings.get(key).unwrap_or_default().to_owned(),
         reason: format!(
             "a node that is restored with ottla.backup.enable=false is a drill, and must not \
-             {harm} the original cluster; remove this setting, or restore with \
-             ottla.backup.enable=true to replace that cluster"
+             {harm} the original cluster; remove this setting. To replace that cluster, restore \
+             with ottla.backup.enable=true, or run `ottla backup promote` on the running drill"
         ),
     })
 }

@@ -44,7 +44,7 @@ pub(crate) enum BrokerRequest {
         /// The incarnation id of the requesting process.
         incarnation: Uuid,
     },
-    /// Gives the cluster's timeline in the bucket this id, unless it has one.
+    /// Gives the cluster's timeline in the bucket this id, unless it has one. This ends a drill.
     BeginTimeline(Uuid),
     /// Fences this broker, which is about to stop.
     ControlledShutdown,

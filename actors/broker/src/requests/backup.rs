@@ -1,12 +1,16 @@
 //! The requests about the backup, of clients and of other brokers.
 
+use kafka_protocol::error::ResponseError;
+use ottla_metadata::ApiError;
 use ottla_metadata::acl::Operation;
 use ottla_metadata::reports::{BackupProgress, BackupReport, BackupRequest};
+use ottla_runtime::new_id;
 use serde::Serialize;
 
 use super::Request;
 use super::operations::serve;
 use crate::backup::PeerRequest;
+use crate::controller::BrokerRequest;
 
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -20,7 +24,9 @@ pub(super) fn handle(request: Request, json: &[u8]) {
     fn right(body: &BackupRequest) -> Operation {
         match body {
             BackupRequest::Status => Operation::Describe,
-            BackupRequest::Now { .. } | BackupRequest::Full { .. } => Operation::Alter,
+            BackupRequest::Now { .. } | BackupRequest::Full { .. } | BackupRequest::Promote => {
+                Operation::Alter
+            }
         }
     }
     serve(
@@ -32,6 +38,7 @@ pub(super) fn handle(request: Request, json: &[u8]) {
             let backup = &request.node.backup;
             match body {
                 BackupRequest::Status => Ok(Response::Report(report(request))),
+                BackupRequest::Promote => promote(request).await.map(Response::Report),
                 BackupRequest::Now { ticket } => backup.now(ticket).await.map(Response::Progress),
                 BackupRequest::Full { ticket } => {
                     backup.request_point(ticket, true).await.map(Response::Progress)
@@ -39,6 +46,21 @@ pub(super) fn handle(request: Request, json: &[u8]) {
             }
         },
     );
+}
+
+/// Ends a drill. Repeating it changes nothing.
+async fn promote(request: &Request) -> Result<BackupReport, ApiError> {
+    let node = &request.node;
+    if !node.image.load().timeline().began_as_drill {
+        let reason = "this cluster was not restored as a drill, so it needs no promotion";
+        return Err(ApiError::new(ResponseError::InvalidRequest, reason));
+    }
+    if !node.controller.try_request(BrokerRequest::BeginTimeline(new_id())).await {
+        let reason = "the controller quorum does not respond: try again";
+        return Err(ApiError::new(ResponseError::RequestTimedOut, reason));
+    }
+    tracing::info!("promoted the drill to an ordinary cluster");
+    Ok(report(request))
 }
 
 fn report(request: &Request) -> BackupReport {

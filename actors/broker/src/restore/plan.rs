@@ -57,7 +57,7 @@ impl Plan {
         let mut timeline = Timeline {
             restored_point: bucket.find_point(&head, not_after_ms).await?.sequence,
             supersedes: head.timeline(),
-            is_drill: !settings.is_backup_enabled(),
+            began_as_drill: !settings.is_backup_enabled(),
             ..Timeline::default()
         };
         let mut timelines = head.timelines.len();
@@ -91,7 +91,7 @@ impl Plan {
             other_nodes: image.brokers().map(|node| node.id).filter(|id| *id != me).collect(),
             partitions: logs.len(),
             bytes: logs.iter().map(PlannedLog::bytes).sum(),
-            is_drill: timeline.is_drill,
+            is_drill: timeline.is_drill(),
         };
         Ok(Self { summary, image, voters, logs })
     }

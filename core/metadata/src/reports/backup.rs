@@ -18,6 +18,8 @@ pub enum BackupRequest {
         /// `None` at first, and then the ticket of the last response.
         ticket: Option<BackupTicket>,
     },
+    /// Turns a drill into an ordinary cluster. The response is a [`BackupReport`].
+    Promote,
 }
 
 impl BackupRequest {

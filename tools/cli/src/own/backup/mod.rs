@@ -61,6 +61,11 @@ enum Action {
         #[command(flatten)]
         choice: PointChoice,
     },
+    /// Turn a running drill into an ordinary cluster, which may replace the original one
+    Promote {
+        #[command(flatten)]
+        connection: Connection,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -97,6 +102,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
                 let point = take_point(&connect(connection)?, *timeout, *full).await?;
                 let text = format!("Saved the restore point {}\n", format_time(point.time_ms));
                 output.print(&text, &point_json(point)).map(crate::done)
+            }
+            Action::Promote { connection } => {
+                promote(&connect(connection)?, output).await.map(crate::done)
             }
             Action::List { location, choice, limit } => {
                 list(&location.open().await?, choice, *limit, output).await.map(crate::done)
@@ -155,6 +163,17 @@ async fn take_point(
     taken.unwrap_or_else(|_| {
         Err(failed(format!("no restore point after {timeout_seconds} s: {last_reason}")))
     })
+}
+
+async fn promote(admin: &Admin, output: Output) -> Result<(), Failure> {
+    let response = admin.operation(Route::Any, BackupRequest::TAG, &BackupRequest::Promote).await;
+    let report: BackupReport = response.map_err(Failure::Client)?.map_err(failed)?;
+    let mut text = "The cluster is no longer a drill.\n".to_owned();
+    if !report.enabled {
+        text += "Restart each node with ottla.remote.url and ottla.backup.enable=true, and resume \
+                 the connectors and mirrors.\n";
+    }
+    output.print(&text, &json!({ "drill": false, "backup_enabled": report.enabled }))
 }
 
 async fn list(
