@@ -1,6 +1,7 @@
 //! Chooses the restore point, and decides the metadata and the logs of this node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_bucket::{Catalog, Extent, LogKey, Point};
 use ottla_config::{Settings, topic_config};
@@ -14,6 +15,9 @@ use super::{RestoreError, RestoreSummary};
 use crate::controller::settings_under;
 use crate::partition::TopicSpec;
 use crate::storage::LogSpec;
+
+/// How many seconds a restore waits for the first point of a timeline.
+const FIRST_POINT_WAIT_SECONDS: u32 = 60;
 
 /// Everything that a restore writes.
 #[derive(Debug)]
@@ -53,7 +57,7 @@ impl Plan {
     ) -> Result<Self, RestoreError> {
         check_settings(settings, bucket.url()).map_err(RestoreError::Settings)?;
         let me = BrokerId(settings.node_id);
-        let head = bucket.head_for(not_after_ms).await?;
+        let head = settled_head(bucket, settings, not_after_ms).await?;
         let mut timeline = Timeline {
             restored_point: bucket.find_point(&head, not_after_ms).await?.sequence,
             supersedes: head.timeline(),
@@ -110,6 +114,31 @@ fn check_settings(settings: &Settings, url: &str) -> Result<(), String> {
         true => Ok(()),
         false => crate::broker::check_drill(settings).map_err(|error| error.to_string()),
     }
+}
+
+/// Reads the newest catalog. A timeline without a point may belong to nodes that have just started
+/// without this one, which only its first point shows. If none comes, those nodes count as lost.
+async fn settled_head(
+    bucket: &Bucket,
+    settings: &Settings,
+    not_after_ms: Option<i64>,
+) -> Result<Catalog, RestoreError> {
+    let earlier_point =
+        |head: &Catalog| head.point.filter(|it| (it.timeline as usize) < head.timelines.len());
+    let mut head = bucket.head_for(not_after_ms).await?;
+    if settings.is_backup_enabled()
+        && let Some(point) = earlier_point(&head)
+        && Nodes::of(settings, &read_image(bucket, &point).await?)?.single.is_none()
+    {
+        for _ in 0..FIRST_POINT_WAIT_SECONDS {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            head = bucket.head_for(not_after_ms).await?;
+            if earlier_point(&head).is_none() {
+                break;
+            }
+        }
+    }
+    Ok(head)
 }
 
 /// The timeline of a restored cluster that has started without this node. Its newer points would
