@@ -65,6 +65,10 @@ async fn promote(request: &Request) -> Result<BackupReport, ApiError> {
 
 fn report(request: &Request) -> BackupReport {
     let mut report = request.node.backup.report();
+    if report.url.is_none() && request.node.image.load().has_tiered_logs() {
+        let reason = "ottla.remote.url is not set, so tiered records cannot be read";
+        report.error = Some(reason.to_owned());
+    }
     for usage in request.node.partitions.tier().usage() {
         report.tiered_local_bytes += usage.local_bytes;
         report.tiered_remote_bytes += usage.remote_bytes;

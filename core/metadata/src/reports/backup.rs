@@ -80,7 +80,7 @@ pub struct BackupReport {
     pub lag_ms: u64,
     /// The size of the logs in the bucket, without what only older points hold.
     pub saved_bytes: u64,
-    /// Why the last round of uploads was incomplete.
+    /// Why the last round of uploads was incomplete. Without a URL, why the broker needs one.
     pub error: Option<String>,
     /// The local size of the tiered partitions that this broker leads.
     pub tiered_local_bytes: u64,

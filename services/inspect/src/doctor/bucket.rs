@@ -9,7 +9,7 @@ use crate::bucket::BucketStatus;
 
 const TITLE: &str = "bucket";
 
-/// `None` if the cluster has no bucket, or the caller may not describe the cluster.
+/// `None` if the cluster needs no bucket, or the caller may not describe the cluster.
 pub(super) async fn check(admin: &Admin, brokers: impl Iterator<Item = i32>) -> Option<Section> {
     match BucketStatus::of(admin, brokers).await {
         Ok(status) => judge(&status),
@@ -24,8 +24,13 @@ pub(super) async fn check(admin: &Admin, brokers: impl Iterator<Item = i32>) -> 
 }
 
 fn judge(status: &BucketStatus) -> Option<Section> {
-    let url = status.url.as_deref()?;
     let mut section = Section::new(TITLE);
+    let Some(url) = status.url.as_deref() else {
+        section.summary = "none".to_owned();
+        let advice = "give every node the ottla.remote.url that it had before";
+        section.add(Severity::Error, "cluster", status.error.clone()?, advice);
+        return Some(section);
+    };
     section.summary = format!("{url}, {}", summarize(status));
     let advice = "remove the cause; the uploads resume by themselves, and the local logs grow \
                   until then";
@@ -71,6 +76,12 @@ mod tests {
     fn severities(reports: &[BackupReport]) -> Option<Vec<Severity>> {
         let section = judge(&BucketStatus::combine(reports, 86_400_000))?;
         Some(section.findings.iter().map(|it| it.severity).collect())
+    }
+
+    #[test]
+    fn a_missing_url_is_an_error_if_a_broker_needs_one() {
+        let report = BackupReport { error: Some("no URL".to_owned()), ..BackupReport::default() };
+        assert_eq!(severities(&[report]), Some(vec![Severity::Error]));
     }
 
     #[test]
