@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ottla::{Batch, Engine, Offset};
 use ottla_integration::cluster::free_ports;
@@ -211,6 +211,30 @@ fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone_until_it_is_promoted
     assert_records(&options(true).data_dir(&data).start(), "0=old 1=new");
 }
 
+/// Restores `node` from a view of the bucket that shows only the first `visible` commits at first.
+fn replace_before_commits(site: &Site, node: &OttlaProcess, visible: usize) {
+    let view = Site::new();
+    for folder in ["bucket/packs", "bucket/checkpoints"] {
+        std::os::unix::fs::symlink(site.path(folder), view.path(folder)).unwrap();
+    }
+    let folder = view.path("bucket/commits");
+    fs::create_dir(&folder).unwrap();
+    let show =
+        |path: &PathBuf| fs::hard_link(path, folder.join(path.file_name().unwrap())).unwrap();
+    let commits = files_under(&site.path("bucket/commits"));
+    commits.keys().take(visible).for_each(show);
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    let options = node.options().clone().set("ottla.remote.url", view.url());
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // The restore must give the same result if it begins only after this delay.
+            std::thread::sleep(Duration::from_secs(2));
+            commits.keys().skip(visible).for_each(show);
+        });
+        succeeds(view.restore(&options, &node.data_dir(), ""));
+    });
+}
+
 #[test]
 fn a_restored_cluster_admits_a_late_node_but_none_from_another_point() {
     let Some(_) = or_skip(kcat()) else { return };
@@ -223,6 +247,7 @@ fn a_restored_cluster_admits_a_late_node_but_none_from_another_point() {
     let second = site.take_point(cluster.node(1));
     (1..=3).for_each(|id| cluster.node(id).kill());
 
+    let commits_with_claim = files_under(&site.path("bucket/commits")).len() + 1;
     for (id, time) in [(1, &first), (2, &first), (3, &second)] {
         site.replace(cluster.node(id), time);
     }
@@ -235,7 +260,7 @@ fn a_restored_cluster_admits_a_late_node_but_none_from_another_point() {
 
     site.produce(cluster.node(1), "b\n");
     site.take_point(cluster.node(1));
-    site.replace(cluster.node(3), "");
+    replace_before_commits(&site, cluster.node(3), commits_with_claim);
     cluster.start_again(&[3]);
     cluster.wait_for_isr("t", 3);
     assert_records(cluster.node(3), "0=a 1=b");
@@ -252,6 +277,7 @@ fn a_restored_cluster_admits_a_late_node_but_none_from_another_point() {
 fn an_engine_restores_only_into_an_empty_directory() {
     let site = Site::new();
     actix::System::new().block_on(async {
+        let mut times = Vec::new();
         for (dir, offset) in ["first", "second", "second", "third"].into_iter().zip(0..) {
             let builder = Engine::builder()
                 .config("log.dirs", site.path(dir).display())
@@ -260,9 +286,22 @@ fn an_engine_restores_only_into_an_empty_directory() {
             let engine = builder.without_listener().restore_if_empty().start().await.unwrap();
             let appended = engine.topic("t").append(Batch::value(dir)).await.unwrap();
             assert_eq!(appended.first_offset, Offset(offset));
-            engine.backup_now().await.unwrap();
+            times.push(engine.backup_now().await.unwrap());
             engine.stop().await;
         }
+
+        let drill_at = |time| {
+            let builder = Engine::builder()
+                .config("log.dirs", site.path("drill").display())
+                .config("ottla.remote.url", site.url());
+            builder.without_listener().restore_if_empty_at(time).start()
+        };
+        let too_early = drill_at(UNIX_EPOCH).await.map(drop).unwrap_err().to_string();
+        assert!(too_early.contains("oldest"), "{too_early}");
+        let engine = drill_at(times[1]).await.unwrap();
+        let appended = engine.topic("t").append(Batch::value("drill")).await.unwrap();
+        assert_eq!(appended.first_offset, Offset(2));
+        engine.stop().await;
     });
 }
 
