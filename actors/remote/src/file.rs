@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_log::storage::{Disk, RealDisk};
 use ottla_runtime::{blocking, random};
 use tokio::sync::Semaphore;
 
@@ -44,6 +45,7 @@ impl FileStore {
             let permit = threads.acquire_owned().await;
             let done = blocking(move || {
                 let _permit = permit;
+                check_mounted(&root)?;
                 work(&root).map_err(store_error)
             });
             done.await.map_err(|error| StoreError::Unavailable(error.to_string()))?
@@ -111,6 +113,17 @@ impl Store for FileStore {
             Ok(())
         })
     }
+}
+
+/// Without its mount, a store would look empty, and a new backup would begin on the local disk.
+fn check_mounted(root: &Path) -> Result<(), StoreError> {
+    if !root.join(STAGING).exists()
+        && let Some(mount) = RealDisk.awaits_mount(root)
+    {
+        let reason = format!("{} is in /etc/fstab, but is not mounted", mount.display());
+        return Err(StoreError::Unavailable(reason));
+    }
+    Ok(())
 }
 
 fn write_file(path: &Path, parts: &[Bytes]) -> io::Result<()> {
