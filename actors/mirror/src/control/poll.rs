@@ -192,6 +192,10 @@ impl Poller {
                 let settings = topic.skipped_settings.join(", ");
                 tracing::warn!(topic = topic.name, settings, "cannot copy some source settings");
             }
+            if outcome.topics.iter().any(|it| image.topic(&it.name).is_none()) {
+                // An ACL that covered only promoted topics may cover a new copy.
+                self.state.borrow_mut().acls = None;
+            }
             found.skipped.extend(outcome.skipped);
             self.report_skipped(found.skipped);
         }

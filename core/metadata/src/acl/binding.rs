@@ -116,7 +116,7 @@ impl Acl {
     }
 
     /// Whether the ACL applies to the resource of its type that has this name.
-    fn covers(&self, name: &str) -> bool {
+    pub(crate) fn covers(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),

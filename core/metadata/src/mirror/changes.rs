@@ -12,7 +12,7 @@ use super::{
     CutOver, Mirror, MirrorRecord, MirrorState, MirrorUpdate, MirroredTopic, PlannedTopic,
     SkippedTopic, TopicState,
 };
-use crate::acl::Acl;
+use crate::acl::{Acl, ResourceKind};
 use crate::{
     ApiError, Decision, DecisionContext, MetadataImage, MetadataLevel, MetadataRecord,
     PRODUCER_ID_BLOCK, raise_leader_epoch, skip_producer_ids, validate_topic_name,
@@ -333,14 +333,22 @@ fn sync_acls(
     acls: &BTreeSet<Acl>,
 ) -> Vec<MetadataRecord> {
     let (prefix, _) = mirror.id.as_u64_pair();
+    // An application that has moved keeps its rights when it is locked out of the source.
+    let topics = context.image.topics_of_mirror(&mirror.name);
+    let (copies, promoted): (Vec<_>, Vec<_>) = topics.partition(|it| it.state.is_copy());
+    let has_moved = |acl: &Acl| {
+        acl.kind == ResourceKind::Topic
+            && promoted.iter().any(|topic| acl.covers(&topic.name))
+            && !copies.iter().any(|topic| acl.covers(&topic.name))
+    };
     let mut missing = acls.clone();
     let mut records = Vec::new();
     for (id, acl) in context.image.acls().sorted() {
-        if !missing.remove(&**acl) && id.as_u64_pair().0 == prefix {
+        if !missing.remove(&**acl) && id.as_u64_pair().0 == prefix && !has_moved(acl) {
             records.push(MetadataRecord::RemoveAcl { id });
         }
     }
-    for acl in missing {
+    for acl in missing.into_iter().filter(|acl| !has_moved(acl)) {
         let id = Uuid::from_u64_pair(prefix, context.rng.topic_id().as_u64_pair().1);
         records.push(MetadataRecord::Acl { id, acl: Arc::new(acl) });
     }

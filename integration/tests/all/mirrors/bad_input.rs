@@ -148,4 +148,15 @@ fn a_reader_of_the_source_is_enough_and_its_password_is_never_shown() {
         assert!(!shown.is_empty() && !shown.contains("reader-word"), "{words}: {shown}");
     }
     assert!(!brokers[1].log().contains("reader-word"));
+
+    // Locking a moved application out of the source does not lock it out here.
+    copy.succeed(&as_admin("mirror failover old --topic orders"));
+    for change in ["--remove --force --allow-principal", "--add --deny-principal"] {
+        let words = format!("acls {change} User:shop --operation Write --topic orders");
+        source.succeed(&as_admin(&words));
+    }
+    source.succeed(&allow("User:later --operation Read --topic clicks"));
+    copy.wait_for(&as_admin("acls --list"), "User:later");
+    let acls = copy.succeed(&as_admin("acls --list"));
+    assert!(acls.contains("User:shop") && !acls.contains("DENY"), "{acls}");
 }
