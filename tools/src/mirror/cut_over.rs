@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_inspect::mirrors;
-use ottla_metadata::mirror::{MirrorRequest, PromotedTopic, Promotion};
+use ottla_metadata::mirror::{MirrorRequest, PromotedTopic, Promotion, TopicStatus};
 use serde_json::json;
 
 use super::{Command, Report, explained, printable};
@@ -50,14 +50,13 @@ impl Command<'_> {
         })
     }
 
-    /// The topics that are known to be behind. A failover goes ahead even if this fails.
-    async fn known_lags(&self) -> BTreeMap<String, u64> {
+    /// The topics that may be behind, and how far. A failover goes ahead even if this fails.
+    async fn known_lags(&self) -> BTreeMap<String, String> {
         let status = mirrors::describe(&self.admin, self.name).await.unwrap_or_default();
-        let lags = status.topics.into_iter().map(|topic| {
-            let lag: u64 = topic.partitions.iter().filter_map(|it| it.lag()).sum();
-            (topic.name, lag)
+        let lags = status.topics.iter().filter_map(|topic| {
+            Some((topic.name.clone(), describe_lag(topic, !status.errors.is_empty())?))
         });
-        lags.filter(|(_, lag)| *lag > 0).collect()
+        lags.collect()
     }
 
     /// Repeats the request until the topics are writable, or the time is up.
@@ -76,7 +75,7 @@ impl Command<'_> {
             if promotion.waiting_for.is_empty() {
                 for PromotedTopic { name, .. } in &promotion.topics {
                     if let Some(lag) = lags.get(name) {
-                        let warning = format!("{name} had a lag of {lag}, so it may lack records");
+                        let warning = format!("{name} {lag}, so it may lack records");
                         promotion.warnings.push(warning);
                     }
                 }
@@ -117,4 +116,20 @@ impl Command<'_> {
         lines.push(format!("Writable now: {topics} of mirror {}{place}.", self.name));
         lines
     }
+}
+
+/// Without contact to the source, the lag in offsets is outdated, and only the time says how much
+/// may be missing.
+fn describe_lag(topic: &TopicStatus, has_poll_failed: bool) -> Option<String> {
+    let partitions = || topic.partitions.iter();
+    let is_outdated =
+        has_poll_failed || partitions().any(|it| it.error.is_some() || it.lag().is_none());
+    if topic.state.is_copy() && is_outdated {
+        return Some(match partitions().filter_map(|it| it.lag_ms).max() {
+            Some(ms) => format!("was {} s behind", ms.div_ceil(1000)),
+            None => "had an unknown lag".to_owned(),
+        });
+    }
+    let lag: u64 = partitions().filter_map(|it| it.lag()).sum();
+    (lag > 0).then(|| format!("had a lag of {lag}"))
 }

@@ -42,7 +42,8 @@ pub(super) struct Poller {
 /// What the polls have found.
 #[derive(Default)]
 pub(super) struct State {
-    source: Option<Source>,
+    /// The client of the source; none after a failed poll.
+    pub(super) source: Option<Source>,
     discovery: Discovery,
     acls: Option<BTreeSet<Acl>>,
     copied: CopiedOffsets,

@@ -46,7 +46,9 @@ impl Poller {
                     error: report.error,
                 };
                 // While nothing is fetched, only the polls know that the source has not grown.
-                let is_polled = state.error.is_none() && image.fetching_mirror(topic.id).is_none();
+                let is_polled = state.source.is_some()
+                    && state.error.is_none()
+                    && image.fetching_mirror(topic.id).is_none();
                 if is_polled && progress.lag() == Some(0) {
                     progress.lag_ms = Some(0);
                 }

@@ -95,6 +95,12 @@ fn records_that_the_source_deletes_before_they_are_copied_are_reported() {
     }
     copy.succeed("mirror resume old");
     assert!(!copy.succeed("mirror status old").contains(gap));
+
+    // The last known lag is 0, which says nothing about a source that is out of reach.
+    brokers[0].stop();
+    copy.wait_for("mirror status old", "it retries by itself");
+    let printed = copy.succeed("mirror failover old");
+    assert!(printed.contains("may lack records"), "{printed}");
 }
 
 const LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
