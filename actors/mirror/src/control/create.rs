@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 
 use super::local::Local;
 use crate::machine::discovery::Discovery;
-use crate::machine::filter::Filter;
+use crate::machine::filter::{Filter, compile};
 use crate::{abbreviate, groups, refusal};
 
 impl Local {
@@ -63,6 +63,14 @@ impl Local {
             notes: Vec::new(),
         };
         plan.notes = notes(&self.host.image(), &mirror.options, &plan);
+        let patterns = &mirror.options.topics.include;
+        for (pattern, regex) in patterns.iter().zip(compile(patterns)?) {
+            let mut listed = metadata.topics.iter().filter_map(|it| it.name.as_ref());
+            if !listed.any(|name| regex.is_match(name.as_str())) {
+                plan.notes
+                    .push(format!("No topic matches the regular expression '{pattern}' yet."));
+            }
+        }
         let sizes = source.sizes(&brokers).await;
         for topic in &mut plan.topics {
             topic.bytes = sizes.get(topic.name.as_str()).copied();

@@ -26,6 +26,8 @@ fn a_mistake_gets_its_reason_and_creates_nothing() {
     copy.fail("mirror promote absent", "absent");
     let plan = copy.json(&format!("{create} --exclude-topic orders --dry-run"));
     assert_eq!(plan["capacity"]["fits"], true);
+    let printed = copy.succeed(&format!("{create} --topic ord* --dry-run"));
+    assert!(printed.contains("No topic matches the regular expression 'ord*'"), "{printed}");
     assert_eq!(copy.json("mirror list"), json!([]));
     assert_eq!(copy.values("orders"), "ours\n");
 }
