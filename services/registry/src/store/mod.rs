@@ -223,6 +223,8 @@ impl Shared {
     async fn within<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
             let known = self.replica.progress.borrow().as_ref().map(ToString::to_string);
+            let rejection = self.writer.last_rejection();
+            let known = known.or(rejection.map(|it| format!("the last write was rejected: {it}")));
             let cause = known.as_deref().unwrap_or("check its leader, its replicas and the load");
             fail(TIMED_OUT, format!("the topic _schemas did not respond in {limit:?}: {cause}"))
         })

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::error::ResponseError::TopicAuthorizationFailed;
+use kafka_protocol::error::ResponseError::{NotEnoughReplicas, TopicAuthorizationFailed};
+use ottla_client::producer::Rejections;
 use ottla_client::{AppendAtError, Client, Error, NewRecord, Offset, ProduceError, Producer};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::replica::Replica;
 use super::topic;
@@ -13,11 +14,20 @@ use crate::error::{FORBIDDEN, NOT_PERMITTED, Result, STORE_FAILED, fail};
 use crate::record::Record;
 use crate::state::State;
 
-/// Its lock lets one change of this process run at a time, so that only processes race.
 #[derive(Default)]
-pub(super) struct Writer(Mutex<Option<Producer>>);
+pub(super) struct Writer {
+    /// Its lock lets one change of this process run at a time, so that only processes race.
+    producer: Mutex<Option<Producer>>,
+    /// Those of the last append's producer.
+    rejections: watch::Sender<Rejections>,
+}
 
 impl Writer {
+    /// Why the broker has made the last append wait, for example because the topic is mirrored.
+    pub(super) fn last_rejection(&self) -> Option<String> {
+        self.rejections.borrow().last_with(topic::NAME, NotEnoughReplicas)
+    }
+
     /// Runs without a time limit. Dropping it is safe: a late append still has its condition.
     pub(super) async fn change<T, F: Future<Output = Result<(T, Vec<Record>)>>>(
         &self,
@@ -25,7 +35,7 @@ impl Writer {
         replica: &Replica,
         decide: impl Fn(Arc<State>) -> F,
     ) -> Result<T> {
-        let mut slot = self.0.lock().await;
+        let mut slot = self.producer.lock().await;
         loop {
             replica.catch_up(client).await?;
             let state = replica.snapshot();
@@ -41,6 +51,7 @@ impl Writer {
             topic::protect(client).await?;
             // After a failure or a timeout the slot stays empty, so the next change starts afresh.
             let producer = slot.take().map_or_else(|| start_producer(client), Ok)?;
+            self.rejections.send_replace(producer.rejections().clone());
             let count = records.len() as i64;
             let records = records.into_iter().map(to_new_record).collect();
             let (end, response) = match producer
@@ -61,7 +72,9 @@ impl Writer {
                 }
                 Err(error) => return fail(STORE_FAILED, format!("cannot write _schemas: {error}")),
             };
-            *slot = Some(producer);
+            // A producer never forgets a rejection, which would be blamed for a later timeout.
+            *slot = self.last_rejection().is_none().then_some(producer);
+            self.rejections.send_replace(Rejections::default());
             replica.reach(end).await;
             if let Some(response) = response {
                 return Ok(response);
