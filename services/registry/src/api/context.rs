@@ -46,7 +46,7 @@ pub(crate) struct Context<'a> {
     pub(super) subject: &'a str,
     pub(super) body: &'a Value,
     pub(super) records: Vec<Record>,
-    pub(super) parameters: &'a BTreeMap<String, String>,
+    parameters: &'a BTreeMap<String, String>,
     rights: Option<&'a dyn Rights>,
 }
 

@@ -13,10 +13,6 @@ use crate::Operation;
 use crate::error::{NO_SCHEMA, Result, fail};
 use crate::state::Version;
 
-/// The field of a record whose text has the order of its `.proto` file. Java's and Go's clients and
-/// other registries print fields first, whatever the file has.
-pub(super) const VERBATIM: &str = "ottla.verbatim";
-
 /// How many variants of a version the callers without the right to write may cause.
 const MAX_VARIANTS: usize = 4;
 
@@ -71,20 +67,4 @@ fn add_variant(cx: &mut Context<'_>, given: &Version, known: &Version) -> Result
     new.deleted = true;
     store(cx, &new)?;
     Ok(new)
-}
-
-/// Shows the latest version to a serializer that writes the indexes of its generated code.
-pub(super) fn show_latest(cx: &mut Context<'_>, latest: &Version) -> Result<Value> {
-    if latest.deleted || !latest.rest.contains_key(VERBATIM) {
-        return cx.show(latest);
-    }
-    let generated = latest.clone().counted_like_protoc();
-    if cx.state.can_stand_for(&generated, latest) {
-        return cx.show(latest);
-    }
-    match show_variant(cx, &generated, latest) {
-        // Consumers make the same call, and need no variant.
-        Err(error) if !error.is_retriable() => cx.show(latest),
-        result => result,
-    }
 }

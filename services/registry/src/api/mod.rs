@@ -153,16 +153,6 @@ fn text(version: Result<Value>) -> Result<Value> {
     Ok(version?["schema"].take())
 }
 
-/// Whether this is how Python's serializer asks with `use.latest.version`. Java's and JavaScript's
-/// do not write `protoc`'s message indexes.
-fn asks_for_latest_descriptor(parameters: &BTreeMap<String, String>) -> bool {
-    let has = |name: &str, value: &str| parameters.get(name).is_some_and(|it| it == value);
-    has("version", "latest")
-        && has("format", "serialized")
-        && !has(FROM_JAVA, "true")
-        && !has(FROM_JAVASCRIPT, "true")
-}
-
 /// A request to an endpoint.
 #[derive(Clone, Debug)]
 pub struct Call {
@@ -200,16 +190,6 @@ impl Call {
     pub fn body(mut self, body: Value) -> Self {
         self.arguments.body = body;
         self
-    }
-
-    /// The endpoint's kind, unless this call does more than others.
-    pub(crate) fn kind(&self) -> Kind {
-        let is_version =
-            [&VERSION, &VERSION_TEXT].into_iter().any(|it| std::ptr::eq(it, self.endpoint));
-        if is_version && asks_for_latest_descriptor(&self.arguments.parameters) {
-            return Kind::Check;
-        }
-        self.endpoint.kind
     }
 
     /// Whether a serializer needs this call to go on with a schema that is registered already.

@@ -88,11 +88,7 @@ pub(super) fn versions(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 pub(super) fn version(cx: &mut Context<'_>) -> Result<Value> {
-    let found = cx.readable(cx.subject, cx.version(cx.flag("deleted")))?;
-    if super::asks_for_latest_descriptor(cx.parameters) {
-        return super::indexes::show_latest(cx, found);
-    }
-    cx.show(found)
+    cx.show(cx.readable(cx.subject, cx.version(cx.flag("deleted")))?)
 }
 
 pub(super) fn referenced_by(cx: &mut Context<'_>) -> Result<Value> {

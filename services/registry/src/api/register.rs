@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::context::Context;
-use super::indexes::{VERBATIM, show_variant};
+use super::indexes::show_variant;
 use super::settings::{LEVEL, MODE, VALIDATE, require_writable, validates_new_schemas};
 use crate::error::{
     ID_DIFFERS, INCOMPATIBLE, INVALID_SUBJECT, INVALID_VERSION, NO_SCHEMA, NOT_PERMITTED, Result,
@@ -290,14 +290,7 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
     if new.definition != given.definition && !cx.state.is_same(given, &new) {
         return Err(invalid_schema("the descriptor has no equivalent text: send the .proto file"));
     }
-    let mut new = assign_id(cx, given, new)?;
-    let is_verbatim = cx.body["schema"].as_str() == Some(new.definition.text.as_str())
-        && !cx.flag(super::FROM_JAVA)
-        && !cx.flag(super::FROM_GO);
-    if is_verbatim && schema.has_ambiguous_indexes() {
-        new.rest.insert(VERBATIM.to_owned(), true.into());
-    }
-    Ok(new)
+    assign_id(cx, given, new)
 }
 
 /// Gives `new` the id that its schema has in the context, or else the next one.

@@ -129,7 +129,7 @@ impl Store {
     }
 
     pub(crate) async fn call(&self, call: Call, rights: Option<Arc<dyn Rights>>) -> Result<Value> {
-        let kind = call.kind();
+        let kind = call.endpoint.kind;
         self.authorize(&call, rights.as_deref()).await?;
         let outage = match kind {
             Kind::Fixed => None,

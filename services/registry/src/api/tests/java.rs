@@ -174,7 +174,6 @@ fn a_serializer_with_other_indexes_gets_an_id_but_no_live_version() {
         LOOKUP.of("a").body(descriptor(SPELLED_MAP)),
         LOOKUP.of("a").body(event(SPELLED_MAP)),
         LOOKUP.of("a").with(FROM_GO, true).body(event(&format!(" {MAP}"))),
-        VERSION.of("a").with("version", "latest").with("format", "serialized"),
     ] {
         let mut log = Log::default();
         log.register("a", event(MAP));
