@@ -126,7 +126,7 @@ impl State {
             decompression: Arc::new(DecompressionLimits {
                 reader_bytes: fit_memory_limit(READER_BYTES, 256),
                 record_bytes: fit_memory_limit(BATCH_BYTES, 16),
-                batch_bytes: fit_memory_limit(BATCH_BYTES, 4),
+                batch_bytes: fit_memory_limit(BATCH_BYTES, 8),
                 turn: Mutex::new(()),
             }),
             unsent,
