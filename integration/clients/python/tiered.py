@@ -11,7 +11,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, Producer, ShareConsumer, TopicPartition
+from confluent_kafka import (
+    Consumer,
+    KafkaError,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 
 SETUP = json.loads(sys.argv[2])
 BOOTSTRAP: str = SETUP["bootstrap"]
@@ -116,7 +122,8 @@ def new_consumer(start: int = -2, isolation: str = "read_committed") -> Any:
             "group.id": "unused",
             "enable.auto.commit": False,
             "isolation.level": isolation,
-            "auto.offset.reset": "error",
+            # A failed query for the earliest offset must be repeated, not reported.
+            "auto.offset.reset": "earliest" if start < 0 else "error",
             "check.crcs": True,
             "max.partition.fetch.bytes": 300_000,
             "fetch.wait.max.ms": 100,
