@@ -49,6 +49,9 @@ pub fn register_broker(
             value: Some(min_insync_replicas.to_string()),
         }));
     }
+    // With a bucket, no two processes lead in one epoch. The uploader relies on that to tell a
+    // restart from a start on an old copy of the disk.
+    let uses_bucket = !image.timeline().id.is_nil();
     let log_dirs = registration.log_dirs.clone();
     records.push(MetadataRecord::RegisterBroker(registration));
     for partition in replicas_on(image, broker) {
@@ -64,7 +67,7 @@ pub fn register_broker(
             // would copy its empty log, so remove it from the leadership, the ISR and the ELR.
             let lost = [broker];
             records.extend(remove_from_isr(partition, &lost, &lost));
-        } else if may_lead || (leads && unclean) {
+        } else if may_lead || (leads && (unclean || uses_bucket)) {
             let mut record = partition.change();
             record.leader = Some(broker);
             if may_lead {
