@@ -3,14 +3,13 @@
 //! Each cluster compacts at its own pace. So in a compacted topic, the records that both still have
 //! must be equal, and each key must end with the same committed record.
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
 use ottla_client::machine::fetcher::FetchedRecords;
 use ottla_client::{Admin, ConsumerRecord, IsolationLevel};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{HashMap, Offset, TopicPartition};
 
 use crate::Error;
 
