@@ -125,7 +125,7 @@ impl State {
             memory: Limit::new(memory, "bytes for HTTP requests"),
             decompression: Arc::new(DecompressionLimits {
                 reader_bytes: fit_memory_limit(READER_BYTES, 256),
-                record_bytes: fit_memory_limit(BATCH_BYTES, 16),
+                record_bytes: fit_memory_limit(BATCH_BYTES, 32),
                 batch_bytes: fit_memory_limit(BATCH_BYTES, 8),
                 turn: Mutex::new(()),
             }),
