@@ -267,7 +267,7 @@ fn client(brokers: &str, properties: &Properties) -> Result<ClientConfig, Stop> 
     properties.client(&mut config)?;
     config.auto_create_topics = true;
     config.api_timeout = config.api_timeout.max(Duration::from_secs(1));
-    remember_cluster(&config);
+    remember_cluster(&mut config);
     Ok(config)
 }
 

@@ -80,7 +80,7 @@ impl ParsedArgs {
         let bootstrap = self.value("bootstrap-server")?.or(from_settings).unwrap_or_default();
         let mut config = ClientConfig::new(bootstrap);
         properties.client(&mut config)?;
-        reach::remember_cluster(&config);
+        reach::remember_cluster(&mut config);
         let protocol = properties.get("security.protocol").unwrap_or("PLAINTEXT");
         reach::IS_PLAINTEXT.set(protocol.to_ascii_uppercase().ends_with("PLAINTEXT"));
         for address in &config.bootstrap {

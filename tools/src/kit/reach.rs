@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::local_start::allow_for_start;
 use super::stale::warn_of_lost_quorum;
 
 /// How long a command may run before the cluster's addresses are probed to explain the delay.
@@ -34,9 +35,10 @@ thread_local! {
 }
 
 /// Records which cluster the command uses, so that `explain` can probe its addresses if the command
-/// takes long.
-pub fn remember_cluster(config: &ClientConfig) {
+/// takes long. Also makes the client wait briefly for a local broker that is starting.
+pub fn remember_cluster(config: &mut ClientConfig) {
     CLUSTER.set(Some(config.clone()));
+    allow_for_start(config);
 }
 
 /// Warns about unreachable addresses if the command is taking long.

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::{Command, Report, explained};
 use crate::kafka::log_dirs::format_bytes;
+use crate::kit::local_start::await_local_start;
 use crate::kit::{Stop, aligned, counted};
 
 impl Command<'_> {
@@ -25,6 +26,7 @@ impl Command<'_> {
             replication_factor: given.number("replication-factor")?,
         };
         let client_settings = self.client_settings()?.unwrap_or_default();
+        await_local_start(&options.from).await;
         let request =
             MirrorRequest::Create { name: self.name.to_owned(), options, client_settings, dry_run };
         let plan: MirrorPlan = mirrors::request(admin, &request).await.map_err(explained)?;

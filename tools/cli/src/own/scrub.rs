@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
 /// Starts a pass on each broker, and waits for the results.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let mut config = arguments.connection.client()?;
-    remember_cluster(&config);
+    remember_cluster(&mut config);
     config.client_id = "ottla-scrub".to_owned();
     config.api_timeout = Duration::from_secs(10);
     block_on(async {

@@ -122,7 +122,7 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 
 fn connect(connection: &Connection) -> Result<Admin, Failure> {
     let mut config = connection.client()?;
-    remember_cluster(&config);
+    remember_cluster(&mut config);
     config.client_id = "ottla-backup".to_owned();
     Admin::start(config).map_err(Failure::Client)
 }

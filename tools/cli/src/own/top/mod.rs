@@ -73,7 +73,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if !live {
         // Let connection problems be diagnosed on stderr only for plain text or JSON output. The
         // full-screen display has its own line for errors.
-        remember_cluster(&config);
+        remember_cluster(&mut config);
     }
     block_on(async {
         config.client_id = "ottla-top".to_owned();
