@@ -13,6 +13,7 @@ use ottla_log::partition::{Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::{InternalTopic, TieredRange};
+use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
 
@@ -207,6 +208,7 @@ fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
         timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
         timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
         compression,
+        decompressed_limit: fit_memory_limit(ValidationRules::default().decompressed_limit, 8),
         ..ValidationRules::default()
     }
 }
