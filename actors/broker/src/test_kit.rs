@@ -58,6 +58,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         bucket: None,
+        backup: crate::backup::BackupHandle::new(None),
         quota_buckets: Default::default(),
         mirror_control: Default::default(),
         mirror_fetchers: Arc::default(),

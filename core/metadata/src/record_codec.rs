@@ -23,8 +23,8 @@ use super::record::{
 };
 use super::recovery::{ReplicaRecovery, ReplicaReport};
 use super::scram::ScramChange;
-use super::timeline::Timeline;
 use super::tiered::TieredRange;
+use super::timeline::Timeline;
 
 const FRAME_VERSION: u32 = 1;
 

@@ -37,6 +37,7 @@ mod crash;
 mod data_dirs;
 #[cfg(test)]
 mod dead_letters;
+#[cfg(test)]
 mod disaster_recovery;
 mod documents;
 mod dynamic_settings;

@@ -212,6 +212,7 @@ fn a_drill_stops_its_connectors_and_leaves_the_bucket_alone_until_it_is_promoted
 }
 
 /// Restores `node` from a view of the bucket that shows only the first `visible` commits at first.
+#[expect(clippy::disallowed_methods, reason = "the commits appear late on purpose")]
 fn replace_before_commits(site: &Site, node: &OttlaProcess, visible: usize) {
     let view = Site::new();
     for folder in ["bucket/packs", "bucket/checkpoints"] {

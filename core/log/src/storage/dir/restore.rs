@@ -142,6 +142,7 @@ mod tests {
     use crate::storage::ScratchDisk;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test edits files behind the disk's back")]
     fn only_the_directories_of_an_unfinished_restore_are_emptied() {
         let root = tempfile::tempdir().unwrap();
         let [first, second] = ["a", "b"].map(|name| root.path().join(name));
