@@ -57,7 +57,7 @@ const HONOURED: &[Definition] = &[
         Kind::Long,
         "Memory for records that were downloaded from tiered storage, including read-ahead.",
     )
-    .default("41943040")
+    .default("25165824")
     .at_least(8_388_608),
 ];
 
