@@ -19,6 +19,8 @@ use super::protocol::{Failure, PeerRequest, PeerResponse, Step};
 use crate::controller::BrokerRequest;
 
 const NO_QUORUM: &str = "the controller quorum does not respond";
+/// A point that is further in the future than this has a wrong time, which later ones ignore.
+const MAX_CLOCK_SKEW_MS: i64 = 24 * 3_600_000;
 
 /// The result of a round.
 pub(super) struct Outcome {
@@ -92,7 +94,8 @@ impl<'a> Round<'a> {
             let metadata = blocking(move || encode_metadata(&image)).await;
             let metadata = metadata.map_err(Failure::transient)?;
             let is_due = is_point_wanted || !changes.is_empty() || !base.is_point_of(&metadata);
-            point = is_due.then_some(NewPoint { time_ms: cut.wall_ms, metadata, is_full });
+            let time_ms = point_time(cut.wall_ms, base.point.map(|last| last.time_ms));
+            point = is_due.then_some(NewPoint { time_ms, metadata, is_full });
         }
         let is_point = point.is_some();
         let has_changes = !changes.is_empty();
@@ -216,6 +219,13 @@ impl<'a> Round<'a> {
     }
 }
 
+/// The time of a new point. Times rise even if this broker's clock is behind, because a restore to
+/// the time of an earlier point would otherwise get this one.
+fn point_time(now_ms: i64, last_ms: Option<i64>) -> i64 {
+    let plausible = last_ms.filter(|last| *last < now_ms + MAX_CLOCK_SKEW_MS);
+    plausible.map_or(now_ms, |last| now_ms.max(last + 1))
+}
+
 fn without_leader(partitions: &[TopicPartition]) -> Option<Failure> {
     let subject = match partitions {
         [] => return None,
@@ -224,4 +234,18 @@ fn without_leader(partitions: &[TopicPartition]) -> Option<Failure> {
     };
     let reason = format!("{subject} no working leader, and a restore point needs every partition");
     Some(Failure::transient(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_times_of_points_rise_unless_the_last_one_is_far_in_the_future() {
+        assert_eq!(point_time(50, None), 50);
+        assert_eq!(point_time(50, Some(40)), 50);
+        assert_eq!(point_time(50, Some(50)), 51);
+        assert_eq!(point_time(50, Some(9_000)), 9_001);
+        assert_eq!(point_time(50, Some(50 + MAX_CLOCK_SKEW_MS)), 50);
+    }
 }

@@ -209,7 +209,6 @@ fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
         timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
         compression,
         decompressed_limit: fit_memory_limit(ValidationRules::default().decompressed_limit, 8),
-        ..ValidationRules::default()
     }
 }
 
