@@ -37,7 +37,7 @@ fn a_single_broker_is_healthy() {
     let text = command_output("cluster status", &broker.bootstrap());
     let row = text.lines().find(|line| line.starts_with("1 ")).unwrap_or_default();
     let (address, version) = (broker.bootstrap(), env!("CARGO_PKG_VERSION"));
-    let expected = ["1", "broker,controller", &address, version, "6", "up", "2", "2"];
+    let expected = ["1", "broker,controller", &address, version, "7", "up", "2", "2"];
     assert_eq!(row.split_whitespace().collect::<Vec<_>>(), expected, "{text}");
     assert!(
         text.contains("Active controller: 1\n") && text.ends_with("Status: healthy\n"),
@@ -89,7 +89,7 @@ fn a_controller_is_listed_gets_no_replicas_and_is_not_unregistered_while_it_runs
     let is_healthy_pair = |it: &Value| {
         it["status"] == "healthy"
             && of_nodes(it, "roles") == json!([["broker", "controller"], ["controller"]])
-            && of_nodes(it, "supportedLevel") == json!([6, 6])
+            && of_nodes(it, "supportedLevel") == json!([7, 7])
     };
     wait_for_status(&bootstrap, is_healthy_pair);
     for (command, reason) in [
