@@ -69,7 +69,10 @@ async function topics() {
     .locator("tr", { hasText: "ottla.delayed" })
     .getByText("true", { exact: true })
     .waitFor();
-  assert.equal(await main.getByText("remote.storage.enable").count(), 0);
+  await see("remote.storage.enable");
+  await fill({ "Filter settings": "compression" }, main);
+  await see("compression.gzip.level");
+  assert.equal(await main.getByText("compression.lz4.level").count(), 0);
 }
 
 async function records() {
