@@ -83,7 +83,7 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "core/log/src/",
         path: "crate::",
-        modules: &["partition", "follower", "storage", "compaction"],
+        modules: &["partition", "mirror", "follower", "storage", "compaction"],
     },
     Layers {
         folder: "actors/broker/src/",
@@ -113,6 +113,7 @@ const MODULES: [Layers; 5] = [
             "replica",
             "cleaner",
             "repair",
+            "tier",
             "backup",
             "node",
             "lifecycle",
@@ -136,6 +137,7 @@ const MODULES: [Layers; 5] = [
             "cluster",
             "short",
             "cat",
+            "mirror",
         ],
     },
     Layers {
