@@ -138,7 +138,7 @@ func TestBadAcknowledgementsChangeNothing(t *testing.T) {
 	s.equal("accepting", owner.acknowledge(span(2, 2, 1)), nil)
 	s.equal("a range with an accepted record", owner.acknowledge(span(0, 3, 3)), kerr.InvalidRecordState)
 	s.equal("releasing", owner.acknowledge(span(0, 0, 2), span(3, 3, 2)), nil)
-	s.equal("released records", other.acquire(), "[0-0:2 3-3:2]")
+	s.await("released records", "[0-0:2 3-3:2]", other.acquire)
 
 	type fetch = kmsg.ShareFetchRequest
 	s.equal("a wrong epoch", owner.fetch(func(f *fetch) { f.ShareSessionEpoch += 5 }),
