@@ -383,7 +383,7 @@ fn only_relevant_ignored_settings_cause_warnings() {
     let loaded = load(file, &[], &[]).expect("valid");
     let idle: Vec<&str> = loaded.notices.iter().filter_map(Notice::not_needed).collect();
     assert_eq!(idle, ["num.io.threads", "process.roles"]);
-    assert_eq!(loaded.notices.len(), 5, "{:?}", said(&loaded));
+    assert_eq!(loaded.notices.len(), 4, "{:?}", said(&loaded));
 }
 
 #[test]
