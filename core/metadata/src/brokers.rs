@@ -234,10 +234,20 @@ fn replicas_on(image: &MetadataImage, broker: BrokerId) -> impl Iterator<Item = 
 /// The number of producer ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
+/// A new cluster starts in one of this many blocks. They are all below those that a restart takes
+/// from the clock, and their ids are exact as JSON numbers.
+const FIRST_BLOCKS: u128 = 1 << 40;
+
 /// Allocates a block of producer ids to a broker. Returns the first id and the record to write.
+///
+/// A cluster's first block is as random as the broker's incarnation id, because a running producer
+/// keeps its id when it moves here from another cluster.
 #[must_use]
 pub fn allocate_producer_ids(image: &MetadataImage, broker: BrokerId) -> (i64, MetadataRecord) {
-    let first = image.next_producer_id().0;
+    let first = match (image.next_producer_id().0, image.broker(broker)) {
+        (0, Some(it)) => (it.incarnation_id.as_u128() % FIRST_BLOCKS) as i64 * PRODUCER_ID_BLOCK,
+        (next, _) => next,
+    };
     let record = MetadataRecord::ProducerIds {
         broker_id: broker,
         broker_epoch: image.broker(broker).map_or(-1, |b| b.epoch),

@@ -228,8 +228,7 @@ fn create(image: &MetadataImage, mirror: &Mirror, wall_ms: i64) -> Records {
     if image.mirror(&mirror.name).is_some() {
         return Ok(Vec::new());
     }
-    // A partition would take a local producer's batches for duplicates if the source had used its
-    // id. Kafka counts ids from 0, and Ottla from 0 or from the time of a broker's last start.
+    // Producers with one id reject each other's sequences. The source's ids are below the clock's.
     let unused = ProducerId(wall_ms.saturating_mul(PRODUCER_ID_BLOCK));
     let mut records = vec![MetadataRecord::from(mirror.clone())];
     records.extend(skip_producer_ids(image, unused));

@@ -1,4 +1,4 @@
-//! Idempotent producers whose ids a promoted topic knows from its source.
+//! Idempotent producers whose ids come from another cluster.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
@@ -45,4 +45,11 @@ fn mirrored_batches_recognise_retries_but_reject_no_other_batch() {
     for batch in [record(103, 0, 9, "local gap"), record(102, 0, 0, "third producer")] {
         assert_eq!(send(&brokers[1], &batch), ResponseError::OutOfOrderSequenceNumber.code());
     }
+}
+
+#[test]
+fn new_clusters_hand_out_different_producer_ids() {
+    let [first, second] = [options().start(), options().start()]
+        .map(|broker| RawClient::connect(broker.port()).unwrap().init_producer().unwrap().id);
+    assert_ne!(first, second);
 }
