@@ -22,8 +22,8 @@ pub(crate) const BATCHES_TO_RETAIN: usize = 5;
 /// The number of producers per partition above which the longest idle ones are evicted.
 pub(crate) const DEFAULT_MAX_PRODUCERS: usize = 200_000;
 
-/// Every cluster counts producer ids from 0, so two producers may share an id below this one. The
-/// higher ones follow from the clock, as do all that a cluster hands out once it has a mirror.
+/// Kafka and earlier releases count producer ids from 0, so producers from two clusters may share
+/// an id below this one. The higher ones start at random, or follow from the clock.
 const FIRST_UNIQUE_ID: ProducerId = ProducerId(1 << 40);
 
 /// The fields of a batch that the sequence check needs.
@@ -48,6 +48,11 @@ pub(crate) struct ProducerBatch {
 }
 
 impl ProducerBatch {
+    /// Whether another cluster may have given the same id to another producer.
+    pub(crate) fn may_share_id(&self) -> bool {
+        (0..FIRST_UNIQUE_ID.0).contains(&self.producer_id.0)
+    }
+
     /// Sequence of the last record; sequences wrap from `i32::MAX` to 0.
     #[must_use]
     pub(crate) fn last_sequence(&self) -> i32 {
@@ -535,33 +540,30 @@ impl ProducerStates {
         Ok(SequenceVerdict::Fresh)
     }
 
-    /// Takes the place of [`Self::check`] in a log that was mirrored up to `mirrored_end`.
+    /// Takes the place of [`Self::check`] if the producer's state may come from another cluster:
+    /// the log was mirrored up to `mirrored_end`, or the id may be shared. Then equal sequences
+    /// prove nothing, and `is_retry_of` decides.
     ///
     /// Mirrored batches serve to recognise retries, but reject no sequence: they may be those of
     /// another producer with the same id, and a failover may have lost their successors. For
     /// librdkafka, every sequence error is fatal once it has retried the batch.
-    pub(crate) fn check_promoted(
+    pub(crate) fn check_across_clusters(
         &mut self,
         batch: &ProducerBatch,
-        mirrored_end: Offset,
-        has_create_time: bool,
+        mirrored_end: Option<Offset>,
+        mut is_retry_of: impl FnMut(&BatchMetadata) -> bool,
     ) -> Result<SequenceVerdict, SequenceError> {
         let id = batch.producer_id;
-        let Some(known) = self.producers.get(&id) else { return Ok(SequenceVerdict::Fresh) };
-        let is_mirrored = |seen: &BatchMetadata| seen.last_offset < mirrored_end;
-        let is_retry = |seen: &BatchMetadata| match has_create_time {
-            _ if id >= FIRST_UNIQUE_ID => true,
-            true => seen.timestamp == batch.max_timestamp,
-            false => !is_mirrored(seen),
-        };
+        let Some(known) = self.producers.get(&id) else { return self.check(&[*batch]) };
+        let is_retry = |seen: &BatchMetadata| !batch.may_share_id() || is_retry_of(seen);
         if let Some(seen) = known.duplicates_of(batch).find(is_retry) {
             return Ok(SequenceVerdict::Duplicate(seen));
         }
-        let is_of_source = match known.last_batch() {
-            Some(last) => is_mirrored(last),
+        let is_of_source = mirrored_end.is_some_and(|end| match known.last_batch() {
+            Some(last) => last.last_offset < end,
             // A producer without transactions has no markers.
             None => known.coordinator_epoch >= 0 && !batch.transactional,
-        };
+        });
         // The followers keep the higher epoch, and would reject the marker after an election.
         let is_fenced = batch.transactional && batch.producer_epoch < known.epoch;
         if !is_of_source || is_fenced || known.current_txn_first_offset.is_some() {

@@ -53,3 +53,21 @@ fn new_clusters_hand_out_different_producer_ids() {
         .map(|broker| RawClient::connect(broker.port()).unwrap().init_producer().unwrap().id);
     assert_ne!(first, second);
 }
+
+#[test]
+fn a_batch_of_another_producer_with_the_same_id_is_never_taken_for_a_retry() {
+    let rejected = ResponseError::OutOfOrderSequenceNumber.code();
+    for timestamp_type in ["CreateTime", "LogAppendTime"] {
+        let mut broker = options().set("log.message.timestamp.type", timestamp_type).start();
+        let site = Site(broker.bootstrap());
+        site.feed("produce orders", "first\n");
+        for _ in 0..2 {
+            // Each batch has a new timestamp, like the retries of Sarama and KafkaJS.
+            let codes = ["a", "b", "a"].map(|value| send(&broker, &record(7, 0, 0, value)));
+            assert_eq!(codes, [0, rejected, 0], "{timestamp_type}");
+            broker.stop();
+            broker.start_again();
+            assert_eq!(site.values("orders"), "first\na\n");
+        }
+    }
+}

@@ -247,12 +247,7 @@ impl PartitionLog {
             if producer.transactional && !context.is_verified {
                 return Err(AppendError::NoTransaction);
             }
-            let verdict = match context.mirrored_end {
-                None => self.producers.check(std::slice::from_ref(&producer)),
-                Some(end) => {
-                    self.producers.check_promoted(&producer, end, checked.log_append_time < 0)
-                }
-            };
+            let verdict = self.check_sequence(checked, &producer, context.mirrored_end);
             if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)? {
                 let (first, last) = (seen.first_offset(), seen.last_offset);
                 return Ok(Some(self.duplicate(first, last, seen.timestamp)));

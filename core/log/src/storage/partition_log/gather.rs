@@ -105,7 +105,8 @@ impl PartitionLog {
         let is_alone = checked.header.is_control()
             || checked.condition.is_some()
             || context.expected_offset.is_some()
-            || self.log.health().is_rejecting();
+            || self.log.health().is_rejecting()
+            || self.reads_log_to_check(&checked);
         if is_alone || !self.joins(now, staged, &checked, epoch) {
             self.write_staged(now, staged, outcomes);
             // The first batch of a segment cannot be staged either.

@@ -21,6 +21,7 @@ mod queries;
 mod repair;
 mod replace;
 mod replay;
+mod retries;
 mod tiered;
 mod transactions;
 mod validate;

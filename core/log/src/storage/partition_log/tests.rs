@@ -7,7 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use ottla_wire::base::{HashMap, ProducerEpoch, ProducerId, TopicPartition};
-use ottla_wire::record::{BatchBuilder, BatchHeader, BatchIter, Compression};
+use ottla_wire::record::{BatchBuilder, BatchHeader, BatchIter, Compression, Records};
 use proptest::prelude::*;
 
 use super::*;
@@ -126,6 +126,27 @@ fn a_duplicate_is_answered_with_its_offsets_and_not_written() {
     assert_eq!(log.log().log_end_offset(), Offset(4));
     let gap = append(&mut log, 0, batch(7, 0, 9, 1));
     assert!(matches!(gap, Err(AppendError::Sequence(SequenceError::OutOfOrder { .. }))));
+}
+
+#[test]
+fn a_retry_with_a_shared_id_is_recognised_by_its_records_also_within_one_write() {
+    let (_, mut log) = fresh();
+    append(&mut log, 0, batch(-1, -1, -1, 1)).expect("appended");
+    let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
+    let build = |value: &[u8], timestamp, compression| {
+        let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0);
+        builder.push(1000, None, Some(b"first"), &[]);
+        builder.push(timestamp, None, Some(value), &[]);
+        (Records::Untrusted(builder.build(Offset(0), LeaderEpoch::NONE, compression)), context)
+    };
+    let original = build(b"ours", 1000, Compression::None);
+    let other = build(b"theirs", 1000, Compression::None);
+    let retry = build(b"ours", 1001, Compression::Lz4);
+    let mut outcomes = Vec::new();
+    log.append_gathered(Tick::at(1000), [original, other, retry], &mut outcomes);
+    assert!(matches!(outcomes[1], Err(AppendError::Sequence(SequenceError::OutOfOrder { .. }))));
+    assert!(outcomes[2].as_ref().is_ok_and(|it| it.duplicate));
+    assert_eq!(log.log().log_end_offset(), Offset(3));
 }
 
 #[test]
