@@ -105,7 +105,7 @@ pub(crate) async fn is_active(source: &Source, group: &Group) -> bool {
 /// The positions that the cluster of `admin` has for `group`.
 pub(crate) async fn read(admin: &Admin, group: &Group) -> Result<Positions, ClientError> {
     let positions = match group.is_share {
-        true => read_share(admin, &group.id).await,
+        true => read_share(admin, &group.id, false).await,
         false => admin.committed_offsets(&group.id).await.map(|offsets| {
             let all = offsets.into_iter();
             all.map(|(at, it)| (at, Position { offset: it.offset.0, metadata: it.metadata }))
@@ -118,8 +118,12 @@ pub(crate) async fn read(admin: &Admin, group: &Group) -> Result<Positions, Clie
     }
 }
 
-/// The offsets of a consumer group in this cluster that a mirror has committed.
-pub(crate) async fn read_copied(local: &Admin, id: &str) -> Result<Positions, ClientError> {
+/// The positions of `group` in this cluster that a mirror has set.
+pub(crate) async fn read_copied(local: &Admin, group: &Group) -> Result<Positions, ClientError> {
+    let id = group.id.as_str();
+    if group.is_share {
+        return read_share(local, id, true).await;
+    }
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(text(id).into())
         .with_topics(None)
@@ -140,11 +144,12 @@ pub(crate) async fn read_copied(local: &Admin, id: &str) -> Result<Positions, Cl
     Ok(positions)
 }
 
-async fn read_share(admin: &Admin, id: &str) -> Result<Positions, ClientError> {
+async fn read_share(admin: &Admin, id: &str, only_copied: bool) -> Result<Positions, ClientError> {
     let group = describe::DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(text(id).into())
         .with_topics(None);
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+    let request =
+        DescribeShareGroupOffsetsRequest { groups: vec![group], only_copied, is_forwarded: false };
     let code =
         |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);
     let route = Route::Coordinator(id.to_owned());
@@ -225,6 +230,7 @@ async fn write_share(local: &Admin, id: &str, positions: &Positions) -> Result<i
             .with_partitions(partitions)
     });
     let request = AlterShareGroupOffsetsRequest::default()
+        .with_unknown_tagged_field(MirrorRequest::TAG, Default::default())
         .with_group_id(text(id).into())
         .with_topics(topics.collect());
     let code = |response: &AlterShareGroupOffsetsResponse| {

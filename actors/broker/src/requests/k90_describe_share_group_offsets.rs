@@ -61,7 +61,7 @@ async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {
     let mut groups = Vec::new();
     for query in body.groups {
         let mut group = GroupResult::default().with_group_id(query.group_id.clone());
-        match list_partitions(&request, query).await {
+        match list_partitions(&request, query, body.only_copied).await {
             Ok(topics) => group.topics = topics,
             Err(error) => group.error_code = error.code(),
         }
@@ -78,16 +78,24 @@ async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {
 async fn list_partitions(
     request: &Request,
     query: GroupQuery,
+    only_copied: bool,
 ) -> Result<Vec<TopicResult>, ResponseError> {
     share_call::admit(request, &query.group_id)?;
     let topics = match query.topics {
         Some(topics) => topics,
         None => all_topics(request, &query.group_id).await?,
     };
+    let copied = match only_copied && !topics.is_empty() {
+        true => Some(share_call::list_copied(request, &query.group_id).await?),
+        false => None,
+    };
     let image = request.node.image.load();
-    let results = topics.into_iter().map(|TopicQuery { topic_name, partitions }| {
+    let results = topics.into_iter().map(|TopicQuery { topic_name, mut partitions }| {
         let denied = request.authorize(Resource::topic(&topic_name)).err();
         let found = image.topic(&topic_name).filter(|_| denied.is_none());
+        if let (Some(copied), Some(topic)) = (&copied, found) {
+            partitions.retain(|index| copied.get(&topic.id).is_some_and(|it| it.contains(index)));
+        }
         let blank = PartitionResult::default()
             .with_start_offset(Offset::NONE.0)
             .with_error_code(denied.map_or(0, |error| error.code()));
@@ -183,7 +191,8 @@ async fn ask_leaders(node: &Node, group: &GroupResult) -> Results {
     }
     let calls = queries.into_iter().map(|(leader, topics)| {
         let groups = vec![GroupQuery { group_id: group.group_id.clone(), topics: Some(topics) }];
-        let request = DescribeShareGroupOffsetsRequest { groups, is_forwarded: true };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, only_copied: false };
         node.brokers.call(leader, 1..=1, request, LEADER_TIMEOUT)
     });
     let groups = future::join_all(calls).await.into_iter().flatten().flat_map(|it| it.groups);

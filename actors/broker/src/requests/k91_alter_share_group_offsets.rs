@@ -10,6 +10,7 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use ottla_coordinator::group::ShareRequest;
+use ottla_metadata::mirror::MirrorRequest;
 use ottla_wire::base::{Offset, TopicId};
 
 use super::{Request, share_call, targets};
@@ -55,7 +56,11 @@ async fn reset(
         results.push(result.with_topic_id(id).with_partitions(partitions.collect()));
     }
     if !offsets.is_empty() {
-        share_call::ask(request, &body.group_id, ShareRequest::Reset(offsets)).await?;
+        let change = match body.unknown_tagged_fields.contains_key(&MirrorRequest::TAG) {
+            true => ShareRequest::Copy(offsets),
+            false => ShareRequest::Reset(offsets),
+        };
+        share_call::ask(request, &body.group_id, change).await?;
         request.requester().changed_share_offsets(&body.group_id, "set", changes);
     }
     Ok(results)

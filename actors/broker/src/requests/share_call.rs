@@ -1,6 +1,6 @@
 //! The call to the group coordinator behind the three requests about a share group's offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::group::{self, Response, ShareRequest, ShareResponse};
@@ -34,11 +34,33 @@ pub(super) async fn ask_as(
     group: &str,
     what: ShareRequest,
 ) -> Result<BTreeSet<TopicId>, ResponseError> {
-    let (reply, response) = ReplyPort::oneshot();
-    let what = group::Request::Share(group.into(), what);
-    node.call_group(group, caller, what, |response| reply.send(Some(response)));
-    match response.await {
+    match call(node, caller, group, what).await {
         Some(Response::Share(ShareResponse::Topics(topics))) => topics,
         _ => Err(ResponseError::NotCoordinator),
     }
+}
+
+/// Returns the partitions whose start offsets a mirror has set.
+pub(super) async fn list_copied(
+    request: &Request,
+    group: &str,
+) -> Result<BTreeMap<TopicId, BTreeSet<i32>>, ResponseError> {
+    let caller = group_call::caller(request, Uuid::nil());
+    match call(&request.node, caller, group, ShareRequest::ListCopied).await {
+        Some(Response::Share(ShareResponse::Copied(partitions))) => Ok(partitions),
+        Some(Response::Share(ShareResponse::Topics(Err(error)))) => Err(error),
+        _ => Err(ResponseError::NotCoordinator),
+    }
+}
+
+async fn call(
+    node: &Node,
+    caller: group::Caller,
+    group: &str,
+    what: ShareRequest,
+) -> Option<Response> {
+    let (reply, response) = ReplyPort::oneshot();
+    let what = group::Request::Share(group.into(), what);
+    node.call_group(group, caller, what, |response| reply.send(Some(response)));
+    response.await
 }

@@ -94,7 +94,8 @@ impl Shares {
         let topic_name = TopicName(topic.to_string().into());
         let topics = Some(vec![TopicQuery { topic_name, partitions: vec![key.partition] }]);
         let groups = vec![GroupQuery { group_id: GroupId(key.group.to_string().into()), topics }];
-        let request = DescribeShareGroupOffsetsRequest { groups, is_forwarded: true };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, only_copied: false };
         self.host().brokers.send(leader, 1..=1, request, 2 * INSPECT_TIMEOUT, drop);
         Some(())
     }

@@ -301,8 +301,10 @@ impl Poller {
         let Local { admin, host, .. } = &*self.local;
         let local = groups::read(admin, group).await?;
         // An earlier controller may have copied them, or a commit whose response was lost.
-        if !group.is_share && !self.state.borrow().copied.explains(group, &local) {
-            let copied = groups::read_copied(admin, &group.id).await?;
+        if !self.state.borrow().copied.explains(group, &local) {
+            let mut copied = groups::read_copied(admin, group).await?;
+            // A share group's marks are read before its offsets, which a new member may move.
+            copied.retain(|at, it| local.get(at).is_some_and(|before| before.offset == it.offset));
             self.state.borrow_mut().copied.on_written(group, copied);
         }
         let here = |at: &TopicPartition| local.get(at).map(|it| it.offset);

@@ -232,6 +232,7 @@ ottla_wire::flexible_structs! {
         topic_id: TopicId;
         topic_name: TopicName;
         partitions: Vec<i32>;
+        copied_partitions: Vec<i32>, tag 10_000;
     }
 
     pub(super) struct DeletingTopic {

@@ -19,6 +19,10 @@ pub enum ShareRequest {
     ListTopics,
     /// AlterShareGroupOffsets, for existing partitions only.
     Reset(BTreeMap<(TopicId, i32), Offset>),
+    /// A reset by a mirror, which marks the start offsets as copies.
+    Copy(BTreeMap<(TopicId, i32), Offset>),
+    /// Lists the partitions whose start offsets are copies.
+    ListCopied,
     /// DeleteShareGroupOffsets.
     DeleteTopics(BTreeSet<TopicId>),
 }
@@ -32,14 +36,16 @@ pub enum ShareResponse {
     Describe(DescribedGroup),
     /// The topics whose state was listed, reset or deleted.
     Topics(Result<BTreeSet<TopicId>, ResponseError>),
+    /// The partitions whose start offsets are copies.
+    Copied(BTreeMap<TopicId, BTreeSet<i32>>),
 }
 
 impl ShareRequest {
     pub(crate) fn creates_group(&self) -> bool {
         match self {
             Self::Heartbeat(request) => request.member_epoch == 0,
-            Self::Reset(_) => true,
-            Self::Describe | Self::ListTopics | Self::DeleteTopics(_) => false,
+            Self::Reset(_) | Self::Copy(_) => true,
+            Self::Describe | Self::ListTopics | Self::ListCopied | Self::DeleteTopics(_) => false,
         }
     }
 
@@ -62,9 +68,11 @@ impl ShareRequest {
                     .with_error_code(code)
                     .with_error_message(message),
             ),
-            Self::ListTopics | Self::Reset(_) | Self::DeleteTopics(_) => {
-                ShareResponse::Topics(Err(error))
-            }
+            Self::ListTopics
+            | Self::ListCopied
+            | Self::Reset(_)
+            | Self::Copy(_)
+            | Self::DeleteTopics(_) => ShareResponse::Topics(Err(error)),
         }
     }
 }

@@ -126,7 +126,14 @@ fn serve(
             let live = group.kind.topics.iter().filter(|(_, topic)| !topic.is_deleting);
             Some(ShareResponse::Topics(Ok(live.map(|(id, _)| *id).collect())))
         }
-        ShareRequest::Reset(offsets) => group.reset_state(cx, offsets, waiter).map(|()| None)?,
+        ShareRequest::ListCopied => {
+            let copied = group.kind.topics.iter().map(|(id, topic)| (*id, topic.copied.clone()));
+            Some(ShareResponse::Copied(copied.collect()))
+        }
+        ShareRequest::Reset(offsets) | ShareRequest::Copy(offsets) => {
+            let is_copy = matches!(request, ShareRequest::Copy(_));
+            group.reset_state(cx, offsets, is_copy, waiter).map(|()| None)?
+        }
         ShareRequest::DeleteTopics(topics) => {
             group.delete_state(cx, Some(topics), Requester::Offsets(waiter)).map(|()| None)?
         }

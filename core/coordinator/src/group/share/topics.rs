@@ -31,11 +31,13 @@ pub(super) struct TopicState {
     /// The number of partitions whose state this coordinator has made sure of.
     created: i32,
     pub(super) is_deleting: bool,
+    /// The partitions whose start offsets a mirror has set, with no subscriber or reset since.
+    pub(super) copied: BTreeSet<i32>,
 }
 
 impl TopicState {
     fn new(name: TopicName, known: i32) -> Self {
-        Self { name, known, created: 0, is_deleting: false }
+        Self { name, known, created: 0, is_deleting: false, copied: BTreeSet::new() }
     }
 }
 
@@ -63,11 +65,12 @@ impl Group<Share> {
         self.kind.topics.retain(|id, _| cx.cluster.topic_by_id(*id).is_some());
         let mut has_changed = self.kind.topics.len() != count;
         for (name, topic) in &self.topics {
-            self.kind.topics.entry(topic.id).or_insert_with(|| {
+            let state = self.kind.topics.entry(topic.id).or_insert_with(|| {
                 has_changed = true;
                 let known = if earlier.contains(name) { 0 } else { topic.partitions };
                 TopicState::new(Arc::clone(name), known)
             });
+            has_changed |= !std::mem::take(&mut state.copied).is_empty();
         }
         if self.members.is_empty() {
             self.kind.topics.values_mut().for_each(|topic| topic.created = 0);
@@ -130,17 +133,22 @@ impl Group<Share> {
         &mut self,
         cx: &mut Context<'_>,
         offsets: &BTreeMap<Partition, Offset>,
+        is_copy: bool,
         waiter: Waiter,
     ) -> Result<(), ResponseError> {
         self.check_idle()?;
         if self.is_being_altered() {
             return Err(BUSY);
         }
-        for topic in offsets.keys().filter_map(|(id, _)| cx.cluster.topic_by_id(*id)) {
-            self.kind
-                .topics
-                .entry(topic.id)
-                .or_insert(TopicState::new(topic.name, topic.partitions));
+        for (id, index) in offsets.keys() {
+            let Some(topic) = cx.cluster.topic_by_id(*id) else { continue };
+            let new = TopicState::new(topic.name, topic.partitions);
+            let state = self.kind.topics.entry(*id).or_insert(new);
+            if is_copy {
+                state.copied.insert(*index);
+            } else {
+                state.copied.remove(index);
+            }
         }
         self.store_topics(cx);
         let changes = offsets.iter().map(|(at, start)| (*at, StateChange::Reset(*start))).collect();
@@ -212,8 +220,12 @@ impl Group<Share> {
             if topic.is_deleting {
                 value.deleting_topics.push(DeletingTopic { topic_id, topic_name });
             } else {
-                let partitions = (0..topic.known).collect();
-                value.initialized_topics.push(ShareTopic { topic_id, topic_name, partitions });
+                value.initialized_topics.push(ShareTopic {
+                    topic_id,
+                    topic_name,
+                    partitions: (0..topic.known).collect(),
+                    copied_partitions: topic.copied.iter().copied().collect(),
+                });
             }
         }
         self.store(cx, TOPICS_KEY, None, &value);
@@ -225,7 +237,9 @@ pub(super) fn read(body: &[u8]) -> Result<BTreeMap<TopicId, TopicState>, RecordE
     let mut topics = BTreeMap::new();
     for topic in value.initializing_topics.into_iter().chain(value.initialized_topics) {
         let known = topic.partitions.into_iter().max().map_or(0, |last| last.saturating_add(1));
-        topics.insert(topic.topic_id, TopicState::new(topic.topic_name, known));
+        let mut state = TopicState::new(topic.topic_name, known);
+        state.copied.extend(topic.copied_partitions);
+        topics.insert(topic.topic_id, state);
     }
     for DeletingTopic { topic_id, topic_name } in value.deleting_topics {
         topics.insert(topic_id, TopicState { is_deleting: true, ..TopicState::new(topic_name, 0) });
