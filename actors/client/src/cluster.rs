@@ -16,6 +16,7 @@ use super::config::ClientConfig;
 use super::connection::Connection;
 use super::error::ClientError;
 use crate::machine::{Endpoint, LeaderHint, Metadata};
+use crate::staggered::first_success;
 
 /// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +85,8 @@ pub(crate) struct Cluster {
     metadata: RefCell<Metadata>,
     slots: RefCell<Slots>,
     coordinators: RefCell<HashMap<(KeyType, String), BrokerId>>,
+    /// The address that last responded in place of an earlier one, and is now tried before it.
+    preferred: RefCell<Option<Endpoint>>,
 }
 
 impl Cluster {
@@ -93,6 +96,7 @@ impl Cluster {
             metadata: RefCell::default(),
             slots: RefCell::default(),
             coordinators: RefCell::default(),
+            preferred: RefCell::default(),
         })
     }
 
@@ -198,19 +202,25 @@ impl Cluster {
         }
         let mut endpoints: Vec<Endpoint> =
             self.metadata().brokers().map(|(_, endpoint)| endpoint.clone()).collect();
-        for endpoint in self.config.endpoints() {
+        let mut bootstrap: Vec<Endpoint> = self.config.endpoints().collect();
+        if let Some(preferred) = &*self.preferred.borrow() {
+            endpoints.sort_by_key(|it| it != preferred);
+            bootstrap.sort_by_key(|it| it != preferred);
+        }
+        for endpoint in bootstrap {
             if !endpoints.contains(&endpoint) {
                 endpoints.push(endpoint);
             }
         }
-        let mut last = ClientError::NoAddress;
-        for endpoint in &endpoints {
-            match self.connect(Lane::Main, endpoint.into()).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => last = error,
-            }
+        let attempts = endpoints.iter().map(|endpoint| async move {
+            self.connect(Lane::Main, endpoint.into()).await.map(|connection| (endpoint, connection))
+        });
+        let (endpoint, connection) =
+            first_success(attempts).await.ok_or(ClientError::NoAddress)??;
+        if endpoints.first() != Some(endpoint) {
+            self.preferred.replace(Some(endpoint.clone()));
         }
-        Err(last)
+        Ok(connection)
     }
 
     async fn connect(&self, lane: Lane, peer: Peer) -> Result<Rc<Connection>, ClientError> {

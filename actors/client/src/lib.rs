@@ -41,6 +41,8 @@ mod properties;
 mod security;
 mod share;
 #[doc(hidden)]
+pub mod staggered;
+#[doc(hidden)]
 pub mod task;
 mod throttle;
 mod transport;

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     MetadataResponse,
 };
 use kafka_protocol::protocol::Request;
+use ottla_client::staggered::first_success;
 use ottla_client::{ClientConfig, Connection, Transport};
 use ottla_log::mirror::SourceBroker;
 use ottla_metadata::mirror::Mirror;
@@ -108,7 +109,7 @@ impl Source {
         })
     }
 
-    /// Asks the next of the bootstrap servers and the `known` brokers.
+    /// Asks the next of the bootstrap servers and the `known` brokers that can be reached.
     pub(super) async fn metadata(
         &self,
         known: Vec<SourceBroker>,
@@ -118,12 +119,15 @@ impl Source {
             let (host, port) = address.rsplit_once(':')?;
             Some((host.trim_matches(['[', ']']), port.parse::<u16>().ok()?))
         });
-        let addresses: Vec<_> =
+        let mut addresses: Vec<_> =
             bootstrap.chain(known.iter().map(|it| (&*it.host, it.port))).collect();
         let turn = self.turn.replace(self.turn.get() + 1);
-        let address = turn.checked_rem(addresses.len()).and_then(|at| addresses.get(at));
-        let (host, port) = address.ok_or("the mirror has no address of its source")?;
-        let connection = self.connection(Lane::Metadata, host, *port).await?;
+        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        let attempts =
+            addresses.into_iter().map(|(host, port)| self.connection(Lane::Metadata, host, port));
+        let connection =
+            first_success(attempts).await.ok_or("the mirror has no address of its source")??;
         let version = version::<MetadataRequest>(&connection, METADATA_READ_ONLY, METADATA_LAST)?;
         let mut response = self.call(&connection, version, request).await?;
         if version < METADATA_WITH_EPOCHS {

@@ -168,3 +168,15 @@ fn a_reader_of_the_source_is_enough_and_its_password_is_never_shown() {
     let acls = copy.succeed(&as_admin("acls --list"));
     assert!(acls.contains("User:shop") && !acls.contains("DENY"), "{acls}");
 }
+
+#[test]
+fn silent_addresses_of_the_source_are_passed_over() {
+    let brokers = [options().start(), options().start()];
+    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    let silent = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [first, second] = silent.each_ref().map(|it| it.local_addr().unwrap());
+    source.feed("produce orders", "first\n");
+    copy.mirror(&Site(format!("{first},{second},{}", source.0)));
+    copy.succeed("mirror promote old --timeout 2m");
+    assert_eq!(copy.values("orders"), "first\n");
+}
