@@ -3,11 +3,13 @@
 //! Each request is one attempt, which the command repeats. So a promotion that is interrupted while
 //! it waits for the source does not happen later by surprise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ottla_inspect::mirrors;
-use ottla_metadata::mirror::{MirrorRequest, PromotedTopic, Promotion, TopicStatus};
+use ottla_metadata::mirror::{
+    MirrorRequest, MirrorStatus, PromotedTopic, Promotion, TopicState, TopicStatus,
+};
 use serde_json::json;
 
 use super::{Command, Report, explained, printable};
@@ -50,22 +52,15 @@ impl Command<'_> {
         })
     }
 
-    /// The topics that may be behind, and how far. A failover goes ahead even if this fails.
-    async fn known_lags(&self) -> BTreeMap<String, String> {
-        let status = mirrors::describe(&self.admin, self.name).await.unwrap_or_default();
-        let lags = status.topics.iter().filter_map(|topic| {
-            Some((topic.name.clone(), describe_lag(topic, !status.errors.is_empty())?))
-        });
-        lags.collect()
-    }
-
     /// Repeats the request until the topics are writable, or the time is up.
     async fn repeat(&self, request: MirrorRequest) -> Result<Report, Stop> {
         let timeout = self.timeout()?;
-        let lags = match request {
-            MirrorRequest::Promote { .. } => BTreeMap::new(),
-            _ => self.known_lags().await,
+        let before = match request {
+            MirrorRequest::Promote { .. } => MirrorStatus::default(),
+            // A failover goes ahead even if this fails.
+            _ => mirrors::describe(&self.admin, self.name).await.unwrap_or_default(),
         };
+        let lags = known_lags(&before);
         let started = Instant::now();
         let mut reported_at = started;
         let mut reported = Vec::new();
@@ -79,7 +74,12 @@ impl Command<'_> {
                         promotion.warnings.push(warning);
                     }
                 }
-                let lines = self.describe_promotion(&promotion);
+                let is_delete = matches!(request, MirrorRequest::Delete { .. });
+                if is_delete {
+                    let earlier = promoted_topics(&before);
+                    promotion.topics.retain(|it| !earlier.contains(it.name.as_str()));
+                }
+                let lines = self.describe_promotion(&promotion, is_delete);
                 return Ok(Report { value: json!(promotion), lines, has_failed: false });
             }
             let mut lines: Vec<String> =
@@ -97,7 +97,7 @@ impl Command<'_> {
         }
     }
 
-    fn describe_promotion(&self, promotion: &Promotion) -> Vec<String> {
+    fn describe_promotion(&self, promotion: &Promotion, is_delete: bool) -> Vec<String> {
         let mut aborted = Vec::new();
         for topic in &promotion.topics {
             aborted.extend(topic.cut_over.aborted.iter().map(|it| {
@@ -111,11 +111,27 @@ impl Command<'_> {
             lines.extend(aligned(["PARTITION", "PRODUCER-ID", "FIRST-OFFSET"], aborted));
         }
         lines.extend(promotion.warnings.iter().map(|it| format!("Warning: {it}")));
+        if is_delete && promotion.topics.is_empty() {
+            return lines;
+        }
         let topics = counted(promotion.topics.len(), "topic");
         let place = self.given.context_suffix();
         lines.push(format!("Writable now: {topics} of mirror {}{place}.", self.name));
         lines
     }
+}
+
+fn promoted_topics(status: &MirrorStatus) -> BTreeSet<&str> {
+    let promoted = status.topics.iter().filter(|it| it.state == TopicState::Promoted);
+    promoted.map(|it| it.name.as_str()).collect()
+}
+
+/// The topics that may be behind, and how far.
+fn known_lags(status: &MirrorStatus) -> BTreeMap<String, String> {
+    let lags = status.topics.iter().filter_map(|topic| {
+        Some((topic.name.clone(), describe_lag(topic, !status.errors.is_empty())?))
+    });
+    lags.collect()
 }
 
 /// Without contact to the source, the lag in offsets is outdated, and only the time says how much

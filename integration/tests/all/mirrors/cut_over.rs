@@ -26,6 +26,7 @@ fn an_open_transaction_blocks_a_promotion_and_is_aborted_by_a_failover() {
     let failover = copy.json("mirror failover old");
     assert_eq!(failover["topics"][0]["cut_over"]["aborted"][0]["first_offset"], 2, "{failover}");
     assert!(copy.succeed("mirror failover old").contains("orders-0"));
+    assert_eq!(copy.succeed("mirror delete old"), "Deleted mirror old.\n");
     let mut client = Client::start(python.program("confluent.py"), &copy.0, &[]);
     client.init("shop", "shop");
     client.write("shop", &["orders"], "moved");
@@ -61,7 +62,9 @@ fn topics_move_one_by_one_and_a_forgotten_producer_is_reported() {
     copy.wait_for("doctor", "topic orders: is promoted, but only the source has");
     copy.fail("mirror verify old", "orders-0: the source ends at offset 3, and the copy at 2");
     copy.succeed("mirror verify old --topic clicks");
-    assert!(copy.succeed("mirror delete old").contains("orders had a lag of 1"));
+    let deleted = copy.succeed("mirror delete old");
+    assert!(deleted.contains("orders had a lag of 1"), "{deleted}");
+    assert!(deleted.contains("Writable now: 1 topic "), "{deleted}");
     assert_eq!(copy.json("mirror list"), json!([]));
     copy.feed("produce clicks", "moved\n");
     for topic in ["orders", "clicks"] {
