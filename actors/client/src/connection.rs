@@ -41,6 +41,8 @@ use super::transport::{ByteStream, Transport};
 const WRITE_QUEUE: usize = 64;
 /// The maximum response size. Kafka's own clients request at most 50 MiB.
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
+/// The most that is allocated for a response before it arrives.
+const PREALLOCATED_BYTES: u64 = 8 << 20;
 
 /// The tagged field of an ApiVersions response in which an Ottla node identifies itself.
 pub const IDENTITY_TAG: i32 = 1_000;
@@ -423,8 +425,8 @@ async fn read_frame(
     if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
         return None;
     }
-    // The buffer grows as data arrives, so a large length prefix alone allocates little.
-    let mut frame = Vec::with_capacity(usize::try_from(length.min(1 << 20)).ok()?);
+    // Growing the buffer copies it, but a wrong length prefix alone must not allocate much.
+    let mut frame = Vec::with_capacity(usize::try_from(length.min(PREALLOCATED_BYTES)).ok()?);
     let read = reader.take(length).read_to_end(&mut frame).await.ok()?;
     let mut frame = Bytes::from(frame);
     let correlation = frame.try_get_i32().ok()?;
