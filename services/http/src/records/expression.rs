@@ -169,6 +169,16 @@ impl Expression {
     }
 }
 
+/// Says why an expression failed, without CEL's notation for operators.
+pub(super) fn explain(error: &cel::ExecutionError) -> String {
+    let cel::ExecutionError::NoSuchOverload(call) = error else { return error.to_string() };
+    let operation = call.function().replace(['_', '@'], "");
+    match (operation.as_str(), call.argument_types()) {
+        (".", [parent, ..]) => format!("a value of type {parent} has no fields"),
+        (_, types) => format!("'{operation}' cannot be applied to {}", types.join(" and ")),
+    }
+}
+
 fn bound_loop(comprehension: &mut ComprehensionExpr) -> Result<(), String> {
     if !matches!(comprehension.accu_init.expr, Expr::Literal(_)) {
         return Err("map() and filter() are not supported: use exists() or all()".to_owned());
@@ -285,6 +295,19 @@ mod tests {
             ("value.id", None),
         ] {
             assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_type_mismatch_is_explained_in_words() {
+        for (filter, expected) in [
+            ("value.id == 1", "a value of type string has no fields"),
+            ("value > 1", "'>' cannot be applied to string and int"),
+        ] {
+            let expression = Expression::parse(filter).unwrap();
+            let context = expression.context(Instant::now() + Duration::from_secs(600));
+            let error = expression.test(&context, |_, _| "text".into()).unwrap_err();
+            assert_eq!(explain(&error), expected);
         }
     }
 

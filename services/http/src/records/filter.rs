@@ -185,7 +185,7 @@ impl Filter {
         result.unwrap_or_else(|error| {
             let ConsumerRecord { partition, offset, .. } = record;
             self.failure.get_or_init(|| {
-                let error = error.to_string();
+                let error = expression::explain(&error);
                 format!("the filter failed at partition {partition}, offset {offset}: {error:.200}")
             });
             false
