@@ -65,10 +65,11 @@ def profile(run: Run, cluster: Cluster, load: str) -> Figures:
     count = (
         result.get("sent") or (result.get("req_per_s") or result["fetch_per_s"]) * result["secs"]
     )
-    return {
-        "instructions": int(re.findall(r"^totals: (\d+)", text, re.MULTILINE)[0]) / count,
-        "allocations": sum(calls[name] for name in ALLOCATORS) / count,
-    }
+    figures = {"instructions": int(re.findall(r"^totals: (\d+)", text, re.MULTILINE)[0]) / count}
+    # The allocator's functions have no names in a binary without symbols.
+    if allocations := sum(calls[name] for name in ALLOCATORS):
+        figures["allocations"] = allocations / count
+    return figures
 
 
 def counts(run: Run, valgrind: str = "valgrind") -> None:
