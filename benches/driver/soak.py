@@ -17,6 +17,7 @@ from confluent_kafka import (
     Message,
     Producer,
     ShareConsumer,
+    TopicPartition,
     admin,
 )
 
@@ -42,9 +43,14 @@ producer.id.expiration.ms=60000
 producer.id.expiration.check.interval.ms=10000
 transactional.id.expiration.ms=60000
 transaction.remove.expired.transaction.cleanup.interval.ms=10000
+ottla.backup.enable=true
+ottla.backup.retention.ms=60000
+remote.log.manager.task.interval.ms=5000
 """
+# The source of the mirror, whose copy follows the source's retention.
+SOURCE_SETTINGS = "log.retention.ms=60000 log.roll.ms=30000 log.retention.check.interval.ms=5000"
 TOPICS = {
-    "events": {},
+    "events": {"remote.storage.enable": "true", "local.retention.ms": "10000"},
     "jobs": {},
     "lines": {},
     "states": {"cleanup.policy": "compact"},
@@ -52,11 +58,15 @@ TOPICS = {
 }
 QUEUE = "errors.deadletterqueue.topic.name=dlq.jobs,ottla.share.backoff.ms=200"
 # What the reader must receive in each quarter: the output of every part of the load.
-OUTPUTS = ["events", "states", "dlq.jobs", "word-counts"]
+OUTPUTS = ["events", "states", "dlq.jobs", "word-counts", "mirrored"]
+# The name under which the events that were read from the bucket are counted.
+TIERED = "tiered"
 SAMPLES = 60
 ABORTED = b"aborted"
 ALLOWED_GROWTH = {
     **dict.fromkeys(["memory_mb", "descriptors", "disk_mb"], 1.1),
+    # The collector frees the bucket's space a checkpoint at a time.
+    "bucket_mb": 1.5,
     # The writer waits for its records, so slow brokers get fewer, which would hide their growth.
     **dict.fromkeys(["produce_p99_ms", "delivery_p99_ms", "us_per_event"], 1.5),
 }
@@ -65,7 +75,9 @@ ALLOWED_GROWTH = {
 class Load:
     """The clients, each on a thread of its own."""
 
-    def __init__(self, cluster: Cluster, rate: int, log_file: Path) -> None:
+    def __init__(self, cluster: Cluster, source: Cluster, rate: int, log_file: Path) -> None:
+        self.cluster = cluster
+        self.source = source
         self.client = cluster.client
         self.admin = admin.AdminClient(self.client)
         self.rate, self.log_file, self.stopped = rate, log_file, Event()
@@ -99,6 +111,32 @@ class Load:
                 log.write(f"visit of page{step % 500}\n")
                 require(not producer.flush(60), "records were not acknowledged in a minute")
 
+    def write_to_source(self) -> None:
+        """Writes the records that the mirror copies."""
+        producer = Producer({**self.source.client, "enable.idempotence": True})
+        for _ in self.steps(0.1):
+            for _ in range(self.rate // 100):
+                producer.produce("mirrored", os.urandom(300), os.urandom(2))
+            require(not producer.flush(60), "the source did not acknowledge records in a minute")
+
+    def event_offset(self, which: str) -> int:
+        """An offset of the first partition of the events, by its name in `get-offsets`."""
+        line = self.cluster.call(f"get-offsets --topic-partitions events:0 --time {which}")
+        return int(line.rpartition(":")[2])
+
+    def replay(self) -> None:
+        """Reads the newest events that are only in the bucket, and on into the local log."""
+        settings = {**self.client, "group.id": "replay", "enable.auto.commit": False}
+        for _ in self.steps(5):
+            local_start = self.event_offset("earliest-local")
+            start = max(self.event_offset("earliest"), local_start - self.rate)
+            expected = list(range(start, local_start + 1))
+            with closing(Consumer(settings)) as consumer:
+                consumer.assign([TopicPartition("events", 0, start)])
+                offsets = [record.offset() for record in consumer.consume(len(expected), 60)]
+            require(offsets == expected, f"the events from offset {start} on were not all read")
+            self.received[TIERED] += local_start - start
+
     def transact(self) -> None:
         """Updates and deletes a fixed set of keys, and aborts every tenth transaction."""
         producer = Producer({**self.client, "transactional.id": "states"})
@@ -113,7 +151,7 @@ class Load:
 
     def read(self) -> None:
         """Reads all outputs in a KIP-848 group. No event may be missing, and no abort visible."""
-        next_offsets: dict[int, int] = {}
+        next_offsets: dict[str, int] = {}
         settings = {**self.client, "group.id": "reader", "group.protocol": "consumer"}
         with closing(Consumer(settings)) as consumer:
             consumer.subscribe(OUTPUTS)
@@ -121,10 +159,12 @@ class Load:
                 if (record := consumer.poll(1)) is not None and not record.error():
                     self.received[record.topic()] += 1
                     require(record.value() != ABORTED, "an aborted record was delivered")
+                    if record.topic() in ("events", "mirrored"):
+                        partition = f"{record.topic()}-{record.partition()}"
+                        expected = next_offsets.get(partition, record.offset())
+                        require(record.offset() <= expected, f"{partition} skipped {expected}")
+                        next_offsets[partition] = record.offset() + 1
                     if record.topic() == "events":
-                        expected = next_offsets.get(record.partition(), record.offset())
-                        require(record.offset() <= expected, f"event {expected} was skipped")
-                        next_offsets[record.partition()] = record.offset() + 1
                         self.delays.append(time.time() * 1e3 - record.timestamp()[1])
 
     def work(self) -> None:
@@ -165,7 +205,7 @@ def p99(values: list[float]) -> float:
     return sorted(values)[len(values) * 99 // 100] if values else float("inf")
 
 
-def sample(cluster: Cluster, load: Load, seconds: float) -> Figures:
+def sample(run: Run, cluster: Cluster, load: Load, seconds: float) -> Figures:
     """Waits, and returns what all brokers hold together. Memory leaves out mapped files."""
     stolen = usage.stolen_seconds()
     time.sleep(seconds)
@@ -177,6 +217,7 @@ def sample(cluster: Cluster, load: Load, seconds: float) -> Figures:
         "disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]")),
         # Not judged, because these logs shrink a segment at a time, but the total would hide them.
         "internal_disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]/_*")),
+        "bucket_mb": usage.disk_megabytes(run.scratch / "bucket"),
         "produce_p99_ms": p99(latencies),
         "delivery_p99_ms": p99(delays),
         "us_per_event": seconds * 1e6 / max(len(delays), 1),
@@ -187,12 +228,13 @@ def sample(cluster: Cluster, load: Load, seconds: float) -> Figures:
 def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figures]:
     """Runs the clients, and adds each sample. The failure of a client ends the run."""
     samples = []
-    with ThreadPoolExecutor(6) as pool, ExitStack() as stack:
+    clients = [load.write, load.transact, load.read, load.work, load.work, load.churn]
+    clients += [load.write_to_source, load.replay]
+    with ThreadPoolExecutor(len(clients)) as pool, ExitStack() as stack:
         stack.callback(load.stopped.set)
-        clients = [load.write, load.transact, load.read, load.work, load.work, load.churn]
         futures = [pool.submit(it) for it in clients]
         for index in range(1, SAMPLES + 1):
-            samples.append(sample(cluster, load, minutes * 60 / SAMPLES))
+            samples.append(sample(run, cluster, load, minutes * 60 / SAMPLES))
             run.show("sample", "ottla", f"minute {index * minutes / SAMPLES:.1f}", samples[-1])
             for future in filter(lambda it: it.done(), futures):
                 future.result()
@@ -200,7 +242,7 @@ def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figu
                 received, load.received = load.received, Counter()
                 run.show("count", "ottla", "received in this quarter", dict(received))
                 run.show("count", "ottla", "descriptors", dict(usage.descriptors(*cluster.pids)))
-                stalled = [it for it in OUTPUTS if not received[it]]
+                stalled = [it for it in [*OUTPUTS, TIERED] if not received[it]]
                 require(not stalled, f"nothing arrived in {stalled}")
     return samples
 
@@ -219,9 +261,10 @@ def judge(run: Run, samples: list[Figures]) -> None:
 def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
     """Runs a mixed load on three brokers, and fails if memory, descriptors, disk use or p99 grow.
 
-    The load has retention, compaction, transactions, a queue with dead letters, a stream job and a
-    connector, while topics and clients come and go. Retention times are cut to a minute, so that
-    the steady state begins early. The second quarter of the run is compared with the last.
+    The load has retention, compaction, transactions, a queue with dead letters, a stream job, a
+    connector, backup to a directory, tiered storage and a mirror, while topics and clients come
+    and go. Retention times are cut to a minute, so that the steady state begins early. The second
+    quarter of the run is compared with the last.
 
     --rate  the most events per second
     """
@@ -230,8 +273,16 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
     log_file.parent.mkdir()
     log_file.touch()
     settings = f"{SETTINGS} ottla.connect.allowed.paths={log_file.parent}"
-    with run.cluster(Setup(3, settings, http=True)) as cluster:
-        load = Load(cluster, rate, log_file)
+    bucket = run.scratch / "bucket"
+    bucket.mkdir()
+    settings += f" ottla.remote.url={bucket.as_uri()}"
+    with (
+        run.cluster(Setup(settings=SOURCE_SETTINGS)) as source,
+        run.cluster(Setup(3, settings, http=True)) as cluster,
+    ):
+        source.call("topics create mirrored --partitions 4")
+        cluster.call(f"mirror create source --from {source.address} --topic mirrored")
+        load = Load(cluster, source, rate, log_file)
         for topic, config in TOPICS.items():
             load.create(topic, config)
         cluster.call(f"configs --alter --group workers --add-config {QUEUE}")
@@ -242,6 +293,9 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
         # The example runs until its standard input ends.
         with process(word_count, cluster.address, stdin=subprocess.PIPE):
             samples = observe(run, cluster, load, minutes)
+        run.say(cluster.call("mirror verify source").strip())
+        cluster.call("backup now")
+        run.say(call(run.ottla, "backup", "verify", bucket.as_uri()).strip())
         for node in cluster.nodes:
             log = cluster.log(node).read_text("utf-8", "replace").splitlines()
             problems = [it for it in log if " WARN " in it or " ERROR " in it]
