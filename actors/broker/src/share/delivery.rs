@@ -83,8 +83,8 @@ impl Queue {
         reader.chunk.take_if(|(_, until_ms)| *until_ms <= now.monotonic_ms);
         while let Some(claim) = claims.front_mut().filter(|_| store.is_usable()) {
             let is_finished = match (machine.wanted(claim.from, limit), &mut reader.chunk) {
-                _ if !claim.is_open() => true,
-                (None, _) if claim.has_records() => true,
+                (Some(_), _) if !claim.is_open() => true,
+                (None, _) if claim.has_records() || claim.is_closed() => true,
                 (None, _) => {
                     if machine.is_stalled(limit) {
                         reader.warn(env, now, format_args!("{STALLED}"));
@@ -109,6 +109,16 @@ impl Queue {
             reader.read(env, now, wanted);
         }
         demand::pass(claims);
+    }
+
+    /// When to serve the waiting fetches again, because no message announces the end of a pause
+    /// after a failed read, or that other queues have freed memory.
+    pub(super) fn retry_ms(&self, env: &Env, now: Tick, view: &ReadView) -> Option<u64> {
+        if now.monotonic_ms < self.reader.read_at_ms {
+            return Some(self.reader.read_at_ms);
+        }
+        let limit = view.limit(env.source.selection.isolation);
+        self.machine.is_stalled(limit).then_some(now.monotonic_ms + RETRY_MS)
     }
 
     pub(super) fn on_read(

@@ -2,6 +2,10 @@
 //!
 //! A partition acquires records under the demand's lock, and only while the demand is open. So the
 //! limits hold over all partitions, and whatever is acquired is in the response.
+//!
+//! A fetch that ends empty only pauses its demand. The claims stay with the partitions, so the
+//! session's next fetch can resume it without a message. A partition that has records for a paused
+//! demand drops its claim, and the next fetch then starts with a new demand.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,7 +13,7 @@ use std::sync::Arc;
 use actix::Message;
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_partition::{Budget, Holder, Member, PartitionId, SharePartition};
-use ottla_wire::base::Tick;
+use ottla_wire::base::{Offset, Tick};
 use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -17,6 +21,9 @@ use tokio::sync::Notify;
 use super::chunk::Chunk;
 use super::excerpt::RESPONSE_BYTES;
 use crate::protocol::Segment;
+
+/// How long a demand can be resumed. New claims tell the partitions that they are still in use.
+const RESUMABLE_MS: u64 = 60_000;
 
 /// What one partition contributes to a response: records, or else an error.
 #[derive(Debug, Default)]
@@ -28,16 +35,16 @@ pub(crate) struct Delivery {
     pub(crate) has_backlog: bool,
 }
 
-pub(crate) struct Demand {
+struct Demand {
     member: Arc<Member>,
-    /// The bytes beyond which a quota would pause the member for long.
-    quota_bytes: usize,
     state: Mutex<State>,
     changed: Notify,
 }
 
 struct State {
     budget: Budget,
+    /// The bytes beyond which a quota would pause the member for long.
+    quota_bytes: usize,
     excerpt_room: usize,
     deliveries: BTreeMap<PartitionId, Delivery>,
     /// The claims whose partitions have yet to add what they have at hand.
@@ -46,37 +53,78 @@ struct State {
     awaits_tries: bool,
     /// Whether a partition wants the response to be sent.
     is_due: bool,
+    /// Whether the demand is between two fetches. Its budget has no records then.
+    is_paused: bool,
 }
 
-impl Demand {
-    pub(crate) fn new(member: Arc<Member>, budget: Budget, quota_bytes: usize) -> Arc<Self> {
+/// The member's side of a demand. Dropping it closes the demand.
+pub(crate) struct DemandHandle {
+    demand: Arc<Demand>,
+    /// The offset of the metadata with which the partitions were claimed.
+    metadata_offset: Offset,
+    resumable_until_ms: u64,
+}
+
+/// What a fetch opens or resumes a demand with.
+#[derive(Clone, Copy)]
+pub(crate) struct DemandParameters {
+    pub(crate) now_ms: u64,
+    pub(crate) metadata_offset: Offset,
+    pub(crate) budget: Budget,
+    pub(crate) quota_bytes: usize,
+}
+
+impl DemandHandle {
+    pub(crate) fn new(member: Arc<Member>, parameters: DemandParameters) -> Self {
         let state = State {
-            budget,
+            budget: parameters.budget,
+            quota_bytes: parameters.quota_bytes,
             excerpt_room: RESPONSE_BYTES,
             deliveries: BTreeMap::new(),
             untried: 0,
             awaits_tries: false,
             is_due: false,
+            is_paused: false,
         };
-        Arc::new(Self { member, quota_bytes, state: Mutex::new(state), changed: Notify::new() })
+        Self {
+            demand: Arc::new(Demand { member, state: Mutex::new(state), changed: Notify::new() }),
+            metadata_offset: parameters.metadata_offset,
+            resumable_until_ms: parameters.now_ms + RESUMABLE_MS,
+        }
     }
 
-    pub(crate) fn claim(self: &Arc<Self>, partition: PartitionId) -> Claim {
-        self.state.lock().untried += 1;
-        let demand = Arc::clone(self);
+    /// Opens a paused demand again. Returns false if a partition has dropped its claim, or may
+    /// have new settings, which it reads only when it gets a message.
+    pub(crate) fn resume(&self, parameters: DemandParameters) -> bool {
+        let mut state = self.demand.state.lock();
+        if state.is_due
+            || parameters.metadata_offset != self.metadata_offset
+            || parameters.now_ms >= self.resumable_until_ms
+        {
+            return false;
+        }
+        state.budget = parameters.budget;
+        state.quota_bytes = parameters.quota_bytes;
+        state.is_paused = false;
+        true
+    }
+
+    pub(crate) fn claim(&self, partition: PartitionId) -> Claim {
+        self.demand.state.lock().untried += 1;
+        let demand = Arc::clone(&self.demand);
         Claim { demand, partition, is_tried: false, from: 0, reads: 0, hurry_ms: None }
     }
 
     /// Whether the response has room for more.
     pub(crate) fn is_open(&self) -> bool {
-        self.state.lock().budget.records > 0
+        self.demand.state.lock().budget.records > 0
     }
 
     /// Waits until every partition so far has added what it has at hand.
     pub(crate) async fn tried(&self) {
-        self.state.lock().awaits_tries = true;
+        self.demand.state.lock().awaits_tries = true;
         self.until(|state| state.untried == 0 || state.budget.records <= 0).await;
-        self.state.lock().awaits_tries = false;
+        self.demand.state.lock().awaits_tries = false;
     }
 
     /// Waits until there is something to respond with.
@@ -85,16 +133,37 @@ impl Demand {
     }
 
     async fn until(&self, holds: fn(&State) -> bool) {
-        while !holds(&self.state.lock()) {
-            self.changed.notified().await;
+        while !holds(&self.demand.state.lock()) {
+            self.demand.changed.notified().await;
         }
     }
 
+    /// Pauses the demand if all its partitions wait for records. Returns whether it did.
+    pub(crate) fn pause(&self) -> bool {
+        let mut state = self.demand.state.lock();
+        state.is_paused = state.budget.records > 0
+            && state.untried == 0
+            && !state.is_due
+            && state.deliveries.is_empty();
+        if state.is_paused {
+            state.budget.records = 0;
+        }
+        state.is_paused
+    }
+
     /// Ends the acquisition, and returns its results.
-    pub(crate) fn close(&self) -> BTreeMap<PartitionId, Delivery> {
-        let mut state = self.state.lock();
+    pub(crate) fn close(self) -> BTreeMap<PartitionId, Delivery> {
+        let mut state = self.demand.state.lock();
         state.budget.records = 0;
         std::mem::take(&mut state.deliveries)
+    }
+}
+
+impl Drop for DemandHandle {
+    fn drop(&mut self) {
+        let mut state = self.demand.state.lock();
+        state.budget.records = 0;
+        state.is_paused = false;
     }
 }
 
@@ -120,7 +189,13 @@ impl Claim {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.demand.is_open()
+        self.demand.state.lock().budget.records > 0
+    }
+
+    /// Whether the demand is neither open nor paused.
+    pub(super) fn is_closed(&self) -> bool {
+        let state = self.demand.state.lock();
+        state.budget.records <= 0 && !state.is_paused
     }
 
     pub(super) fn has_records(&self) -> bool {
@@ -138,7 +213,7 @@ impl Claim {
         let state = &mut *self.demand.state.lock();
         let budget = &mut state.budget;
         if budget.is_empty
-            && let Some(count) = chunk.records_within(offset, self.demand.quota_bytes)
+            && let Some(count) = chunk.records_within(offset, state.quota_bytes)
         {
             budget.records = budget.records.min(count);
         }

@@ -24,7 +24,7 @@ use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeReq
 use parking_lot::{Mutex, MutexGuard};
 
 use super::messages::{Acknowledge, Inspect, SessionChanged};
-use super::{Claim, MemoryShare, NOT_LEADER, SharePartitionActor};
+use super::{Claim, DemandHandle, MemoryShare, NOT_LEADER, SharePartitionActor};
 use crate::dead_letters::DeadLetterWriter;
 use crate::share_state::{Persister, PersisterHost};
 
@@ -51,7 +51,7 @@ struct Shared {
     routes: Arc<Registry<ShareKey, SharePartitionActor>>,
     /// Held while an actor is started, so that a share partition never has two.
     starting: Mutex<()>,
-    sessions: Mutex<Sessions>,
+    sessions: Mutex<Sessions<DemandHandle>>,
     /// The memory of all share partitions.
     memory: Arc<AtomicUsize>,
 }
@@ -152,7 +152,7 @@ impl Shares {
         self.0.routes.get(key).is_some()
     }
 
-    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
+    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions<DemandHandle>> {
         self.0.sessions.lock()
     }
 

@@ -21,7 +21,7 @@ impl Handler<Claim> for SharePartitionActor {
         self.used_ms = monotonic_ms();
         // Fetches that other partitions have served are removed at a constant cost per claim.
         if self.claims.len() == self.claims.capacity() {
-            self.claims.retain(Claim::is_open);
+            self.claims.retain(|claim| !claim.is_closed());
             self.claims.reserve(self.claims.len());
         }
         self.claims.push_back(claim);

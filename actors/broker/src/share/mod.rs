@@ -1,7 +1,7 @@
 //! Delivers records to share groups: one actor per share partition, on the partition's leader.
 //!
 //! An actor starts with the first request for its share partition, and stops when it is idle or the
-//! leader moves. A fetch leaves a [`Claim`] on one shared [`Demand`] with each of its partitions,
+//! leader moves. A fetch leaves a [`Claim`] on one shared demand with each of its partitions,
 //! which serve their claims in order. The decisions are in `ottla_coordinator::share_partition`.
 
 mod chunk;
@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 use delivery::Reader;
-pub(crate) use demand::{Claim, Delivery, Demand};
+pub(crate) use demand::{Claim, Delivery, DemandHandle, DemandParameters};
 pub(crate) use handle::Shares;
 use handle::live_brokers;
 use kafka_protocol::error::ResponseError;
@@ -290,7 +290,8 @@ impl SharePartitionActor {
         let write_ms = queue.write(env, now);
         queue.report(env, now, view, &self.outcomes, &mut self.inspections);
         let hurry_ms = queue.hurry(now, &mut self.claims);
-        [write_ms, hurry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()
+        let retry_ms = queue.retry_ms(env, now, view).filter(|_| !self.claims.is_empty());
+        [write_ms, hurry_ms, retry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()
     }
 
     fn is_needed(&self) -> bool {

@@ -35,32 +35,45 @@ pub struct SessionKey {
 }
 
 #[derive(Debug)]
-struct Session {
+struct Session<F> {
     member: Arc<Member>,
     connection: u64,
     next_epoch: i32,
     fetches: usize,
+    last_fetch: u64,
     partitions: BTreeSet<PartitionId>,
+    paused: Option<F>,
 }
 
 /// The partitions of a session after a fetch has changed them.
-#[derive(Debug, Default)]
-pub struct SessionUpdate {
+#[derive(Debug)]
+pub struct SessionUpdate<F> {
     /// All of them. Each fetch starts with another, so that none is starved.
     pub partitions: Vec<PartitionId>,
     /// Those that are new.
     pub added: Vec<PartitionId>,
+    /// Identifies the fetch among those of all sessions.
+    pub fetch_id: u64,
+    /// What the previous fetch has left for this one, unless the partitions have changed.
+    pub paused: Option<F>,
 }
 
-/// The open sessions.
-#[derive(Debug, Default)]
-pub struct Sessions {
-    open: HashMap<SessionKey, Session>,
+/// The open sessions. `F` is what an empty fetch leaves for the next one of its session.
+#[derive(Debug)]
+pub struct Sessions<F> {
+    open: HashMap<SessionKey, Session<F>>,
     partitions: usize,
     last_holder: u64,
+    last_fetch: u64,
 }
 
-impl Sessions {
+impl<F> Default for Sessions<F> {
+    fn default() -> Self {
+        Self { open: HashMap::default(), partitions: 0, last_holder: 0, last_fetch: 0 }
+    }
+}
+
+impl<F> Sessions<F> {
     /// Opens an empty session that expects [`OPEN_EPOCH`]. It inherits the locks of the member's
     /// session on the same connection. One on another connection ends, and its holder is returned.
     ///
@@ -88,13 +101,20 @@ impl Sessions {
         };
         let holder = member.holder;
         let partitions = BTreeSet::new();
-        let session =
-            Session { member, connection, next_epoch: OPEN_EPOCH, fetches: 0, partitions };
+        let session = Session {
+            member,
+            connection,
+            next_epoch: OPEN_EPOCH,
+            fetches: 0,
+            last_fetch: 0,
+            partitions,
+            paused: None,
+        };
         self.open.insert(key.clone(), session);
         Ok(old.map(|it| it.member.holder).filter(|it| *it != holder))
     }
 
-    fn remove(&mut self, key: &SessionKey) -> Option<Session> {
+    fn remove(&mut self, key: &SessionKey) -> Option<Session<F>> {
         self.open.remove(key).inspect(|it| self.partitions -= it.partitions.len())
     }
 
@@ -137,8 +157,17 @@ impl Sessions {
         key: &SessionKey,
         mut added: Vec<PartitionId>,
         forgotten: &BTreeSet<PartitionId>,
-    ) -> Result<SessionUpdate, ResponseError> {
-        let Some(session) = self.open.get_mut(key) else { return Ok(SessionUpdate::default()) };
+    ) -> Result<SessionUpdate<F>, ResponseError> {
+        self.last_fetch += 1;
+        let fetch_id = self.last_fetch;
+        let Some(session) = self.open.get_mut(key) else {
+            return Ok(SessionUpdate {
+                partitions: Vec::new(),
+                added: Vec::new(),
+                fetch_id,
+                paused: None,
+            });
+        };
         added.retain(|it| !session.partitions.contains(it) && !forgotten.contains(it));
         if self.partitions + added.len() > MAX_PARTITIONS {
             return Err(ResponseError::ShareSessionLimitReached);
@@ -150,7 +179,16 @@ impl Sessions {
         let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
         partitions.rotate_left(session.fetches % session.partitions.len().max(1));
         session.fetches = session.fetches.wrapping_add(1);
-        Ok(SessionUpdate { partitions, added })
+        session.last_fetch = fetch_id;
+        let paused = session.paused.take().filter(|_| added.is_empty() && forgotten.is_empty());
+        Ok(SessionUpdate { partitions, added, fetch_id, paused })
+    }
+
+    /// Keeps `paused` for the session's next fetch, unless that has already begun.
+    pub fn pause(&mut self, key: &SessionKey, fetch_id: u64, paused: F) {
+        if let Some(session) = self.open.get_mut(key).filter(|it| it.last_fetch == fetch_id) {
+            session.paused = Some(paused);
+        }
     }
 
     /// Ends the sessions that a connection opened, and returns their groups and holders.

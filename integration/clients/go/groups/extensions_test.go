@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var (
@@ -58,6 +59,39 @@ func TestOttlaProgressesBehindASlowRecord(t *testing.T) {
 		s.equal("accepting the slow record", holder.acknowledge(span(0, 0, 1)), nil)
 		s.awaitLag(0)
 	})
+}
+
+func TestOttlaServesAnIdleSessionOnlyWhileItFetches(t *testing.T) {
+	s := newScenario(t)
+	s.createQueue(1, longLocks, delaying)
+	idle, other := s.newSession("idle"), s.newSession("other")
+	fetchNothing := func() {
+		for range 3 {
+			s.await("an empty fetch", "[]", idle.acquire)
+		}
+	}
+	waitForOne := func(r *kmsg.ShareFetchRequest) {
+		r.MaxWaitMillis, r.MaxRecords = int32(patience.Milliseconds()), 1
+	}
+	awaitRecord := func(what, want string) {
+		s.await(what, want, func() any { return idle.fetch(waitForOne) })
+	}
+
+	fetchNothing()
+	s.produce(s.records(1))
+	s.await("a record that arrives between fetches", "[0-0:1]", other.acquire)
+
+	fetchNothing()
+	s.equal("releasing it", other.acknowledge(span(0, 0, 2)), nil)
+	awaitRecord("the released record", "[0-0:2]")
+
+	records := s.records(2)
+	fetchNothing()
+	due := delay(records[0], time.Second)
+	addHeader(records[1], "ottla.deliver.at", due.UnixMilli())
+	s.produce(records)
+	awaitRecord("the first due record", "[1-1:1]")
+	awaitRecord("the second due record", "[2-2:1]")
 }
 
 func TestOttlaBacksOffByDeliveryCount(t *testing.T) {

@@ -22,7 +22,7 @@ use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 use super::Request;
 use super::k01_fetch::{LOW_MEMORY_WAIT_MS, MAX_WAIT_MS, PARTITION_BYTES};
 use super::share_session::{Confirmations, Named, Turn, identify, resolve};
-use crate::share::{Delivery, Demand};
+use crate::share::{Delivery, DemandHandle, DemandParameters};
 
 /// How long a partition that is reading may hold up the others.
 const READ_PATIENCE: Duration = Duration::from_millis(50);
@@ -33,6 +33,9 @@ const RECORD_LIMIT: i8 = 1;
 /// An admitted request.
 struct Fetch {
     turn: Turn,
+    id: u64,
+    /// The demand of the session's previous fetch, if that was empty.
+    paused: Option<DemandHandle>,
     /// The partitions to acquire from.
     partitions: Vec<PartitionId>,
     /// The partitions that are in the response in any case, such as those new in the session.
@@ -103,6 +106,8 @@ fn admit(request: &Request, body: ShareFetchRequest, wait_ms: u64) -> Result<Fet
     let confirmations = turn.acknowledge(request, &named, body.is_renew_ack);
     Ok(Fetch {
         turn,
+        id: update.fetch_id,
+        paused: update.paused,
         partitions: update.partitions,
         listed: update.added,
         confirmations,
@@ -136,7 +141,7 @@ async fn serve(mut request: Request, mut fetch: Fetch) {
         timeout(Duration::from_millis(wait_ms.min(fetch.wait_ms)), request.reply.hung_up()).await;
         BTreeMap::new()
     } else {
-        acquire(&request, &fetch).await
+        acquire(&request, &mut fetch).await
     };
     let Fetch { turn, listed, mut confirmations, .. } = fetch;
     let shares = &request.node.shares;
@@ -166,17 +171,29 @@ async fn confirm(all: &mut Confirmations, refusals: &mut BTreeMap<PartitionId, R
     }
 }
 
-async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Delivery> {
+async fn acquire(request: &Request, fetch: &mut Fetch) -> BTreeMap<PartitionId, Delivery> {
     let Some((first, others)) = fetch.partitions.split_first() else { return BTreeMap::new() };
-    let deadline_ms = deadline_ms(monotonic_ms(), fetch.wait_ms);
-    let quota_bytes = request.max_fetch_bytes().try_into().unwrap_or(0);
-    let demand = Demand::new(Arc::clone(&fetch.turn.member), fetch.budget, quota_bytes);
-    // The partitions take turns to choose first, or the fastest would starve the others.
-    claim(request, &fetch.turn, &demand, std::slice::from_ref(first));
-    if !others.is_empty() {
-        timeout(READ_PATIENCE, demand.tried()).await;
-        claim(request, &fetch.turn, &demand, others);
-    }
+    let parameters = DemandParameters {
+        now_ms: monotonic_ms(),
+        metadata_offset: request.node.image.load().offset(),
+        budget: fetch.budget,
+        quota_bytes: request.max_fetch_bytes().try_into().unwrap_or(0),
+    };
+    let deadline_ms = deadline_ms(parameters.now_ms, fetch.wait_ms);
+    let demand = match fetch.paused.take() {
+        Some(demand) if may_resume(request, fetch) && demand.resume(parameters) => demand,
+        outdated => {
+            drop(outdated);
+            let demand = DemandHandle::new(Arc::clone(&fetch.turn.member), parameters);
+            // The partitions take turns to choose first, or the fastest would starve the others.
+            claim(request, &fetch.turn, &demand, std::slice::from_ref(first));
+            if !others.is_empty() {
+                timeout(READ_PATIENCE, demand.tried()).await;
+                claim(request, &fetch.turn, &demand, others);
+            }
+            demand
+        }
+    };
     let end = async {
         tokio::select! {
             biased;
@@ -187,8 +204,21 @@ async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Deli
     if let left_ms @ 1.. = deadline_ms.saturating_sub(monotonic_ms()) {
         timeout(Duration::from_millis(left_ms), end).await;
     }
+    if demand.pause() {
+        request.node.shares.sessions().pause(&fetch.turn.key, fetch.id, demand);
+        return BTreeMap::new();
+    }
     timeout(READ_PATIENCE, demand.tried()).await;
     demand.close()
+}
+
+/// Whether the client may still read its topics, and waits long enough for a read in progress,
+/// which only a new claim would report.
+fn may_resume(request: &Request, fetch: &Fetch) -> bool {
+    let image = request.node.image.load();
+    let mut topics = fetch.partitions.chunk_by(|one, next| one.0 == next.0);
+    Duration::from_millis(fetch.wait_ms) > READ_PATIENCE
+        && topics.all(|topic| resolve(request, &image, topic[0]).is_ok())
 }
 
 /// Ends a wait up to a tenth early, at a time that others share. An idle member fetches twice a
@@ -199,7 +229,7 @@ fn deadline_ms(now_ms: u64, wait_ms: u64) -> u64 {
     (now_ms + wait_ms) / step_ms * step_ms
 }
 
-fn claim(request: &Request, turn: &Turn, demand: &Arc<Demand>, partitions: &[PartitionId]) {
+fn claim(request: &Request, turn: &Turn, demand: &DemandHandle, partitions: &[PartitionId]) {
     let image = request.node.image.load();
     for id in partitions {
         let (shares, key) = (&request.node.shares, turn.share_key(*id));

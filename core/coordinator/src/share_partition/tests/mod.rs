@@ -262,7 +262,7 @@ fn bad_acknowledgements_change_nothing() {
 #[test]
 fn sessions_check_epochs_rotate_partitions_and_end_with_their_connection() {
     let key = |member: &str| SessionKey { group: "g".into(), member: member.into() };
-    let (mut sessions, one, none) = (Sessions::default(), key("one"), BTreeSet::new());
+    let (mut sessions, one, none) = (Sessions::<()>::default(), key("one"), BTreeSet::new());
     assert_eq!(sessions.advance(&one, 1).err(), Some(ResponseError::ShareSessionNotFound));
     assert_eq!(sessions.open(&one, 7, ADDRESS, 1), Ok(None));
     assert_eq!(
@@ -319,4 +319,24 @@ fn a_fetch_does_not_wait_while_another_broker_has_a_backlog() {
     assert_eq!(wait_ms(1), 0);
     assert_eq!([member.on_backlog(2), member.on_backlog(3)], [true, false]);
     assert_eq!([4, 60_000, 60_001].map(wait_ms), [20, 0, 500]);
+}
+
+#[test]
+fn a_paused_fetch_passes_only_to_its_successor_with_the_same_partitions() {
+    let key = SessionKey { group: "g".into(), member: "one".into() };
+    let [a, b] = [0, 1].map(|index| (TopicId::nil(), index));
+    let none = BTreeSet::new();
+    let mut sessions = Sessions::default();
+    sessions.open(&key, 7, ADDRESS, 1).unwrap();
+    let first_id = sessions.update(&key, vec![a], &none).unwrap().fetch_id;
+    let mut fetch_id = first_id;
+    let steps = [(a, &none, true), (b, &none, false), (a, &BTreeSet::from([b]), false)];
+    for (named, forgotten, is_passed) in steps {
+        sessions.pause(&key, fetch_id, ());
+        let update = sessions.update(&key, vec![named], forgotten).unwrap();
+        assert_eq!(update.paused.is_some(), is_passed);
+        fetch_id = update.fetch_id;
+    }
+    sessions.pause(&key, first_id, ());
+    assert!(sessions.update(&key, vec![], &none).unwrap().paused.is_none());
 }
