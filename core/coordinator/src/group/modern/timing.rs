@@ -20,6 +20,9 @@ const LONGEST_MS: u64 = 5_000;
 /// wakes one or two threads, which is most of what an idle member costs.
 const MS_PER_MEMBER: u64 = 5;
 
+/// Heartbeats are scheduled for multiples of this time, so that they share the broker's wake-ups.
+const ALIGNMENT_MS: u64 = 50;
+
 /// How many times as often a member sends heartbeats while its assignment is changing.
 const SETTLING_FACTOR: u64 = 5;
 
@@ -73,7 +76,12 @@ impl Timing {
                 _ => resting,
             };
             let interval = wanted.min(self.session_ms / 3);
-            let interval = interval.min(self.max_heartbeat_ms.unwrap_or(u64::MAX));
+            let mut interval = interval.min(self.max_heartbeat_ms.unwrap_or(u64::MAX));
+            // Java logs every change of the interval (KAFKA-20761).
+            let may_vary = matches!(library, ClientLibrary::FranzGo | ClientLibrary::Ottla);
+            if may_vary && interval > RESTING_MS {
+                interval -= (cx.now.monotonic_ms + interval) % ALIGNMENT_MS;
+            }
             interval.max(self.min_heartbeat_ms.unwrap_or(1))
         });
         interval.try_into().unwrap_or(i32::MAX)
