@@ -80,6 +80,8 @@ pub(crate) struct ConnectionInfo {
     throttled_until_ms: AtomicU64,
     /// The time before which no fetch that may wait is read, in monotonic milliseconds; 0 if none.
     pub(crate) next_fetch_ms: AtomicU64,
+    /// Whether the last consumer fetch returned no records.
+    pub(crate) was_fetch_empty: AtomicBool,
     /// Completed when the connection has closed and its last request has ended; or earlier, with
     /// `Some`, if the broker is the cause.
     pub(crate) on_close: Mutex<Option<ReplyPort<Option<()>>>>,
@@ -120,6 +122,7 @@ impl ConnectionInfo {
             holds: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),
             next_fetch_ms: AtomicU64::new(0),
+            was_fetch_empty: AtomicBool::new(false),
             on_close: Mutex::default(),
             extra_idle_ms: AtomicU64::new(0),
             set_by_hand: ManualCommitLimiter::default(),

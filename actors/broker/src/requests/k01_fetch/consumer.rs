@@ -13,6 +13,7 @@ use ottla_wire::codec::ApiKey;
 use super::super::targets::Target;
 use super::super::{advertise, targets};
 use super::budget::Budget;
+use super::deadline::aligned_deadline_ms;
 use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
 use super::read::{FetchRead, consumer_targets, repair_targets};
 use super::replica_selector::ReplicaSelector;
@@ -25,6 +26,8 @@ use crate::storage::replies::ReadReply;
 const LEADERS: i16 = 16;
 /// The first version whose clients know KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR: i16 = 6;
+/// The fetch of an idle consumer ends up to a fiftieth early.
+const IDLE_WAIT_STEPS: u64 = 50;
 
 /// Serves one fetch.
 pub(super) async fn serve(
@@ -42,6 +45,11 @@ pub(super) async fn serve(
     {
         sleep(Duration::from_millis(pause_ms)).await;
         limits.max_wait_ms -= pause_ms;
+    }
+    if request.session.was_fetch_empty.load(Ordering::Relaxed) {
+        let now_ms = monotonic_ms();
+        limits.max_wait_ms =
+            aligned_deadline_ms(now_ms, limits.max_wait_ms, IDLE_WAIT_STEPS) - now_ms;
     }
     let node = std::sync::Arc::clone(&request.node);
     let image = node.image.load_full();
@@ -120,6 +128,8 @@ pub(super) async fn serve(
             response
         })
         .collect();
+    let is_empty = responses.iter().all(|it| it.records.is_none());
+    request.session.was_fetch_empty.store(is_empty, Ordering::Relaxed);
     conclude(request, &image, &context, responses);
 }
 

@@ -24,6 +24,7 @@
 
 mod budget;
 mod consumer;
+mod deadline;
 mod decode;
 mod empty_batches;
 mod encode;
@@ -34,6 +35,7 @@ mod read;
 mod replica_selector;
 mod salvage;
 
+pub(super) use deadline::aligned_deadline_ms;
 use decode::{Parameters, decode};
 pub(super) use encode::Out;
 use encode::{FetchResponseData, PartitionResponse};

@@ -20,12 +20,15 @@ use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 
 use super::Request;
-use super::k01_fetch::{LOW_MEMORY_WAIT_MS, MAX_WAIT_MS, PARTITION_BYTES};
+use super::k01_fetch::{LOW_MEMORY_WAIT_MS, MAX_WAIT_MS, PARTITION_BYTES, aligned_deadline_ms};
 use super::share_session::{Confirmations, Named, Turn, identify, resolve};
 use crate::share::{Delivery, DemandHandle, DemandParameters};
 
 /// How long a partition that is reading may hold up the others.
 const READ_PATIENCE: Duration = Duration::from_millis(50);
+
+/// An empty fetch ends up to a tenth early.
+const WAIT_STEPS: u64 = 10;
 
 /// The acquire mode in which a client wants at most `max_records` from all brokers together.
 const RECORD_LIMIT: i8 = 1;
@@ -179,7 +182,7 @@ async fn acquire(request: &Request, fetch: &mut Fetch) -> BTreeMap<PartitionId, 
         budget: fetch.budget,
         quota_bytes: request.max_fetch_bytes().try_into().unwrap_or(0),
     };
-    let deadline_ms = deadline_ms(parameters.now_ms, fetch.wait_ms);
+    let deadline_ms = aligned_deadline_ms(parameters.now_ms, fetch.wait_ms, WAIT_STEPS);
     let demand = match fetch.paused.take() {
         Some(demand) if may_resume(request, fetch) && demand.resume(parameters) => demand,
         outdated => {
@@ -221,14 +224,6 @@ fn may_resume(request: &Request, fetch: &Fetch) -> bool {
         && topics.all(|topic| resolve(request, &image, topic[0]).is_ok())
 }
 
-/// Ends a wait up to a tenth early, at a time that others share. An idle member fetches twice a
-/// second, and would otherwise wake the broker for each response and each request. Its next fetch
-/// starts at such a time, and so waits in full.
-fn deadline_ms(now_ms: u64, wait_ms: u64) -> u64 {
-    let step_ms = (wait_ms / 10).max(1);
-    (now_ms + wait_ms) / step_ms * step_ms
-}
-
 fn claim(request: &Request, turn: &Turn, demand: &DemandHandle, partitions: &[PartitionId]) {
     let image = request.node.image.load();
     for id in partitions {
@@ -238,16 +233,5 @@ fn claim(request: &Request, turn: &Turn, demand: &DemandHandle, partitions: &[Pa
             Ok(partition) => shares.prepare(&key, &partition),
             Err(error) => demand.claim(*id).fail(error),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::deadline_ms;
-
-    #[test]
-    fn fetches_share_deadlines_and_never_wait_longer_than_asked() {
-        assert!((1_000..1_050).all(|now_ms| deadline_ms(now_ms, 500) == 1_500));
-        assert_eq!([deadline_ms(7, 0), deadline_ms(7, 9)], [7, 16]);
     }
 }
