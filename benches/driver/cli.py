@@ -41,6 +41,7 @@ MODULES = {
     **dict.fromkeys(["transactions", "cleaning", "tls", "groups"], "workloads"),
     **dict.fromkeys(["counts", "acls"], "callgrind"),
     **dict.fromkeys(["backup", "restore"], "bucket"),
+    "librdkafka-transactions": "transactions",
     "quotas": "quotas",
     "many-partitions": "partitions",
     "client-cpu": "client_cpu",
@@ -52,7 +53,7 @@ MODULES = {
     **dict.fromkeys(["paths", "cold", "failover", "http", "handles", "growth", "sim"], "programs"),
     "soak": "soak",
 }
-NEED_LIBRDKAFKA = {"applications", "callgrind", "quotas", "soak"}
+NEED_LIBRDKAFKA = {"applications", "callgrind", "quotas", "soak", "transactions"}
 MATRIX_ROWS = (
     "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,beside,20MBs-1KB,tail,"
     "p1-1conn,p1-16KB,topics,conns"
@@ -66,6 +67,7 @@ PUBLISHED = [
     ("failover", "failover", 2.5, 0),
     ("replicated", "replicated", 2, 1.1),
     ("transactions", "transactions", 0.5, 0.8),
+    ("librdkafka-transactions", "librdkafka-transactions", 2.6, 0.7),
     ("tls", "tls", 0.6, 0.9),
     ("cleaning", "cleaning", 1, 0.8),
     ("slow-fsync", "slow-fsync", 0.3, 0.4),

@@ -52,13 +52,18 @@ def fsync_limit(file: Path) -> Figures:
         return {"records_per_s": CLIENTS * count / (time.monotonic() - start)}
 
 
+def slow_disk(run: Run) -> Setup:
+    """A broker with a preloaded library that delays each fsync."""
+    library, delay = run.scratch / "delay.so", f"-DDELAY={round(DELAY_SECONDS * 1e6)}"
+    call("cc", "-shared", "-fPIC", delay, "-o", library, "-xc", "-", feed=LIBRARY)
+    return Setup(wrapper=["env", f"LD_PRELOAD={library}"])
+
+
 def slow_fsync(run: Run) -> None:
     """Group commit: 64 clients write to one partition with flush.messages=1 on a slow disk.
 
     A preloaded library delays each fsync of the brokers. Needs a C compiler.
     """
-    library, delay = run.scratch / "delay.so", f"-DDELAY={round(DELAY_SECONDS * 1e6)}"
-    call("cc", "-shared", "-fPIC", delay, "-o", library, "-xc", "-", feed=LIBRARY)
     load = f"--connections {CLIENTS} --in-flight 1 --batch-records 1 --partitions 1"
     load += " --topic-config flush.messages=1"
 
@@ -69,7 +74,7 @@ def slow_fsync(run: Run) -> None:
             else produce(load, run.seconds, side)
         )
 
-    with run.clusters(Setup(wrapper=["env", f"LD_PRELOAD={library}"])) as clusters:
+    with run.clusters(slow_disk(run)) as clusters:
         for cluster in clusters:
             produce(load, run.warmup(cluster, 10), cluster)
         sides: list[Cluster | str] = [*clusters, "limit"]
