@@ -204,10 +204,13 @@ impl Log {
     /// records do.
     #[must_use]
     pub fn flush_due(&self, now: Tick) -> bool {
+        let since_flush_ms = now.monotonic_ms.saturating_sub(self.flush.last_ms);
         let are_records_due = self.flush.pending > 0
             && (self.flush.pending >= self.config.flush_messages
-                || now.monotonic_ms.saturating_sub(self.flush.last_ms) >= self.config.flush_ms);
-        are_records_due || self.flush.has_lagging_indexes() && self.flush.is_index_flush_due(now)
+                || since_flush_ms >= self.config.flush_ms);
+        // While the records are flushed more often, one of those flushes covers the indexes.
+        are_records_due
+            || self.flush.has_lagging_indexes() && since_flush_ms >= INDEX_FLUSH_INTERVAL_MS
     }
 
     /// Whether a flush will become due without further appends.
