@@ -104,6 +104,7 @@ fn write(node: &Node, image: &MetadataImage, entry: Entry<'_>, reply: ReplyPort<
                 &target.partition,
                 marker,
                 bumps_epoch,
+                None,
                 done,
             );
         }

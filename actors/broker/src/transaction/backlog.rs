@@ -92,6 +92,11 @@ impl Order {
         self.from.is_current()
     }
 
+    /// The partition of `__transaction_state` that has the decision.
+    pub(super) fn coordinator(&self) -> i32 {
+        self.from.index()
+    }
+
     pub(super) fn marker(&self) -> Marker {
         Marker {
             producer_id: self.markers.producer.id,

@@ -10,13 +10,13 @@ use ottla_coordinator::transaction::{
     Request, Response, TransactionVersion,
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
-use ottla_runtime::ReplyPort;
+use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{BrokerId, Bug, HashMap, ProducerId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::service::TransactionService;
 use super::writes::RemoteAdds;
-use super::{TransactionHost, markers, sweeper};
+use super::{TransactionHost, markers, shares_syncs, sweeper};
 use crate::controller::ProducerIds;
 use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
 use crate::partition::messages::SyncReplica;
@@ -193,6 +193,15 @@ impl TransactionsHandle {
         let index = self.0.coordinators.index_of(&image, &id);
         if !must_sync(&call.request) {
             return self.0.coordinators.call_index(index, call, done);
+        }
+        if shares_syncs(&image)
+            && let Some(sender) = &*self.0.coordinators.service().sender.load()
+        {
+            let adding = match &call.request {
+                Request::Add(add) => Some(add.producer.id),
+                _ => None,
+            };
+            tell(sender, markers::SyncRequested { coordinator: index, adding });
         }
         let partitions = Arc::clone(&self.0.host.partitions);
         self.0.coordinators.call_index(index, call, move |response| {

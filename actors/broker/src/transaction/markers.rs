@@ -4,7 +4,7 @@
 //! The markers in here are bounded by the coordinators' state: each id has one order at most.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
@@ -17,16 +17,18 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_coordinator::transaction::MarkerBound;
 use ottla_log::partition::PartitionError;
-use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
+use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::{
     Child, DeadlineDriver, ExitNotice, LastResort, ReplyPort, Route, monotonic_ms, tell,
 };
 use ottla_wire::base::fields::{FieldError, Reader};
-use ottla_wire::base::{BrokerId, Bug, HashMap, TimerWheel, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, HashMap, ProducerId, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
-use super::{TransactionHost, TransactionsHandle, wire_topic};
+use super::sync_group::SyncGroup;
+use super::sync_schedule::{Commit, SyncSchedule};
+use super::{TransactionHost, TransactionsHandle, shares_syncs, wire_topic};
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
 use crate::partition::messages::{Append, AppendReply, SyncReplica};
@@ -74,6 +76,7 @@ pub(super) fn start(transactions: &TransactionsHandle, addr: &SenderAddr) {
             addr: Arc::new(ctx.address()),
             destinations: BTreeMap::new(),
             retries: TimerWheel::new(),
+            syncs: SyncSchedule::new(),
             deadlines: DeadlineDriver::new(),
             next_warning_ms: 0,
             _exit_notice: notice,
@@ -90,13 +93,15 @@ pub(super) fn start(transactions: &TransactionsHandle, addr: &SenderAddr) {
 ///
 /// A commit marker that does not bump the epoch is also fsynced here first. Nothing else separates
 /// its transaction from the producer's next one, which cannot begin before `done`. Without the
-/// marker, an abort of the next transaction would hide the records of both.
+/// marker, an abort of the next transaction would hide the records of both. The fsync is that of
+/// `sync_group`, unless that has already started.
 pub(crate) fn write_local(
     partitions: &Arc<Partitions>,
     groups: &GroupsHandle,
     partition: &TopicPartition,
     marker: Marker,
     bumps_epoch: bool,
+    sync_group: Option<Weak<SyncGroup>>,
     done: impl FnOnce(Written) + Send + 'static,
 ) {
     let replica = (!bumps_epoch).then(|| (Arc::clone(partitions), partition.clone()));
@@ -116,7 +121,10 @@ pub(crate) fn write_local(
         let reply = ReplyPort::new(move |synced: Option<()>| {
             done(synced.map(|()| bound).ok_or(ResponseError::NotLeaderOrFollower));
         });
-        partitions.send(&partition, SyncReplica(reply));
+        match sync_group.and_then(|group| group.upgrade()) {
+            Some(group) => group.add(partition, SyncReplica(reply)),
+            None => partitions.send(&partition, SyncReplica(reply)),
+        }
     };
     if *partition.topic == *CONSUMER_OFFSETS {
         // The group coordinator holds the transaction's offsets back until it has seen the marker.
@@ -134,7 +142,7 @@ pub(super) async fn write_and_wait(
     marker: Marker,
 ) -> Option<()> {
     let (reply, written) = ReplyPort::oneshot();
-    write_local(&host.partitions, &host.groups, partition, marker, false, |result| {
+    write_local(&host.partitions, &host.groups, partition, marker, false, None, |result| {
         reply.send(result.ok().map(drop));
     });
     written.await
@@ -163,6 +171,17 @@ pub(super) async fn write_anywhere(
 #[rtype(result = "()")]
 pub(super) struct SendMarkers(pub(super) Arc<Order>);
 
+/// Sent to the marker sender, with `tell`, before a request that fsyncs the log of a coordinator.
+/// No reply.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct SyncRequested {
+    /// The partition of `__transaction_state`.
+    pub(super) coordinator: i32,
+    /// The producer, if the request adds partitions.
+    pub(super) adding: Option<ProducerId>,
+}
+
 /// Sent to the marker sender, with `tell`, when an attempt has ended. No reply.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -176,6 +195,7 @@ struct MarkersAttempted {
 struct Delivery {
     order: Arc<Order>,
     partition: TopicPartition,
+    sync_group: Option<Weak<SyncGroup>>,
     since_ms: u64,
     backoff_ms: u64,
     /// Since when the partition has been missing from the image.
@@ -222,6 +242,7 @@ pub(super) struct MarkerSender {
     addr: Arc<Addr<Self>>,
     destinations: BTreeMap<Lane, Destination>,
     retries: TimerWheel<Delivery>,
+    syncs: SyncSchedule<SyncGroup>,
     deadlines: DeadlineDriver,
     next_warning_ms: u64,
     _exit_notice: ExitNotice,
@@ -236,10 +257,12 @@ impl Handler<SendMarkers> for MarkerSender {
 
     fn handle(&mut self, SendMarkers(order): SendMarkers, ctx: &mut Context<Self>) {
         let (image, now) = (self.transactions.0.host.image.load_full(), monotonic_ms());
+        let sync_group = self.schedule_sync(now, &image, &order);
         for partition in order.markers.partitions.iter() {
             let delivery = Delivery {
                 order: Arc::clone(&order),
                 partition: partition.clone(),
+                sync_group: sync_group.clone(),
                 since_ms: now,
                 backoff_ms: FIRST_BACKOFF_MS,
                 missing_since_ms: None,
@@ -267,7 +290,41 @@ impl Handler<MarkersAttempted> for MarkerSender {
     }
 }
 
+impl Handler<SyncRequested> for MarkerSender {
+    type Result = ();
+
+    fn handle(&mut self, request: SyncRequested, _: &mut Context<Self>) {
+        self.syncs.on_request(monotonic_ms(), request.coordinator, request.adding);
+    }
+}
+
 impl MarkerSender {
+    /// Returns the group whose fsyncs the markers of `order` share.
+    fn schedule_sync(
+        &mut self,
+        now: u64,
+        image: &MetadataImage,
+        order: &Order,
+    ) -> Option<Weak<SyncGroup>> {
+        if order.bumps_epoch() || !order.markers.commit || !shares_syncs(image) {
+            return None;
+        }
+        let partitions = &self.transactions.0.host.partitions;
+        let commit = Commit {
+            producer_id: order.markers.producer.id,
+            coordinator: order.coordinator(),
+            partitions: &order.markers.partitions,
+        };
+        // A log that fsyncs by itself would have its part of the transaction on disk too early.
+        let state_log = TopicPartition::new(TRANSACTION_STATE, commit.coordinator);
+        let logs = commit.partitions.iter().chain([&state_log]);
+        if logs.filter_map(|it| partitions.spec(it)).any(|spec| spec.log.has_flush_policy()) {
+            self.syncs.start(now);
+            return None;
+        }
+        Some(self.syncs.on_commit(now, &commit, || SyncGroup::new(partitions)))
+    }
+
     /// Starts an attempt at the partition's current leader.
     fn route(&mut self, now: u64, image: &MetadataImage, mut delivery: Delivery) {
         if !delivery.order.is_current() {
@@ -306,6 +363,7 @@ impl MarkerSender {
 
     fn send_local(&self, delivery: Delivery) {
         let (addr, partition) = (Arc::clone(&self.addr), delivery.partition.clone());
+        let sync_group = delivery.sync_group.clone();
         let order = &delivery.order;
         let (marker, bumps_epoch) = (order.marker(), order.bumps_epoch());
         let done = move |result| {
@@ -314,7 +372,7 @@ impl MarkerSender {
             }
         };
         let TransactionHost { partitions, groups, .. } = &*self.transactions.0.host;
-        write_local(partitions, groups, &partition, marker, bumps_epoch, done);
+        write_local(partitions, groups, &partition, marker, bumps_epoch, sync_group, done);
     }
 
     fn retry_later(&mut self, now: u64, mut delivery: Delivery) {
@@ -333,16 +391,17 @@ impl MarkerSender {
         self.retries.insert(due, delivery);
     }
 
-    fn retry_due(&mut self, ctx: &mut Context<Self>) {
+    fn on_deadline(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
         let (image, now) = (self.transactions.0.host.image.load_full(), monotonic_ms());
+        self.syncs.on_time(now);
         while let Some(delivery) = self.retries.next_due(now) {
             self.route(now, &image, delivery);
         }
         self.flush(ctx);
     }
 
-    /// Sends what is queued for other brokers, and arms the timer for retries.
+    /// Sends what is queued for other brokers, and arms the timer for retries and fsyncs.
     fn flush(&mut self, ctx: &mut Context<Self>) {
         for (&lane, Destination { queue, in_flight }) in &mut self.destinations {
             while *in_flight < REQUESTS_PER_LANE && !queue.is_empty() {
@@ -366,7 +425,8 @@ impl MarkerSender {
                 );
             }
         }
-        self.deadlines.arm(ctx, self.retries.next_deadline(), Self::retry_due);
+        let next = self.retries.next_deadline().into_iter().chain(self.syncs.next_deadline()).min();
+        self.deadlines.arm(ctx, next, Self::on_deadline);
     }
 }
 

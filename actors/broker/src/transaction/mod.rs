@@ -8,6 +8,8 @@
 //! | `writes.rs` | Asks a local or remote coordinator whether a producer may write to a partition |
 //! | `verifier.rs` | Lets a partition ask that question before a transactional append |
 //! | `markers.rs` | `MarkerSender`: delivers the markers of decided transactions |
+//! | `sync_schedule.rs` | Decides which commits share the fsyncs of their markers |
+//! | `sync_group.rs` | Sends those fsyncs |
 //! | `legacy.rs` | Infers the outcomes that a power loss under Kafka or 0.1.0 has hidden |
 //! | `backlog.rs` | Tracks the markers of each transaction until all are written |
 //! | `sweeper.rs` | `TransactionSweeper`: ends open transactions that are owed no marker |
@@ -23,6 +25,8 @@ mod lookup;
 mod markers;
 mod service;
 mod sweeper;
+mod sync_group;
+mod sync_schedule;
 mod verifier;
 mod writes;
 
@@ -65,6 +69,12 @@ impl TransactionHost {
     fn has_lease(&self) -> bool {
         self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
+}
+
+/// Whether commits may share fsyncs. In a cluster, other brokers would meanwhile fsync a part of a
+/// deferred transaction.
+fn shares_syncs(image: &MetadataImage) -> bool {
+    image.brokers().nth(1).is_none()
 }
 
 /// A topic name for a request or response.

@@ -44,6 +44,14 @@ pub struct LogConfig {
     pub min_cleanable_dirty_ratio: f64,
 }
 
+impl LogConfig {
+    /// Whether `flush.messages` or `flush.ms` is set. Kafka's default for both is `i64::MAX`.
+    #[must_use]
+    pub fn has_flush_policy(&self) -> bool {
+        self.flush_messages.min(self.flush_ms) < i64::MAX as u64
+    }
+}
+
 impl Default for LogConfig {
     fn default() -> Self {
         Self {
