@@ -25,7 +25,7 @@ struct State {
     missing: u64,
     /// The indexes of the request's partitions that have changed.
     dirty: Vec<u32>,
-    /// The partition that ended the wait; its watcher is already removed.
+    /// The partition that ended the wait, until the wait is closed.
     ended_by: Option<u32>,
     wake: Option<oneshot::Sender<()>>,
 }
@@ -59,7 +59,7 @@ impl FetchWait {
         let mut ready = std::mem::take(&mut state.dirty);
         ready.sort_unstable();
         ready.dedup();
-        WaitOutcome { ready, ended_by: state.ended_by }
+        WaitOutcome { ready, ended_by: state.ended_by.take() }
     }
 
     /// Whether the fetch still waits.
@@ -75,6 +75,11 @@ impl FetchWait {
     fn note(&self, index: u32, bytes: Option<u64>) -> bool {
         let mut state = self.state.lock();
         if state.wake.is_none() {
+            // A fetch that is woken but has not run yet takes this partition's records along,
+            // which saves the client a request.
+            if state.ended_by.is_some() {
+                state.dirty.push(index);
+            }
             return false;
         }
         state.dirty.push(index);
@@ -185,4 +190,20 @@ impl Drop for FollowerWatcher {
 pub(super) enum Watcher {
     Fetch(FetchWatcher),
     Follower(FollowerWatcher),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_woken_fetch_learns_of_every_change_until_it_runs() {
+        let (wait, mut woken) = FetchWait::new(1);
+        assert!(!wait.note(5, None));
+        assert!(woken.try_recv().is_ok());
+        assert!(!wait.note(2, Some(100)));
+        assert_eq!(wait.close(), WaitOutcome { ready: vec![2, 5], ended_by: Some(5) });
+        assert!(!wait.note(3, None));
+        assert_eq!(wait.close(), WaitOutcome::default());
+    }
 }
