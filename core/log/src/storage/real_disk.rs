@@ -105,7 +105,13 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        Ok(Arc::new(RealFile(retry_on_shortage(|| options.open(path))?)))
+        let file = retry_on_shortage(|| options.open(path))?;
+        if !matches!(mode, OpenMode::Read) {
+            // Even with `relatime`, each read that follows a write would update the inode. Only
+            // the file's owner may turn that off, so the flag cannot be passed to `open`.
+            _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+        }
+        Ok(Arc::new(RealFile(file)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
