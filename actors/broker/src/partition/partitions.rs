@@ -1,11 +1,13 @@
 //! This broker's partitions: starts and stops their actors, and routes messages to them.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::{Handler, Message};
 use dashmap::DashMap;
+use foldhash::fast::FixedState;
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::PartitionError;
 use ottla_runtime::{
@@ -145,7 +147,7 @@ pub struct Partitions {
     supervisor: Supervisor,
     tier: Arc<TierHandle>,
     routes: Arc<Registry<TopicPartition, PartitionActor>>,
-    pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, SeededState>,
+    pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, FixedState>,
     /// The number of partitions that have failed permanently.
     offline: Arc<AtomicUsize>,
     gate: Arc<WriteGate>,
@@ -162,7 +164,8 @@ impl Partitions {
     #[must_use]
     pub(crate) fn new(local: BrokerId, supervisor: Supervisor) -> Arc<Self> {
         let routes = Arc::new(Registry::new());
-        let (cells, offline) = (DashMap::default(), Arc::default());
+        // A fetch looks up each of its partitions, so use a fast hash, seeded by the broker.
+        let cells = DashMap::with_hasher(FixedState::with_seed(SeededState::default().hash_one(0)));
         let (proposals, removed_totals) = (IsrProposals::default(), RemovedTotals::default());
         let relocations = Relocations::default();
         Arc::new(Self {
@@ -172,7 +175,7 @@ impl Partitions {
             tier: Arc::default(),
             routes,
             cells,
-            offline,
+            offline: Arc::default(),
             gate: Arc::default(),
             keeps_unsaved: AtomicBool::new(false),
             proposals,
