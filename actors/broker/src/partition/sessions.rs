@@ -55,7 +55,7 @@ impl FetchSessionCache {
     /// # Errors
     /// The request names an unusable session.
     pub(crate) fn begin(&self, request: SessionRequest) -> Result<FetchContext, SessionError> {
-        self.shard(request.id).lock().begin(monotonic_ms(), request)
+        self.with_shard(request.id, |shard| shard.begin(monotonic_ms(), request))
     }
 
     /// Updates the session with the read results and selects those that go into the response.
@@ -70,15 +70,22 @@ impl FetchSessionCache {
         let id = match context.kind {
             SessionKind::Incremental { id, .. } => id,
             // A new session goes to a random shard.
-            SessionKind::Full => (self.next_random() >> 1).cast_signed(),
+            SessionKind::Full => (self.next_random() >> 1).max(1).cast_signed(),
             SessionKind::Sessionless => 0,
         };
-        self.shard(id).lock().conclude(monotonic_ms(), context, found, || self.next_random())
+        self.with_shard(id, |shard| {
+            shard.conclude(monotonic_ms(), context, found, || self.next_random())
+        })
     }
 
-    fn shard(&self, id: i32) -> &Mutex<FetchSessions> {
+    /// Calls `f` with the shard of session `id`. Fetches without a session, such as all of
+    /// librdkafka's, get an empty shard of their own, so that they do not meet at one lock.
+    fn with_shard<T>(&self, id: i32, f: impl FnOnce(&mut FetchSessions) -> T) -> T {
+        if id == 0 {
+            return f(&mut FetchSessions::new(0, 0, 1));
+        }
         let index = usize::try_from(id.unsigned_abs()).unwrap_or(0) % SHARDS;
-        &self.shards[index]
+        f(&mut self.shards[index].lock())
     }
 
     /// Returns a pseudo-random number from a randomly seeded RNG, which is sufficient for session

@@ -3,7 +3,7 @@
 //! A long poll (`FetchWait`) is shared by all partitions that a fetch request watches and ends with
 //! that request. A follower's watchers persist across requests.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ottla_log::partition::{Isolation, LongPoll, RequestId};
 use ottla_runtime::serial;
@@ -15,8 +15,9 @@ use tokio::sync::{Notify, oneshot};
 #[derive(Debug)]
 pub struct FetchWait {
     /// The unique id of this wait. It is a serial number because a memory address would differ
-    /// between runs of a simulation.
-    id: u64,
+    /// between runs of a simulation. All cores share the source of those, so it is drawn only if
+    /// an actor holds a watcher.
+    id: OnceLock<u64>,
     state: Mutex<State>,
 }
 
@@ -46,7 +47,7 @@ impl FetchWait {
     pub fn new(missing: u64) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (wake, woken) = oneshot::channel();
         let state = State { missing, dirty: Vec::new(), ended_by: None, wake: Some(wake) };
-        (Arc::new(Self { id: serial(), state: Mutex::new(state) }), woken)
+        (Arc::new(Self { id: OnceLock::new(), state: Mutex::new(state) }), woken)
     }
 
     /// Ends the wait. Unless the deadline has passed, the caller must send an
@@ -69,7 +70,7 @@ impl FetchWait {
 
     /// Returns the unique id of this wait.
     pub(super) fn id(&self) -> RequestId {
-        RequestId(self.id)
+        RequestId(*self.id.get_or_init(serial))
     }
 
     fn note(&self, index: u32, bytes: Option<u64>) -> bool {
