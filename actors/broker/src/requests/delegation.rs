@@ -47,7 +47,7 @@ pub(super) fn accept(
 ) {
     if let Some(client) = body.unknown_tagged_fields.get(&DELEGATION_TAG).and_then(|it| parse(it))
         && !request.session.awaits_login()
-        && request.listener.name == request.node.settings.inter_broker_listener_name
+        && request.session.listener.name == request.node.settings.inter_broker_listener_name
         && request.is_from_node()
         && request.session.serve_embedded(client)
     {

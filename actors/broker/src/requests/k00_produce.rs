@@ -48,8 +48,7 @@ use super::first_batch::{FirstBatch, topic_hash};
 use super::message_sets::MessageSet;
 use super::offload::run_on_worker;
 use super::targets::{self, Target};
-use super::{Request, advertise};
-use crate::node::Node;
+use super::{NodeRef, Request, advertise};
 use crate::partition::messages::{Append, AppendConditions};
 use crate::protocol::{ConnectionInfo, Segment};
 use crate::storage::replies::{AppendRejected, AppendReply};
@@ -92,12 +91,12 @@ fn handle_single(request: Request, single: SingleProduce) {
     let node = Arc::clone(&request.node);
     let SingleProduce { acks, timeout_ms, topic, partition, records } = single;
     let version = request.header.version;
-    let target = match &topic {
-        ProducedTopic::Name(_) => {
-            request.target_by_name(&node.image.load(), topic.name().unwrap_or_default(), partition)
-        }
-        ProducedTopic::Id(id) => request.target_by_id(&node.image.load(), *id, partition),
+    let image = node.image.load();
+    let found = match &topic {
+        ProducedTopic::Name(_) => request.topic_by_name(&image, topic.name().unwrap_or_default()),
+        ProducedTopic::Id(id) => request.topic_by_id(&image, *id),
     };
+    let target = targets::in_topic(found)(partition);
     let refusal = if is_transactional(&records) {
         // This path only takes requests without a transactional id.
         Some(no_transactional_id())
@@ -128,14 +127,7 @@ fn handle_single(request: Request, single: SingleProduce) {
             request.reply.send(vec![Segment::Bytes(bytes)]);
         }
         Err(rejected) => {
-            let image = request.node.image.load_full();
-            respond_all(
-                request,
-                &image,
-                acks,
-                &[topic_data_for(&topic, partition)],
-                vec![Err(rejected)],
-            );
+            respond_all(request, acks, &[topic_data_for(&topic, partition)], vec![Err(rejected)]);
         }
     });
     if let Some(refusal) = refusal {
@@ -162,7 +154,7 @@ fn needs_offload(records: &Records) -> bool {
 /// Sends the appends in order, first converting message sets and validating large batches on a
 /// worker thread. The connection's next request waits meanwhile, which preserves ordering.
 fn append_checked(
-    node: Arc<Node>,
+    node: Arc<NodeRef>,
     version: i16,
     appends: Vec<(Result<Target, PartitionError>, Append)>,
 ) {
@@ -222,7 +214,7 @@ fn no_transactional_id() -> AppendRejected {
 fn handle_any(mut request: Request) {
     let Ok(body) = request.decode::<ProduceRequest>() else { return };
     let node = Arc::clone(&request.node);
-    let image = node.image.load_full();
+    let image = node.image.load();
     let version = request.header.version;
     let by_id = version >= TOPIC_IDS;
     let origin = origin(&request);
@@ -242,11 +234,12 @@ fn handle_any(mut request: Request) {
     for topic in &mut topic_data {
         let hash =
             topic_hash(if by_id { topic.topic_id.as_bytes() } else { topic.name.as_bytes() });
+        let target_of = targets::in_topic(match by_id {
+            true => request.topic_by_id(&image, topic.topic_id),
+            false => request.topic_by_name(&image, &topic.name),
+        });
         for partition in &mut topic.partition_data {
-            let target = match by_id {
-                true => request.target_by_id(&image, topic.topic_id, partition.index),
-                false => request.target_by_name(&image, &topic.name, partition.index),
-            };
+            let target = target_of(partition.index);
             let records = partition.records.take().unwrap_or_default();
             batches.push(Batch { target, place: (hash, partition.index), records });
         }
@@ -258,7 +251,7 @@ fn handle_any(mut request: Request) {
         let denied = |code| AppendRejected { code, ..PartitionError::NotAuthorized.into() };
         request.authorize(Resource::transactional_id(&id)).map(|()| id.clone()).map_err(denied)
     });
-    let done = move |results| respond_all(request, &image, acks, &topic_data, results);
+    let done = move |results| respond_all(request, acks, &topic_data, results);
     let mut conditions = AppendConditions::default();
     if let Some(id) = transaction {
         let id = match id {
@@ -341,10 +334,9 @@ fn transactional(batches: &[Batch]) -> Vec<TopicPartition> {
 
 /// Whether the request has several batches for the same partition, which no normal producer sends.
 fn repeats_a_partition(batches: &[Batch]) -> bool {
-    // All targets of one topic share the metadata image's allocation of the topic name, so the
-    // name's pointer identifies the topic.
-    let key = |target: &Target| (target.partition.topic.as_ptr(), target.partition.partition);
-    let mut keys: Vec<_> = batches.iter().flat_map(|batch| &batch.target).map(key).collect();
+    // Two topics with the same hash only make the request take the slower path.
+    let known = batches.iter().filter(|batch| batch.target.is_ok());
+    let mut keys: Vec<_> = known.map(|batch| batch.place).collect();
     keys.sort_unstable();
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }
@@ -352,7 +344,7 @@ fn repeats_a_partition(batches: &[Batch]) -> bool {
 /// Appends at most `WINDOW` batches at a time, so that they cannot fill the mailbox of a
 /// partition's actor.
 async fn append_in_windows(
-    node: Arc<Node>,
+    node: Arc<NodeRef>,
     batches: Vec<Batch>,
     options: AppendOptions,
 ) -> Vec<AppendReply> {
@@ -399,26 +391,29 @@ fn record_metrics(
         return;
     }
     let by_id = request.header.version >= TOPIC_IDS;
-    let all = topics.iter().flat_map(|it| it.partition_data.iter().map(move |data| (it, data)));
-    for ((topic, data), result) in all.zip(results) {
+    let mut results = results.iter();
+    for topic in topics {
         let known =
             if by_id { image.topic_by_id(topic.topic_id) } else { image.topic(&topic.name) };
-        let Some(known) = known else { continue };
-        let partition = TopicPartition::new(known.name.clone(), data.index);
-        let error = result.as_ref().err().map_or(0, |rejected| rejected.code.code());
-        request.node.partitions.note_produce(&partition, error);
+        let target_of =
+            targets::in_topic(known.map(|it| &**it).ok_or(PartitionError::UnknownPartition));
+        for (data, result) in topic.partition_data.iter().zip(&mut results) {
+            let Ok(target) = target_of(data.index) else { continue };
+            let error = result.as_ref().err().map_or(0, |rejected| rejected.code.code());
+            request.node.partitions.note_produce(&target.partition, error);
+        }
     }
 }
 
 /// Sends the response for all partitions. Runs on the thread that completed the last append.
 fn respond_all(
     request: Request,
-    image: &MetadataImage,
     acks: i16,
     topics: &[TopicProduceData],
     results: Vec<AppendReply>,
 ) {
-    record_metrics(&request, image, topics, &results);
+    let image = request.node.image.load();
+    record_metrics(&request, &image, topics, &results);
     if acks == 0 {
         match results.into_iter().find_map(Result::err) {
             None => request.reply.none(),
@@ -470,7 +465,7 @@ fn respond_all(
     let mut response = ProduceResponse::default().with_responses(responses);
     response.throttle_time_ms = request.throttle(QuotaKind::Produce, 0.0);
     if version >= LEADERS {
-        response.node_endpoints = endpoints(&request, image, leaders);
+        response.node_endpoints = endpoints(&request, &image, leaders);
     }
     request.respond(&response);
 }

@@ -188,7 +188,7 @@ fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse
     let view = View {
         image: &image,
         node: &request.node,
-        listener: &request.listener.name,
+        listener: &request.session.listener.name,
         peer: request.peer,
         version,
         request,

@@ -112,7 +112,7 @@ fn create_and_find(request: Request, body: FindCoordinatorRequest, topic: &'stat
 fn find_and_respond(request: Request, body: &FindCoordinatorRequest, topic: &str) {
     let image = request.node.image.load_full();
     let (node, peer) = (Arc::clone(&request.node), request.peer);
-    let listener = Arc::clone(&request.listener);
+    let listener = Arc::clone(&request.session.listener);
     respond(request, body, "", |key| {
         if topic == SHARE_GROUP_STATE && !is_share_key(key) {
             return Err(ResponseError::InvalidRequest);

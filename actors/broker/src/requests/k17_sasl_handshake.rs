@@ -15,7 +15,7 @@ use super::Request;
 /// Responds that no login is expected.
 pub(crate) fn handle(mut request: Request) {
     let Ok(_) = request.decode::<SaslHandshakeRequest>() else { return };
-    let listener = &request.listener.name;
+    let listener = &request.session.listener.name;
     request.warn_once(format_args!("a SASL login is not expected on the listener {listener}"));
     let code = ResponseError::IllegalSaslState.code();
     request.respond(&SaslHandshakeResponse::default().with_error_code(code));

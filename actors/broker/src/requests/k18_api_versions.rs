@@ -40,7 +40,7 @@ pub(crate) fn handle(mut request: Request) {
         // A second ApiVersions request on the same connection changes nothing.
         drop(request.session.software.set(software));
     }
-    let served = served_at(&request.node, &request.listener);
+    let served = served_at(&request.node, &request.session.listener);
     let keys = advertised(served).map(row).collect();
     let image = request.node.image.load_full();
     let mut response = with_features(&image, request.header.version).with_api_keys(keys);

@@ -90,7 +90,7 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
     let visible = image.brokers().filter(|b| !b.fenced || body.include_fenced_brokers);
     let brokers = visible
         .filter_map(|broker| {
-            let endpoint = broker.endpoint(&request.listener.name)?;
+            let endpoint = broker.endpoint(&request.session.listener.name)?;
             let host = advertise::host(&request.node, request.peer, broker.id, endpoint);
             let described = DescribeClusterBroker::default()
                 .with_broker_id(WireBroker(broker.id.0))

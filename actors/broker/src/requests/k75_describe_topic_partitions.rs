@@ -123,7 +123,8 @@ fn page(
             topics.push(unknown(&name).with_topic_authorized_operations(operations));
             continue;
         };
-        let (described, more) = describe(image, &request.listener.name, topic, first, remaining);
+        let (described, more) =
+            describe(image, &request.session.listener.name, topic, first, remaining);
         remaining -= described.partitions.len();
         topics.push(described.with_topic_authorized_operations(operations));
         if let Some(index) = more {

@@ -105,6 +105,7 @@ mod zookeeper_offsets;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,10 +124,22 @@ pub(crate) use table::dispatchers;
 use crate::changes::Requester;
 use crate::client_quotas::ClientQuotas;
 use crate::node::Node;
-use crate::protocol::{ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
+use crate::protocol::{ConnectionInfo, ReplySlot, RequestError, Segment};
 
 /// The interval for checking whether a leader failover has completed.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A connection's reference to the node. Its requests share this one, because all cores would
+/// contend for the node's own reference count.
+pub(crate) struct NodeRef(Arc<Node>);
+
+impl Deref for NodeRef {
+    type Target = Arc<Node>;
+
+    fn deref(&self) -> &Arc<Node> {
+        &self.0
+    }
+}
 
 /// One in-flight request.
 pub(crate) struct Request {
@@ -136,10 +149,8 @@ pub(crate) struct Request {
     pub body: Bytes,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The listener that received the request. It determines the addresses in a Metadata response.
-    pub listener: Arc<Listener>,
     /// The broker's shared state.
-    pub node: Arc<Node>,
+    pub node: Arc<NodeRef>,
     /// The connection's shared state.
     pub session: Arc<ConnectionInfo>,
     /// The slot for the response. Dropping it closes the connection.

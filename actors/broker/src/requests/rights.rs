@@ -177,7 +177,7 @@ impl Request {
     /// Whether the peer has ClusterAction, and has connected where brokers do.
     fn may_replicate(&self) -> bool {
         let control = self.node.access.as_ref();
-        self.listener.name == self.node.settings.inter_broker_listener_name
+        self.session.listener.name == self.node.settings.inter_broker_listener_name
             && control
                 .is_none_or(|it| self.acls_allow(it, Operation::ClusterAction, Resource::CLUSTER))
     }
@@ -239,7 +239,7 @@ impl Request {
 
     pub(super) fn is_at_controller_listener(&self) -> bool {
         let cluster = self.node.controller.cluster();
-        cluster.is_some_and(|it| it.is_controller_listener(&self.listener.name))
+        cluster.is_some_and(|it| it.is_controller_listener(&self.session.listener.name))
     }
 
     /// Whether the request has the listener and a client id that other brokers use. That counts
@@ -249,7 +249,7 @@ impl Request {
         let others = [interbroker::CLIENT_ID, interbroker::METRICS_CLIENT_ID, EMBEDDED.0];
         (id.starts_with(FETCHER_CLIENT_ID) || others.contains(&id))
             && self.node.controller.cluster().is_some()
-            && self.listener.name == self.node.settings.inter_broker_listener_name
+            && self.session.listener.name == self.node.settings.inter_broker_listener_name
             && self.session.embedded().is_none()
             && has_broker_without_token(&self.node.image.load())
     }

@@ -16,7 +16,7 @@ use super::rights::Rights::{self, Each};
 use super::rights::{admin, cluster, group, topic, transaction};
 use super::throttling::QuotaCache;
 use super::{
-    Handler, Request, denied, k00_produce, k01_fetch, k02_list_offsets, k03_metadata,
+    Handler, NodeRef, Request, denied, k00_produce, k01_fetch, k02_list_offsets, k03_metadata,
     k08_offset_commit, k09_offset_fetch, k10_find_coordinator, k11_join_group, k12_heartbeat,
     k13_leave_group, k14_sync_group, k15_describe_groups, k16_list_groups, k18_api_versions,
     k19_create_topics, k20_delete_topics, k21_delete_records, k22_init_producer_id,
@@ -462,7 +462,7 @@ pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
     Arc::new(move |listener| {
         Box::new(TableDispatcher {
             served: served_at(&node, listener),
-            node: Arc::clone(&node),
+            node: Arc::new(NodeRef(Arc::clone(&node))),
             quotas: QuotaCache::default(),
             headers: HeaderDecoder::default(),
         })
@@ -471,7 +471,7 @@ pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
 
 struct TableDispatcher {
     served: &'static [Entry],
-    node: Arc<Node>,
+    node: Arc<NodeRef>,
     quotas: QuotaCache,
     headers: HeaderDecoder,
 }
@@ -498,7 +498,6 @@ impl Dispatcher for TableDispatcher {
             header: request.header,
             body: request.body,
             peer: connection.peer,
-            listener: Arc::clone(&connection.listener),
             node: Arc::clone(&self.node),
             session: Arc::clone(connection),
             reply,

@@ -6,7 +6,7 @@ use ottla_log::partition::{PartitionError, TopicRef};
 use ottla_metadata::acl::Resource;
 use ottla_metadata::{BrokerEndpoint, MetadataImage, TopicImage};
 use ottla_runtime::{Join, Reply, ReplyPort};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicName, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::Request;
@@ -65,7 +65,7 @@ impl Request {
         Ok(found.ok_or(PartitionError::UnknownPartition)?)
     }
 
-    fn topic_by_id<'a>(
+    pub(super) fn topic_by_id<'a>(
         &self,
         image: &'a MetadataImage,
         topic: TopicId,
@@ -100,10 +100,30 @@ pub(super) fn by_ref(
 }
 
 pub(super) fn target(topic: &TopicImage, partition: i32) -> Result<Target, PartitionError> {
+    named_target(topic, &topic.name, partition)
+}
+
+/// Returns the lookup of a topic's partitions for Produce and Fetch. Its targets share a copy of
+/// the name, because all cores would contend for the reference count of a busy topic's own.
+pub(super) fn in_topic(
+    topic: Result<&TopicImage, PartitionError>,
+) -> impl Fn(i32) -> Result<Target, PartitionError> {
+    let named = topic.map(|topic| (topic, TopicName::from(&*topic.name)));
+    move |partition| match &named {
+        Ok((topic, name)) => named_target(topic, name, partition),
+        Err(error) => Err(*error),
+    }
+}
+
+fn named_target(
+    topic: &TopicImage,
+    name: &TopicName,
+    partition: i32,
+) -> Result<Target, PartitionError> {
     let index = usize::try_from(partition).map_err(|_| PartitionError::UnknownPartition)?;
     let found = topic.partitions.get(index).ok_or(PartitionError::UnknownPartition)?;
     Ok(Target {
-        partition: TopicPartition { topic: Arc::clone(&topic.name), partition },
+        partition: TopicPartition { topic: Arc::clone(name), partition },
         missing: PartitionError::NotLeader { leader: found.leader, epoch: found.leader_epoch },
     })
 }
@@ -141,7 +161,7 @@ pub(super) fn leader_endpoint<'a>(
     leader: BrokerId,
 ) -> Option<(&'a BrokerEndpoint, Option<&'a str>)> {
     let broker = image.broker(leader)?;
-    let endpoint = broker.endpoint(&request.listener.name)?;
+    let endpoint = broker.endpoint(&request.session.listener.name)?;
     Some((endpoint, broker.rack.as_deref()))
 }
 

@@ -52,7 +52,7 @@ pub(super) async fn serve(
             aligned_deadline_ms(now_ms, limits.max_wait_ms, IDLE_WAIT_STEPS) - now_ms;
     }
     let node = std::sync::Arc::clone(&request.node);
-    let image = node.image.load_full();
+    let image = node.image.load();
     let version = request.header.version;
     let preferred = match ReplicaSelector::for_rack(&node, &image, &rack) {
         Some(selector) => selector.select(&context.partitions).await,
@@ -66,6 +66,9 @@ pub(super) async fn serve(
         true => repair_targets(&node, &image, &context.partitions),
         false => consumer_targets(&request, &image, &context.partitions),
     };
+    // A thread has only a few guards that leave the image's shared reference count alone, so a
+    // waiting fetch holds none.
+    drop(image);
     let Some(mut reading) = FetchRead::begin(&node, &context.partitions, targets, limits).await
     else {
         return;
@@ -79,6 +82,7 @@ pub(super) async fn serve(
     if limits.is_repair() {
         reading.adapt_for_repair();
     }
+    let image = node.image.load();
     let mut found = std::mem::take(&mut reading.found);
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);

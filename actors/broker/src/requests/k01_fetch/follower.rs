@@ -134,7 +134,7 @@ fn watch(node: &Node, target: &Result<Target, PartitionError>, watch: FollowerWa
 
 /// Returns the high watermark updates that the follower has not seen yet.
 fn high_watermark_updates(node: &Node, open: &mut OpenSession) -> Vec<PartitionResponse> {
-    let image = node.image.load_full();
+    let image = node.image.load();
     let committed = |requested: &FetchRequestPartition| {
         let target = targets::by_ref(&image, &requested.topic, requested.partition).ok()?;
         node.partitions.high_watermark(&target.partition)
@@ -165,7 +165,7 @@ async fn read(
     if due.is_empty() {
         return Some(Vec::new());
     }
-    let image = node.image.load_full();
+    let image = node.image.load();
     let limit = node.fetch_sessions.throttle.limit(&image, node.broker_id);
     // Never throttle ISR members: producers wait for them.
     let is_throttled = |limit: &Limit<'_>, requested: &FetchRequestPartition| {

@@ -297,8 +297,8 @@ pub(super) fn consumer_targets(
 ) -> Vec<Result<Target, PartitionError>> {
     let mut found = Vec::with_capacity(requested.len());
     for run in requested.chunk_by(|one, next| one.topic == next.topic) {
-        let topic = request.topic_by_ref(image, &run[0].topic);
-        found.extend(run.iter().map(|it| targets::target(topic?, it.partition)));
+        let target = targets::in_topic(request.topic_by_ref(image, &run[0].topic));
+        found.extend(run.iter().map(|it| target(it.partition)));
     }
     found
 }
