@@ -35,27 +35,55 @@ pub(crate) fn fetched_seconds(bytes: usize) -> f64 {
     FETCHED_BYTE_SECONDS * bytes as f64
 }
 
+/// The sum of one thread's estimates in nanoseconds, and its copy of the scale. It is aligned to
+/// avoid false sharing.
+#[repr(align(128))]
+#[derive(Debug, Default)]
+struct Shard {
+    estimated_ns: AtomicU64,
+    scale: Mutex<CachedScale>,
+}
+
+#[derive(Debug, Default)]
+struct CachedScale {
+    value: f64,
+    expires_ms: u64,
+}
+
 /// The calibration of one broker's estimates.
 #[derive(Debug, Default)]
 pub struct RequestTime {
-    estimated_ns: AtomicU64,
+    shards: [Shard; Cores::SHARDS],
     calibration: Mutex<Calibration>,
 }
 
 impl RequestTime {
     /// Counts work that the cores do, whether or not a quota applies to it.
     pub(crate) fn record(&self, seconds: f64) {
-        self.estimated_ns.fetch_add((seconds * 1e9) as u64, Ordering::Relaxed);
+        let shard = &self.shards[Cores::shard()];
+        shard.estimated_ns.fetch_add((seconds * 1e9) as u64, Ordering::Relaxed);
     }
 
     /// The factor from an estimate to CPU time. It is 1 on a guest core, whose thread also runs
     /// other tasks.
     pub(crate) fn scale(&self, cores: &Cores) -> f64 {
-        let (now_ms, mut calibration) = (monotonic_ms(), self.calibration.lock());
+        let now_ms = monotonic_ms();
+        let mut cached = self.shards[Cores::shard()].scale.lock();
+        if now_ms >= cached.expires_ms {
+            cached.value = self.calibrate(now_ms, cores);
+            cached.expires_ms = now_ms + WINDOW_MS.start();
+        }
+        cached.value
+    }
+
+    /// Ends the window if that is due, and returns the scale.
+    fn calibrate(&self, now_ms: u64, cores: &Cores) -> f64 {
+        let mut calibration = self.calibration.lock();
         if now_ms >= calibration.began_ms + WINDOW_MS.start()
             && let Some(cpu) = cores.cpu_time()
         {
-            let estimated = Duration::from_nanos(self.estimated_ns.swap(0, Ordering::Relaxed));
+            let sums = self.shards.iter().map(|it| it.estimated_ns.swap(0, Ordering::Relaxed));
+            let estimated = Duration::from_nanos(sums.sum());
             calibration.on_window_end(now_ms, cpu, estimated);
         }
         calibration.scale()

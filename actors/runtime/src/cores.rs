@@ -40,6 +40,9 @@ enum Backend {
 }
 
 impl Cores {
+    /// The number of shards of a counter that every request changes.
+    pub const SHARDS: usize = 32;
+
     /// Starts `count` arbiters (at least one), each on its own named thread; with `pin` each
     /// thread is bound to one CPU.
     ///
@@ -148,6 +151,13 @@ impl Cores {
     #[inline]
     pub fn here() -> Option<usize> {
         HERE.try_with(Cell::get).ok().flatten()
+    }
+
+    /// Returns this thread's shard of a sharded counter, below [`Self::SHARDS`].
+    #[must_use]
+    #[inline]
+    pub fn shard() -> usize {
+        Self::here().unwrap_or(0) % Self::SHARDS
     }
 
     /// Returns the total time that a core has been busy.
