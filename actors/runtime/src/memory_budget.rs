@@ -6,14 +6,19 @@
 //! other half. That half is split evenly between request frames and responses, so that neither can
 //! starve the other. A grant covers a whole frame or response, so the connection that holds it
 //! either finishes or is closed as too slow.
+//!
+//! Each thread counts its permits in a shard, and only whole units of a shard's count reach the
+//! shared counter. Most small requests therefore write nothing that other cores read.
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use ottla_wire::base::{FairQueue, GrantId, HashMap};
 use parking_lot::Mutex;
+
+use super::Cores;
 
 /// The bytes that a connection may always hold, as part of its fixed overhead. Most requests fit,
 /// so they are served even under memory pressure.
@@ -21,6 +26,8 @@ pub const BASE_ALLOWANCE: usize = 4 * 1024;
 /// A frame or response larger than this can be reserved without queueing only while less than a
 /// quarter of the budget is used, rather than half. That leaves room for smaller ones.
 const LARGE_HOLDER_BYTES: u64 = 1024 * 1024;
+/// The budget consists of at least so many units.
+const MIN_UNITS: u64 = 128 * Cores::SHARDS as u64;
 /// The minimum interval between low-memory warnings.
 const WARN_INTERVAL_MS: u64 = 60_000;
 
@@ -36,12 +43,31 @@ pub enum Purpose {
 /// The memory budget, shared by all connections.
 #[derive(Debug)]
 pub struct MemoryBudget {
-    limit: u64,
-    used: AtomicU64,
-    requests: WaitQueue,
-    responses: WaitQueue,
+    pool: Arc<Pool>,
+    shards: [Arc<Shard>; Cores::SHARDS],
     /// The time of the last low-memory warning.
     last_warned_ms: AtomicU64,
+}
+
+/// The part of the budget that all threads share.
+#[derive(Debug)]
+struct Pool {
+    limit: u64,
+    /// The size of a unit, which is a power of two, minus one.
+    unit_mask: u64,
+    /// The sum of the shards' bytes, each rounded down to whole units. It is signed because two
+    /// threads may report their changes of one shard in either order.
+    used: AtomicI64,
+    requests: WaitQueue,
+    responses: WaitQueue,
+}
+
+/// The bytes of the permits that one thread has created, aligned to avoid false sharing.
+#[repr(align(128))]
+#[derive(Debug)]
+struct Shard {
+    used: AtomicU64,
+    pool: Arc<Pool>,
 }
 
 /// The queue of frames or responses that wait for a `MemoryGrant` while memory is short.
@@ -75,25 +101,28 @@ impl MemoryBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: u64) -> Arc<Self> {
-        Arc::new(Self {
+        let pool = Arc::new(Pool {
             limit,
-            used: AtomicU64::new(0),
+            unit_mask: (1 << (limit / MIN_UNITS).max(1).ilog2()) - 1,
+            used: AtomicI64::new(0),
             requests: WaitQueue::new(limit / 4),
             responses: WaitQueue::new(limit / 4),
-            last_warned_ms: AtomicU64::new(0),
-        })
+        });
+        let shard = |_| Arc::new(Shard { used: AtomicU64::new(0), pool: Arc::clone(&pool) });
+        let shards = std::array::from_fn(shard);
+        Arc::new(Self { pool, shards, last_warned_ms: AtomicU64::new(0) })
     }
 
-    /// The bytes currently in use.
+    /// The bytes currently in use. This reads every shard, so it is not for each request.
     #[must_use]
     pub fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.shards.iter().map(|shard| shard.used.load(Ordering::Relaxed)).sum()
     }
 
     /// The total budget in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
-        self.limit
+        self.pool.limit
     }
 
     /// Whether a caller that already holds `held` bytes may reserve more without queueing for a
@@ -101,20 +130,19 @@ impl MemoryBudget {
     #[must_use]
     pub fn has_capacity(&self, held: usize) -> bool {
         let share = if held as u64 > LARGE_HOLDER_BYTES { 4 } else { 2 };
-        self.used() < self.limit / share
+        self.pool.used_at_most() < self.limit() / share
     }
 
     /// Whether memory is tight enough that retained buffers should be shrunk to fit.
     #[must_use]
     pub fn is_tight(&self) -> bool {
-        self.used() >= self.limit / 4
+        self.pool.used_at_most() >= self.limit() / 4
     }
 
     /// Returns the number of waiters for memory.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.queue(Purpose::Request).waiting.load(Ordering::Relaxed)
-            + self.queue(Purpose::Response).waiting.load(Ordering::Relaxed)
+        self.pool.waiting()
     }
 
     /// Whether to log a low-memory warning now; rate-limited.
@@ -133,7 +161,7 @@ impl MemoryBudget {
     /// Returns a permit that reserves no bytes yet.
     #[must_use]
     pub fn permit(self: &Arc<Self>) -> MemoryPermit {
-        MemoryPermit { budget: Arc::clone(self), bytes: 0, grant: None }
+        MemoryPermit { shard: Arc::clone(&self.shards[Cores::shard()]), bytes: 0, grant: None }
     }
 
     /// Queues for `bytes` from the quarter of the budget that is set aside for `purpose`.
@@ -166,16 +194,45 @@ impl MemoryBudget {
 
     fn queue(&self, purpose: Purpose) -> &WaitQueue {
         match purpose {
-            Purpose::Request => &self.requests,
-            Purpose::Response => &self.responses,
+            Purpose::Request => &self.pool.requests,
+            Purpose::Response => &self.pool.responses,
         }
+    }
+}
+
+impl Shard {
+    fn add(&self, bytes: u64) {
+        let before = self.used.fetch_add(bytes, Ordering::Relaxed);
+        self.pool.on_shard_change(before, before + bytes);
     }
 
     fn free(&self, bytes: u64) {
-        let used = self.used.fetch_sub(bytes, Ordering::Relaxed) - bytes;
-        if self.waiting() > 0 {
-            self.distribute_spare(used);
+        let before = self.used.fetch_sub(bytes, Ordering::Relaxed);
+        self.pool.on_shard_change(before, before - bytes);
+        if self.pool.waiting() > 0 {
+            self.pool.distribute_spare(self.pool.used_at_most());
         }
+    }
+}
+
+impl Pool {
+    fn on_shard_change(&self, before: u64, after: u64) {
+        let whole_units = |bytes: u64| (bytes & !self.unit_mask).cast_signed();
+        let change = whole_units(after) - whole_units(before);
+        if change != 0 {
+            self.used.fetch_add(change, Ordering::Relaxed);
+        }
+    }
+
+    /// An upper bound of the bytes in use, which is too high by less than 1% of the budget.
+    fn used_at_most(&self) -> u64 {
+        let unreported = self.unit_mask * Cores::SHARDS as u64;
+        unreported.saturating_add_signed(self.used.load(Ordering::Relaxed))
+    }
+
+    fn waiting(&self) -> usize {
+        self.requests.waiting.load(Ordering::Relaxed)
+            + self.responses.waiting.load(Ordering::Relaxed)
     }
 
     /// Offers what is free in the first half of the budget, which normally needs no queueing, to
@@ -239,7 +296,7 @@ impl Drop for MemoryGrant {
 /// permit also holds the `MemoryGrant` that was received.
 #[derive(Debug)]
 pub struct MemoryPermit {
-    budget: Arc<MemoryBudget>,
+    shard: Arc<Shard>,
     bytes: u64,
     grant: Option<Box<MemoryGrant>>,
 }
@@ -250,9 +307,9 @@ impl MemoryPermit {
         let bytes = bytes as u64;
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes > before {
-            self.budget.used.fetch_add(bytes - before, Ordering::Relaxed);
+            self.shard.add(bytes - before);
         } else if bytes < before {
-            self.budget.free(before - bytes);
+            self.shard.free(before - bytes);
         }
     }
 
@@ -261,14 +318,19 @@ impl MemoryPermit {
     pub fn try_grow(&mut self, bytes: usize) -> bool {
         let bytes = bytes as u64;
         let Some(more @ 1..) = bytes.checked_sub(self.bytes) else { return true };
-        let limit = self.budget.limit / if bytes > LARGE_HOLDER_BYTES { 4 } else { 2 };
-        // One atomic step, so that two cores cannot both take the last free bytes.
-        let take = |used: u64| used.checked_add(more).filter(|used| *used <= limit);
-        let taken = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        if taken.is_ok() {
-            self.bytes = bytes;
+        let pool = &self.shard.pool;
+        let limit = pool.limit / if bytes > LARGE_HOLDER_BYTES { 4 } else { 2 };
+        if pool.used_at_most().saturating_add(more) > limit {
+            return false;
         }
-        taken.is_ok()
+        self.shard.add(more);
+        // Check again, so that two cores cannot both take the last free bytes.
+        if pool.used_at_most() > limit {
+            self.shard.free(more);
+            return false;
+        }
+        self.bytes = bytes;
+        true
     }
 
     /// Releases the permit's `MemoryGrant`, while its bytes stay counted against the budget.

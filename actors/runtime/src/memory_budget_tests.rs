@@ -92,3 +92,19 @@ fn the_warning_is_rate_limited() {
     let said = [0, 1, 59_000, 60_001, 60_002].map(|now| budget.should_warn(now));
     assert_eq!(said, [true, false, false, true, false]);
 }
+
+#[test]
+fn small_permits_of_many_threads_fill_half_the_budget_and_no_more() {
+    let budget = MemoryBudget::new(8 << 20);
+    let take_on = |core: usize| {
+        let outer = crate::cores::mark_core(Some(core));
+        let permit = budget.try_take(777);
+        crate::cores::mark_core(outer);
+        permit
+    };
+    let permits: Vec<_> = (0..10_000).map_while(take_on).collect();
+    assert_eq!(budget.used(), 777 * permits.len() as u64);
+    assert!((budget.limit() * 49 / 100..=budget.limit() / 2).contains(&budget.used()));
+    drop(permits);
+    assert_eq!((budget.used(), budget.pool.used.load(Ordering::Relaxed)), (0, 0));
+}
