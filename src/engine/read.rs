@@ -15,7 +15,7 @@ use ottla_log::storage::FoundOffset;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::record::{BatchIter, RecordIter, TimestampType};
+use ottla_wire::record::{BatchIter, MAX_DECOMPRESSED_BYTES, RecordIter, TimestampType};
 use tokio::time::Instant;
 
 use super::append::stopped_or;
@@ -24,9 +24,6 @@ use super::{EngineError, Partition, Record};
 
 /// A consumer's `max.partition.fetch.bytes`.
 const MAX_BYTES: u32 = 1 << 20;
-
-/// The maximum decompressed size of a batch, the same as when the broker inspects one.
-pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Options for a read.
 ///

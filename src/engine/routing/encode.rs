@@ -4,11 +4,9 @@ use bytes::{Bytes, BytesMut};
 use ottla_client::machine::accumulator::Sequence;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{
-    BatchBuilder, BatchHeader, BatchIter, EXPECTED_OFFSET_HEADER, Header, RecordIter, Records,
-    TRANSACTIONAL, batch_crc, verify_crc,
+    BatchBuilder, BatchHeader, BatchIter, EXPECTED_OFFSET_HEADER, Header, MAX_DECOMPRESSED_BYTES,
+    RecordIter, Records, TRANSACTIONAL, batch_crc, verify_crc,
 };
-
-use crate::engine::read::MAX_DECOMPRESSED_BYTES;
 
 /// Encodes a batch, with its sequence if it has one.
 pub(super) fn with_sequence(records: &Records, sequence: Option<Sequence>) -> Bytes {

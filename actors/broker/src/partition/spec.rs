@@ -15,7 +15,9 @@ use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::{InternalTopic, TieredRange};
 use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::{TopicId, TopicPartition};
-use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
+use ottla_wire::record::{
+    Compression, MAX_DECOMPRESSED_BYTES, TargetCompression, TimestampType, ValidationRules,
+};
 
 use super::gate::WriteGate;
 use super::tail::Tail;
@@ -208,7 +210,7 @@ fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
         timestamp_before_max_ms: topic.message_timestamp_before_max_ms,
         timestamp_after_max_ms: topic.message_timestamp_after_max_ms,
         compression,
-        decompressed_limit: fit_memory_limit(ValidationRules::default().decompressed_limit, 8),
+        decompressed_limit: fit_memory_limit(MAX_DECOMPRESSED_BYTES, 8),
     }
 }
 

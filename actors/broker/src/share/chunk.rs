@@ -13,7 +13,8 @@ use ottla_log::storage::LogSlice;
 use ottla_runtime::blocking;
 use ottla_wire::base::Offset;
 use ottla_wire::record::{
-    Batch, BatchHeader, RecordCursor, RecordError, RecordIter, crc32c, deliver_at, verify_crc,
+    Batch, BatchHeader, MAX_DECOMPRESSED_BYTES, RecordCursor, RecordError, RecordIter, crc32c,
+    deliver_at, verify_crc,
 };
 
 use super::excerpt::{Excerpts, MIN_BATCH_BYTES, RESPONSE_BYTES};
@@ -28,8 +29,6 @@ const WINDOW_BYTES: u32 = 32 << 10;
 const SMALL_BATCH: usize = 2 << 10;
 /// The most bytes of records that are decoded on a core.
 const INLINE_BYTES: usize = 128 << 10;
-/// The most bytes that one batch may decompress to, as in a produce request.
-pub(super) const MAX_DECODED_BYTES: usize = 256 << 20;
 /// A scan ends after this many decoded bytes or runs.
 pub(super) const SCAN_BYTES: usize = 4 << 20;
 const SCAN_RUNS: usize = 16_384;
@@ -171,7 +170,7 @@ impl Scanner {
                 if self.needs_records(&header) {
                     let limit = match is_on_core {
                         true => INLINE_BYTES.checked_sub(self.decoded + size),
-                        false => Some(MAX_DECODED_BYTES),
+                        false => Some(MAX_DECOMPRESSED_BYTES),
                     };
                     let limit = limit.ok_or(PartitionError::Busy)?;
                     let batch = self.bytes(size, ahead)?;

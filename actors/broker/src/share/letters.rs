@@ -7,9 +7,9 @@ use ottla_log::partition::{Isolation, PartitionError};
 use ottla_log::storage::LogSlice;
 use ottla_runtime::blocking;
 use ottla_wire::base::{Offset, Tick};
-use ottla_wire::record::{BatchIter, RecordIter, verify_crc};
+use ottla_wire::record::{BatchIter, MAX_DECOMPRESSED_BYTES, RecordIter, verify_crc};
 
-use super::chunk::{Aborted, MAX_DECODED_BYTES, SCAN_BYTES};
+use super::chunk::{Aborted, SCAN_BYTES};
 use super::{Env, Event, Queue, RETRY_MS, Source};
 use crate::dead_letters::{DeadLetter, DeadLetterError, DeadLetterRoute};
 
@@ -156,7 +156,7 @@ fn attach_records(
             break;
         }
         verify_crc(batch.bytes)?;
-        for record in RecordIter::of_batch(&bytes, &batch, MAX_DECODED_BYTES)? {
+        for record in RecordIter::of_batch(&bytes, &batch, MAX_DECOMPRESSED_BYTES)? {
             let record = record?;
             let headers = record.headers.iter().map(|it| &it.value);
             let fields = [&record.key, &record.value].into_iter().chain(headers);

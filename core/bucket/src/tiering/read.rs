@@ -4,12 +4,11 @@ use std::ops::Range;
 
 use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_wire::base::Offset;
-use ottla_wire::record::{BatchIter, RecordError, RecordIter, TimestampType};
+use ottla_wire::record::{
+    BatchIter, MAX_DECOMPRESSED_BYTES, RecordError, RecordIter, TimestampType,
+};
 
 use crate::{Extent, SavedLog};
-
-/// The limit on a batch's decompressed size during a lookup by time.
-const MAX_DECOMPRESSED: usize = 256 << 20;
 
 /// The catalog lacks records that the metadata counts as tiered. Unless it is merely outdated, this
 /// is not the bucket that they were copied to.
@@ -80,7 +79,7 @@ pub fn find_record(
         if header.max_timestamp < min_timestamp || header.last_offset() < offsets.start {
             continue;
         }
-        for record in RecordIter::copied(&batch, MAX_DECOMPRESSED)? {
+        for record in RecordIter::copied(&batch, MAX_DECOMPRESSED_BYTES)? {
             let record = record?;
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
             let timestamp = match header.timestamp_type() {

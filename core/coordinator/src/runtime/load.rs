@@ -13,7 +13,9 @@ use std::fmt;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, Tick, TopicPartition};
-use ottla_wire::record::{self, Batch, BatchIter, Marker, RecordIter, ValidationRules, verify_crc};
+use ottla_wire::record::{
+    self, Batch, BatchIter, MAX_DECOMPRESSED_BYTES, Marker, RecordIter, verify_crc,
+};
 
 use super::{Coordinator, MAX_WAITING, Origin, Output, Waiter};
 
@@ -239,10 +241,7 @@ impl<C: Coordinator> Loading<C> {
             }
             return;
         }
-        // Use the same decompression limit as the validation of appends, so that every batch that
-        // was accepted can be loaded.
-        let limit = ValidationRules::default().decompressed_limit;
-        let records = match RecordIter::copied(batch, limit) {
+        let records = match RecordIter::copied(batch, MAX_DECOMPRESSED_BYTES) {
             Ok(records) => records,
             Err(error) => return self.skip(offset, &error),
         };

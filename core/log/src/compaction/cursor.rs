@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, Digest};
 use ottla_wire::base::Offset;
 use ottla_wire::record::{
-    Batch, BatchHeader, CRC_START, RecordError, RecordView, RecordViews, UnpackedBatch,
-    ValidationRules, legacy, verify_crc,
+    Batch, BatchHeader, CRC_START, MAX_DECOMPRESSED_BYTES, RecordError, RecordView, RecordViews,
+    UnpackedBatch, legacy, verify_crc,
 };
 
 use crate::storage::{DiskFile, Problem, SegmentInfo, SegmentSnapshot, StorageError};
@@ -53,12 +53,12 @@ impl Chunk<'_> {
 /// Decompresses the batches of a chunk and counts that work.
 pub(super) struct Unpacker {
     unpacked: usize,
-    limit: usize,
 }
 
 impl Unpacker {
     pub(super) fn unpack<'a>(&mut self, batch: Batch<'a>) -> Result<UnpackedBatch<'a>, Problem> {
-        let unpacked = UnpackedBatch::new(batch, self.limit).map_err(|_| Problem::Records)?;
+        let unpacked =
+            UnpackedBatch::new(batch, MAX_DECOMPRESSED_BYTES).map_err(|_| Problem::Records)?;
         self.unpacked += unpacked.section().len();
         Ok(unpacked)
     }
@@ -96,8 +96,6 @@ pub(super) struct Cursor {
     position: usize,
     /// The lowest base offset that the next batch may have.
     next_offset: Offset,
-    /// The limit that appends apply, so that every batch that the log accepted can be compacted.
-    decompressed_limit: usize,
 }
 
 impl Cursor {
@@ -111,7 +109,6 @@ impl Cursor {
             path: snapshot.path(&segment),
             position: 0,
             next_offset: segment.base_offset,
-            decompressed_limit: ValidationRules::default().decompressed_limit,
         })
     }
 
@@ -153,7 +150,7 @@ impl Cursor {
                 len = size;
             }
         }
-        let unpacker = Unpacker { unpacked: 0, limit: self.decompressed_limit };
+        let unpacker = Unpacker { unpacked: 0 };
         Ok(Chunk { rest: buffer.prefix(len), unpacker })
     }
 
@@ -168,7 +165,7 @@ impl Cursor {
         let Some(bytes) = chunk.rest.get(..header.size_in_bytes()) else { return Ok(None) };
         verify_crc(bytes).map_err(|_| self.corrupt(Problem::Checksum))?;
         let batch = Batch { header, position: self.position, bytes };
-        let batch = batch.exact(self.decompressed_limit);
+        let batch = batch.exact(MAX_DECOMPRESSED_BYTES);
         let batch = batch.map_err(|_| self.corrupt(Problem::Records))?;
         // The checksum does not cover the base offset.
         let (base, last) = (batch.header.base_offset, batch.header.last_offset());

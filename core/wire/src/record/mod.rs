@@ -44,7 +44,7 @@ pub(crate) mod varint;
 pub use builder::BatchBuilder;
 pub use built::{BuiltBatch, Records};
 pub(crate) use compression::compress;
-pub use compression::{Compression, decompress};
+pub use compression::{Compression, MAX_DECOMPRESSED_BYTES, decompress};
 pub use condition::{Condition, EXPECTED_OFFSET_HEADER};
 pub use crc::{CRC_START, batch_crc, crc32c, verify_crc};
 pub use cursor::{RecordCursor, RecordRef};

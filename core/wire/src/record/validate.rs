@@ -15,7 +15,8 @@ use super::header::LOG_APPEND_TIME;
 use super::raw::{RawHeaders, RawRecord, walk};
 use super::{
     Batch, BatchBuilder, BatchHeader, BuiltBatch, Compression, FaultyRecords, InvalidRecord,
-    InvalidRecords, NO_TIMESTAMP, RecordError, TimestampType, decompress, delay,
+    InvalidRecords, MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, RecordError, TimestampType, decompress,
+    delay,
 };
 use crate::base::{LeaderEpoch, Offset};
 
@@ -51,7 +52,7 @@ pub struct ValidationRules {
 }
 
 impl Default for ValidationRules {
-    /// Kafka's defaults, with a decompression limit of 256 MiB.
+    /// Kafka's defaults, with the highest decompression limit.
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
@@ -60,7 +61,7 @@ impl Default for ValidationRules {
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
             compression: TargetCompression::Producer,
-            decompressed_limit: 256 << 20,
+            decompressed_limit: MAX_DECOMPRESSED_BYTES,
             max_delay_ms: None,
         }
     }

@@ -12,7 +12,7 @@ use ottla_log::storage::LogSlice;
 use ottla_runtime::{MemoryPermit, monotonic_ms};
 use ottla_wire::base::Offset;
 use ottla_wire::record::legacy::{Converted, DownConversion, Format, convert_down};
-use ottla_wire::record::{BatchHeader, RecordError, ValidationRules};
+use ottla_wire::record::{BatchHeader, MAX_DECOMPRESSED_BYTES, RecordError};
 
 use super::consumer::{partition_response, record_metrics};
 use super::encode::{FetchResponseData, PartitionResponse};
@@ -190,7 +190,7 @@ impl Conversion for Slice {
     type Output = Result<(Converted, usize), Failure>;
 
     fn max_limit(&self) -> usize {
-        ValidationRules::default().decompressed_limit
+        MAX_DECOMPRESSED_BYTES
     }
 
     fn input_bytes(&self) -> usize {

@@ -1,16 +1,15 @@
 //! Offset lookup by timestamp (ListOffsets).
 
 use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::record::{Batch, BatchHeader, RecordIter, TimestampType, verify_crc};
+use ottla_wire::record::{
+    Batch, BatchHeader, MAX_DECOMPRESSED_BYTES, RecordIter, TimestampType, verify_crc,
+};
 
 use super::Log;
 use crate::storage::error::Problem;
 use crate::storage::index::LogLocation;
 use crate::storage::segment::{Segment, Step};
 use crate::storage::{StorageError, names};
-
-/// The limit on a batch's decompressed size during a timestamp lookup.
-const MAX_DECOMPRESSED: usize = 256 << 20;
 
 /// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +169,7 @@ fn first_record(
     let header = BatchHeader::parse_any(&bytes).map_err(|_| corrupt(Problem::Header))?;
     verify_crc(&bytes).map_err(|_| corrupt(Problem::Checksum))?;
     let batch = Batch { header, position: 0, bytes: &bytes };
-    let records = RecordIter::copied(&batch, MAX_DECOMPRESSED);
+    let records = RecordIter::copied(&batch, MAX_DECOMPRESSED_BYTES);
     for record in records.map_err(|_| corrupt(Problem::Records))? {
         let record = record.map_err(|_| corrupt(Problem::Records))?;
         let offset = header.base_offset.plus(i64::from(record.offset_delta));

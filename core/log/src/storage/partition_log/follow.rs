@@ -6,8 +6,8 @@ use std::io::IoSlice;
 use ottla_metadata::{EpochStart, LogExtent, is_internal_topic};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
-    Batch, BatchBuilder, BatchIter, Compression, Marker, NO_TIMESTAMP, RecordError,
-    ValidationRules, verify_crc,
+    Batch, BatchBuilder, BatchIter, Compression, MAX_DECOMPRESSED_BYTES, Marker, NO_TIMESTAMP,
+    RecordError, verify_crc,
 };
 
 use super::gather::{NextBatch, PendingWrite};
@@ -92,7 +92,7 @@ impl PartitionLog {
     pub fn ends_inside(&self, records: &[u8]) -> Option<Offset> {
         let end = self.log.log_end_offset();
         let first = BatchIter::new(records).next()?.ok()?;
-        let first = first.exact(ValidationRules::default().decompressed_limit).ok()?;
+        let first = first.exact(MAX_DECOMPRESSED_BYTES).ok()?;
         let (base, last) = (first.header.base_offset, first.header.last_offset());
         (base < end && end <= last && verify_crc(first.bytes).is_ok()).then_some(base)
     }

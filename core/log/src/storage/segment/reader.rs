@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_wire::record::{
-    Batch, BatchHeader, CRC_START, ValidationRules, crc32c, legacy, verify_crc,
+    Batch, BatchHeader, CRC_START, MAX_DECOMPRESSED_BYTES, crc32c, legacy, verify_crc,
 };
 
 use crate::storage::DiskFile;
@@ -151,7 +151,7 @@ impl Reader {
             self.file.read_at(&mut bytes, position)?;
             let batch = Batch { header, position: 0, bytes: &bytes };
             // A message with a valid checksum is not torn, so it stays even if it cannot be read.
-            let exact = batch.exact(ValidationRules::default().decompressed_limit);
+            let exact = batch.exact(MAX_DECOMPRESSED_BYTES);
             header = exact.map_or(header, |batch| batch.header);
         }
         self.position += size as u64;

@@ -9,6 +9,10 @@ use bytes::Bytes;
 
 use super::RecordError;
 
+/// The maximum decompressed size of a batch's records. The broker accepts no larger batch from a
+/// producer, so its own readers use the same limit.
+pub const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+
 /// The compression codec of a batch (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Compression {
