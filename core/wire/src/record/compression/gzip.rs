@@ -6,7 +6,7 @@ use std::io::Read;
 use flate2::bufread::GzDecoder;
 use flate2::{Compress, Crc, FlushCompress, Status};
 
-use super::{Compression, RecordError, check_limit};
+use super::{Compression, RecordError, check_limit, libdeflate};
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Gzip);
 /// Java only looks for another member if more than this many bytes remain; fewer cannot hold one.
@@ -22,8 +22,12 @@ thread_local! {
 }
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
+    let size = stated_size(input).min(limit);
+    if let Some(out) = libdeflate::decompress(input, size) {
+        return Ok(out);
+    }
     let plausible = input.len().saturating_mul(PLAUSIBLE_RATIO);
-    let mut out = Vec::with_capacity(stated_size(input).min(plausible).min(limit));
+    let mut out = Vec::with_capacity(size.min(plausible));
     let mut decoder = GzDecoder::new(input);
     loop {
         let capacity = limit.saturating_sub(out.len());

@@ -1,6 +1,7 @@
 //! The five batch codecs, each with a size limit against decompression bombs.
 
 mod gzip;
+mod libdeflate;
 mod lz4;
 mod snappy;
 mod zstd;
