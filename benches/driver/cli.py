@@ -61,7 +61,7 @@ MATRIX_ROWS = (
 # What `all` runs: the file's name, the arguments, and estimates for two cores of the minutes before
 # the first round and for each round of 10 s.
 PUBLISHED = [
-    ("applications", "applications --floor --rounds 2 --only k-", 2.3, 2.6),
+    ("applications", "applications --floor --rounds 2 --only k-", 2.8, 3.1),
     ("applications-3", "applications --floor --rounds 2 --nodes 3 --only lz4|1k|5k", 2.5, 1.6),
     ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 2, 8.5),
     ("failover", "failover", 2.5, 0),
