@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_wire::record::{
     Batch, BatchHeader, CRC_START, MAX_DECOMPRESSED_BYTES, crc32c, legacy, verify_crc,
 };
@@ -28,7 +29,11 @@ pub(super) struct Reader {
     file: Arc<dyn DiskFile>,
     position: u64,
     end: u64,
+    /// The bytes up to `end` if the file has them in memory, where they are checked without a copy.
+    held: Bytes,
+    /// Empty until the file is first read.
     chunk: Vec<u8>,
+    chunk_size: usize,
     chunk_at: u64,
     chunk_len: usize,
 }
@@ -37,10 +42,12 @@ impl Reader {
     pub(super) fn new(file: Arc<dyn DiskFile>, start: u32, end: u32) -> Self {
         let size = CHUNK.min((end - start) as usize).max(BatchHeader::SIZE);
         Self {
+            held: file.held(start.into(), (end - start) as usize).unwrap_or_default(),
             file,
             position: u64::from(start),
             end: u64::from(end),
-            chunk: vec![0; size],
+            chunk: Vec::new(),
+            chunk_size: size,
             chunk_at: 0,
             chunk_len: 0,
         }
@@ -121,7 +128,7 @@ impl Reader {
         if header.is_legacy() {
             return self.old_message(header);
         }
-        let crc = if size <= CHUNK {
+        let crc = if size <= CHUNK.max(self.held_rest().len()) {
             self.at_least(size)?.get(CRC_START..size).map(crc32c)
         } else {
             let covered = self.position + CRC_START as u64..self.position + size as u64;
@@ -158,8 +165,17 @@ impl Reader {
         Ok(Checked::Good(header))
     }
 
+    /// The held bytes from the position on; empty if they do not include it.
+    fn held_rest(&self) -> &[u8] {
+        let start = self.held.len().checked_sub((self.end - self.position) as usize);
+        start.and_then(|start| self.held.get(start..)).unwrap_or_default()
+    }
+
     /// Returns at least `count` bytes at the current position; fails if the file has fewer.
     fn at_least(&mut self, count: usize) -> io::Result<&[u8]> {
+        if self.held_rest().len() >= count {
+            return Ok(self.held_rest());
+        }
         let start =
             self.position.checked_sub(self.chunk_at).and_then(|at| usize::try_from(at).ok());
         let start = match start {
@@ -178,6 +194,9 @@ impl Reader {
 
     fn fill(&mut self, position: u64) -> io::Result<()> {
         let rest = usize::try_from(self.end - position).unwrap_or(usize::MAX);
+        if self.chunk.is_empty() {
+            self.chunk = vec![0; self.chunk_size];
+        }
         let size = self.chunk.len().min(rest);
         let chunk = self.chunk.get_mut(..size).unwrap_or_default();
         self.chunk_len = self.file.read_at(chunk, position)?;
