@@ -79,7 +79,8 @@ impl PartitionActor {
             start,
             last_fetched_epoch,
             max_bytes,
-            short: false,
+            requested_bytes: max_bytes,
+            is_sequential: false,
             plan,
             reply,
         });

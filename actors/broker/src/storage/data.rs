@@ -29,14 +29,19 @@ impl Handler<ReadLog> for StorageActor {
 }
 
 impl StorageActor {
-    /// Reads once the data is in the page cache; a worker thread does the waiting for the disk.
-    pub(super) fn read_when_warm(&mut self, mut msg: ReadLog) {
+    /// Reads once the data is in memory; a worker thread does the waiting for the disk.
+    pub(super) fn read_when_warm(&mut self, msg: ReadLog) {
+        let Some((mut msg, loaded)) = self.read_ahead.claim(msg) else { return };
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
+        if let Some(range) = loaded
+            && slot.log.accept_read_ahead(now(), msg.start, &range)
+        {
+            return self.read(msg, Some(&range));
+        }
         // If the check for uncached data fails, read anyway: the read hits the same error and
         // handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
         let Ok(cold) = cold else { return self.read(msg, None) };
-        msg.short |= cold.max_bytes < msg.max_bytes;
         msg.max_bytes = cold.max_bytes;
         let Some(range) = cold.range else { return self.read(msg, None) };
         self.handles.used(msg.log, &mut self.slots);
@@ -82,7 +87,16 @@ impl StorageActor {
         let limit = msg.plan.limit;
         let expired = slot.log.expired().missed_from(msg.start);
         let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
+        let next = match (range, &read) {
+            (Some(_), Ok(LogRead::Records(slice))) => {
+                slot.log.next_read(now(), slice, msg.requested_bytes, self.appending)
+            }
+            _ => None,
+        };
         self.handles.used(msg.log, &mut self.slots);
+        if let Some(next) = next {
+            self.expect_read(msg.log, next, msg.is_sequential);
+        }
         if let (Some(range), Ok(LogRead::Records(slice))) = (range, &read)
             && let Some(missed) = range.missed(slice)
         {
@@ -95,7 +109,8 @@ impl StorageActor {
             },
             read => (msg, read),
         };
-        let ReadLog { log, start, plan, reply, short, .. } = msg;
+        let short = msg.max_bytes < msg.requested_bytes;
+        let ReadLog { log, start, plan, reply, .. } = msg;
         match read {
             Ok(LogRead::Records(slice)) => {
                 let aborted = match self.slots.get_mut(log).filter(|_| plan.lists_aborted) {

@@ -35,7 +35,7 @@ const MAX_OFFLOADS: usize = 64;
 const MAX_FLUSHES: usize = 16;
 
 /// The queues of one storage actor's work for worker threads. They need no size limit: each log has
-/// at most one fsync and one open outstanding, and each prefetch belongs to a waiting read request.
+/// at most one fsync and one open outstanding, and each prefetch is for a waiting or expected read.
 pub(super) struct Jobs {
     opens: Lane,
     write_backs: Lane,
@@ -109,7 +109,7 @@ impl JobDone {
         match self {
             Self::Opened(_) => LaneName::Open,
             Self::WrittenBack(..) => LaneName::WriteBack,
-            Self::Prefetched(..) => LaneName::Prefetch,
+            Self::Prefetched(..) | Self::ReadAhead(..) => LaneName::Prefetch,
             Self::Scanned(..) => LaneName::Scan,
             Self::OffloadDone(..) | Self::Replaced(_) => LaneName::Offload,
             Self::Panicked(lane) => *lane,
@@ -143,7 +143,7 @@ impl Job {
         match self {
             Self::Open(_) => LaneName::Open,
             Self::WriteBack(..) => LaneName::WriteBack,
-            Self::Prefetch(..) => LaneName::Prefetch,
+            Self::Prefetch(..) | Self::ReadAhead(..) => LaneName::Prefetch,
             Self::Scan(..) => LaneName::Scan,
             Self::Offload(..) | Self::Replace(_) => LaneName::Offload,
             _ => LaneName::Other,
@@ -162,6 +162,10 @@ impl Job {
                     tracing::debug!(%error, "cannot prefetch records");
                 }
                 JobDone::Prefetched(range, read)
+            }
+            Self::ReadAhead(log, mut next) => {
+                next.load();
+                JobDone::ReadAhead(log, next)
             }
             Self::Scan(log, job) => JobDone::Scanned(log, Box::new(job.run())),
             Self::Offload(offload_job, task) => {

@@ -230,6 +230,7 @@ impl Handler<JobDone> for StorageActor {
             JobDone::Prefetched(range, read) => {
                 self.submit(read.log, LogOp::ReadWarmed(Box::new(range), read));
             }
+            JobDone::ReadAhead(id, next) => self.read_ahead_done(id, next),
             JobDone::Scanned(id, found) => self.submit(id, LogOp::Scanned(found)),
             JobDone::Replaced(done) => self.submit(done.id, LogOp::Replaced(done)),
             JobDone::Discarded => {}

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use actix::Message;
 use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{
-    AppendContext, ColdRange, DeleteJob, FlushJob, Flushed, LogConfig, OffsetQuery, PartitionLog,
-    PartitionLogRules, ScanJob, ScanResult, StorageError, WriteBackJob,
+    AppendContext, ColdRange, DeleteJob, FlushJob, Flushed, LogConfig, NextRead, OffsetQuery,
+    PartitionLog, PartitionLogRules, ScanJob, ScanResult, StorageError, WriteBackJob,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -25,7 +25,7 @@ use super::replies::{
 use super::saving::Holds;
 
 /// Identifies an open log of one storage actor. An id from before a restart matches no log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LogId {
     pub(super) index: u32,
     pub(super) serial: u64,
@@ -134,8 +134,10 @@ pub(crate) struct ReadLog {
     pub last_fetched_epoch: LeaderEpoch,
     /// The maximum bytes to read.
     pub max_bytes: u32,
-    /// Whether `max_bytes` was reduced so that this read does not delay others.
-    pub short: bool,
+    /// What `max_bytes` was before any reduction that keeps this read from delaying others.
+    pub requested_bytes: u32,
+    /// Whether the storage actor has found that this read continues a recent direct read.
+    pub is_sequential: bool,
     /// The offset limit of the read, and the offsets to return with the records.
     pub plan: ReadPlan,
     /// The reply port.
@@ -312,6 +314,8 @@ pub(super) enum JobDone {
     WrittenBack(LogId, Result<u64, StorageError>),
     /// The data for a read, or part of it, was prefetched.
     Prefetched(ColdRange, Box<ReadLog>),
+    /// The attempt to load the records for an expected read has ended.
+    ReadAhead(LogId, Box<NextRead>),
     /// A segment was scanned for corruption.
     Scanned(LogId, Box<ScanResult>),
     /// A worker thread has finished its task on a log and hands the log back.
@@ -362,6 +366,8 @@ pub(super) enum Job {
     WriteBack(LogId, WriteBackJob),
     /// Prefetch the data for a read into the page cache.
     Prefetch(ColdRange, Box<ReadLog>),
+    /// Load the records for an expected read.
+    ReadAhead(LogId, Box<NextRead>),
     /// Scan a segment for corruption.
     Scan(LogId, ScanJob),
     /// Run a task on a log that is handed to the worker thread for that time.

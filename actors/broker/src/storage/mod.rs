@@ -38,6 +38,7 @@ mod listing;
 pub mod messages;
 mod offload;
 mod ops;
+mod read_ahead;
 mod repair;
 mod replace;
 pub mod replies;
@@ -111,6 +112,7 @@ pub(crate) struct StorageActor {
     /// Tracks recent appends, so that reads of data that is not in the page cache can be throttled
     /// in favor of appends.
     appending: AppendActivity,
+    read_ahead: read_ahead::ReadAhead,
     verifier: verification::Verifier,
     /// The number of logs whose segments worker threads are replacing.
     replacing: usize,
@@ -142,6 +144,7 @@ impl StorageActor {
             moved: VecDeque::new(),
             outcomes: Vec::new(),
             appending: AppendActivity::default(),
+            read_ahead: read_ahead::ReadAhead::default(),
             verifier: verification::Verifier::default(),
             replacing: 0,
             close_later: None,
@@ -157,6 +160,7 @@ impl StorageActor {
             return;
         }
         self.closed = true;
+        self.read_ahead = read_ahead::ReadAhead::default();
         let (slots, offloaded) = self.slots.drain();
         for mut slot in slots {
             slot.reject_inbox();

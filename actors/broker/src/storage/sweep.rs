@@ -89,6 +89,7 @@ impl StorageActor {
             return;
         }
         let now = now();
+        self.read_ahead.expire(now.monotonic_ms);
         self.handles.adapt(&mut self.slots);
         for id in std::mem::take(&mut self.sweep.flush_retries) {
             self.submit(id, LogOp::Flush);

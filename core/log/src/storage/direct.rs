@@ -1,116 +1,25 @@
-//! A buffer pool for reading old records with direct I/O, bypassing the page cache.
+//! Reads old records with direct I/O, bypassing the page cache.
 //!
 //! Reading through the page cache allocates fresh pages for every byte and evicts pages that others
 //! use. On a VM that returns free memory to its host, faulting in fresh pages stalls all cores.
-//! Direct reads avoid both problems by reusing the buffers of this pool.
+//! Direct reads avoid both problems by reusing the buffers of a pool.
 
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use memmap2::MmapMut;
-use parking_lot::Mutex;
 
-use super::DiskFile;
+use super::{BufferPool, DiskFile};
 
 /// The alignment of the position, length and address of a direct read.
 const BLOCK: u64 = 4096;
-/// The limit on the total size of this process's direct I/O buffers, in use or idle. Beyond it,
-/// reads go through the page cache.
-const MAX_POOL_BYTES: usize = 64 << 20;
-/// The limit on idle buffers kept for reuse.
-const MAX_IDLE_BYTES: usize = 16 << 20;
 /// The largest direct read. Longer reads (a larger `max.partition.fetch.bytes`, or very large
 /// batches) go through the page cache.
 const MAX_READ_BYTES: usize = 8 << 20;
-/// Buffer sizes are rounded up to a multiple of this, so that a buffer can be reused for a later
-/// read of a slightly different length.
-const STEP: usize = 256 << 10;
 
-static POOL: Mutex<Pool> = Mutex::new(Pool { free: Vec::new(), bytes: 0 });
-
-struct Pool {
-    free: Vec<MmapMut>,
-    /// The total size of all buffers, in use or free.
-    bytes: usize,
-}
-
-impl Pool {
-    /// Takes the smallest free buffer of at least `len` bytes.
-    fn take_smallest_fit(&mut self, len: usize) -> Option<MmapMut> {
-        let free = self.free.iter().enumerate().filter(|(_, map)| map.len() >= len);
-        let (at, _) = free.min_by_key(|(_, map)| map.len())?;
-        Some(self.free.swap_remove(at))
-    }
-
-    /// Accounts for a new buffer of `len` bytes, evicting free buffers that are too small if
-    /// necessary. Returns false if too many buffers are in use.
-    fn reserve(&mut self, len: usize, evicted: &mut Vec<MmapMut>) -> bool {
-        while self.bytes + len > MAX_POOL_BYTES {
-            let Some(map) = self.free.pop() else { return false };
-            self.bytes -= map.len();
-            evicted.push(map);
-        }
-        self.bytes += len;
-        true
-    }
-
-    /// Keeps a buffer for reuse. If the idle buffers would then exceed `MAX_IDLE_BYTES`, returns
-    /// the buffer instead, for the caller to unmap.
-    fn release(&mut self, map: MmapMut) -> Option<MmapMut> {
-        let kept: usize = self.free.iter().map(|map| map.len()).sum();
-        if kept + map.len() <= MAX_IDLE_BYTES {
-            self.free.push(map);
-            return None;
-        }
-        self.bytes -= map.len();
-        Some(map)
-    }
-}
-
-/// Returns a buffer of at least `len` bytes, unless too many are in use. Memory is mapped and
-/// unmapped outside the lock, because the per-core threads take that lock too.
-fn acquire(pool: &Mutex<Pool>, len: usize) -> Option<MmapMut> {
-    let size = len.next_multiple_of(STEP);
-    let mut evicted = Vec::new();
-    {
-        let mut pool = pool.lock();
-        if let Some(map) = pool.take_smallest_fit(len) {
-            return Some(map);
-        }
-        if !pool.reserve(size, &mut evicted) {
-            return None;
-        }
-    }
-    drop(evicted);
-    let map = MmapMut::map_anon(size);
-    if map.is_err() {
-        pool.lock().bytes -= size;
-    }
-    map.ok()
-}
-
-/// A buffer that returns to the pool when its last reader drops it.
-struct PooledBuffer {
-    map: Option<MmapMut>,
-    filled: usize,
-}
-
-impl AsRef<[u8]> for PooledBuffer {
-    fn as_ref(&self) -> &[u8] {
-        self.map.as_ref().and_then(|map| map.get(..self.filled)).unwrap_or_default()
-    }
-}
-
-impl Drop for PooledBuffer {
-    fn drop(&mut self) {
-        if let Some(map) = self.map.take() {
-            let surplus = POOL.lock().release(map);
-            drop(surplus);
-        }
-    }
-}
+/// The buffers of this process's direct reads. When it is full, reads go through the page cache.
+pub(super) static POOL: BufferPool = BufferPool::new();
 
 /// A file with one byte range buffered in this process's memory.
 pub(super) struct BufferedFile {
@@ -129,14 +38,16 @@ impl BufferedFile {
         if len > MAX_READ_BYTES {
             return None;
         }
-        let mut buffer = PooledBuffer { map: Some(acquire(&POOL, len)?), filled: 0 };
-        let target = buffer.map.as_mut().and_then(|map| map.get_mut(..len))?;
-        let read = file.read_direct(target, from).ok()?;
+        let mut buffer = POOL.acquire(len)?;
+        let read = file.read_direct(buffer.as_mut(), from).ok()?;
         if read < wanted {
             return None;
         }
-        buffer.filled = wanted;
-        Some(Self { file: Arc::clone(file), from, bytes: Bytes::from_owner(buffer) })
+        Some(Self {
+            file: Arc::clone(file),
+            from,
+            bytes: Bytes::from_owner(buffer).slice(..wanted),
+        })
     }
 
     /// The buffered bytes from `position` on; empty if `position` is outside the range.

@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use memmap2::MmapMut;
+
 use super::*;
 use crate::storage::{Disk, OpenMode, RealDisk};
 
@@ -51,34 +53,4 @@ fn oversized_or_missing_ranges_are_not_buffered() {
     let (file, _) = file(dir.path(), 10_000);
     assert!(BufferedFile::read(&file, 9_000, 10_001).is_none());
     assert!(BufferedFile::read(&file, 0, MAX_READ_BYTES as u64 + 1).is_none());
-}
-
-/// Returns the number of free buffers and the total size of all buffers.
-fn state(pool: &Mutex<Pool>) -> (usize, usize) {
-    let pool = pool.lock();
-    (pool.free.len(), pool.bytes)
-}
-
-#[test]
-fn the_pool_has_a_bound_and_uses_buffers_again() {
-    let pool = Mutex::new(Pool { free: Vec::new(), bytes: 0 });
-    let large = 20 * STEP;
-    let mut out: Vec<MmapMut> = std::iter::from_fn(|| acquire(&pool, large)).collect();
-    assert_eq!((out.len(), state(&pool)), (12, (0, 240 * STEP)));
-    let last = out.pop().unwrap();
-    let address = last.as_ptr();
-    assert!(pool.lock().release(last).is_none());
-    let again = acquire(&pool, large - STEP + 1).unwrap();
-    assert_eq!(again.as_ptr(), address);
-    out.push(again);
-    // The number of idle buffers is bounded.
-    let gone = out.drain(..).filter_map(|map| pool.lock().release(map)).count();
-    assert_eq!((gone, state(&pool)), (9, (3, 60 * STEP)));
-    // Free buffers that are too small are evicted.
-    pool.lock().bytes = MAX_POOL_BYTES;
-    assert_eq!(acquire(&pool, large + 1).unwrap().len(), large + STEP);
-    assert_eq!(state(&pool), (1, MAX_POOL_BYTES - 19 * STEP));
-    // The smallest buffer that fits is chosen.
-    pool.lock().free.push(MmapMut::map_anon(2 * STEP).unwrap());
-    assert_eq!(acquire(&pool, STEP).unwrap().len(), 2 * STEP);
 }

@@ -41,6 +41,7 @@
 #![deny(clippy::indexing_slicing)]
 
 mod block_cache;
+mod buffer_pool;
 pub mod check;
 mod config;
 pub mod crash;
@@ -73,6 +74,7 @@ pub mod start;
 mod tail;
 mod unsynced;
 
+pub use buffer_pool::{BufferPool, PooledBuffer};
 pub use config::LogConfig;
 pub use dir::{
     Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
@@ -95,9 +97,9 @@ pub use log::repair::{
 };
 pub use log::{
     AppendActivity, Appended, CleanedSegment, ColdRange, ColdRead, DeleteJob, FlushJob, Flushed,
-    Log, LogEnv, LogState, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob, Replaced,
-    Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo, SegmentSnapshot,
-    SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
+    Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob,
+    Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
+    SegmentSnapshot, SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{
     JoiningMark, MetadataFault, MetadataScan, PendingImport, drop_corrupt_prefix,

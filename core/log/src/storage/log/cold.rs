@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 
 use ottla_wire::base::{Offset, Tick};
+use ottla_wire::record::BatchIter;
 
 use super::Log;
 use super::generation::Stamp;
-use crate::storage::direct::BufferedFile;
+use crate::storage::direct::{BufferedFile, POOL};
 use crate::storage::segment::Segment;
 use crate::storage::{DiskFile, LogSlice, StorageError};
 
@@ -33,6 +34,9 @@ const STEP: u32 = 256 * 1024;
 const RECENT_MS: u64 = 10_000;
 /// A log without appends for this long counts as idle.
 const IDLE_MS: u64 = 1_000;
+/// The distance at which read-ahead checks whether it has reached cached data. A probe that misses
+/// makes the kernel read that page, which is too costly for every step.
+const PROBE_INTERVAL: u64 = 8 << 20;
 
 /// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
 #[derive(Debug)]
@@ -77,6 +81,35 @@ pub struct ColdRead {
     pub max_bytes: u32,
     /// The range to load into memory first, if any.
     pub range: Option<ColdRange>,
+}
+
+/// The read that would continue a direct read.
+#[derive(Debug)]
+pub struct NextRead {
+    /// Its fetch offset.
+    pub start: Offset,
+    /// The largest read that `range` serves.
+    pub max_bytes: u32,
+    /// The range that it touches.
+    pub range: ColdRange,
+}
+
+impl NextRead {
+    /// Loads the range with direct I/O, unless it is found in the page cache. Half of the buffers
+    /// are left to reads that a client waits for.
+    pub fn load(&mut self) {
+        let range = &mut self.range;
+        let is_probed = range.position / PROBE_INTERVAL != range.end / PROBE_INTERVAL;
+        if !POOL.is_half_full() && (!is_probed || range.is_cold()) {
+            range.buffer = BufferedFile::read(&range.file, range.position, range.end).map(Arc::new);
+        }
+    }
+
+    /// Whether the range is in memory.
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        self.range.buffer.is_some()
+    }
 }
 
 /// Chooses which reads of uncached data use direct I/O: those of the consumer that is furthest
@@ -207,6 +240,46 @@ impl Log {
         Ok(ColdRead { max_bytes: STEP, range })
     }
 
+    /// Plans the read of up to `max_bytes` after `served`, if both are direct reads of one segment.
+    pub(crate) fn next_read(
+        &mut self,
+        now: Tick,
+        served: &LogSlice,
+        max_bytes: u32,
+        appending: AppendActivity,
+    ) -> Option<NextRead> {
+        let batches = served.held()?;
+        let start = BatchIter::new(&batches).map_while(Result::ok).last()?.header.next_offset();
+        let is_behind = self.direct_reads.as_ref().is_some_and(|it| start <= it.furthest);
+        if is_behind || start >= self.end_of(self.segment_for(served.segment_base_offset)) {
+            return None;
+        }
+        let max_bytes = if appending.is_recent(now) { max_bytes.min(STEP) } else { max_bytes };
+        let max_bytes =
+            std::env::var("X_STEP").ok().and_then(|it| it.parse::<u32>().ok()).unwrap_or(max_bytes); // TEMP
+        // An error is left to the read itself.
+        let mut range = self.range_of(start, max_bytes).ok()?;
+        // The position of the first batch is known, which gives a closer bound than the index.
+        let first_batch_end = self.range_of(start, 0).ok()?.end;
+        let limit = served.position + u64::from(served.length) + u64::from(max_bytes);
+        range.end = range.end.min(first_batch_end.max(limit + SLACK));
+        self.allows_direct_io(now, &range).then_some(NextRead { start, max_bytes, range })
+    }
+
+    /// Records a read from `start` that was loaded ahead. Returns false if `range` is outdated.
+    pub(crate) fn accept_read_ahead(
+        &mut self,
+        now: Tick,
+        start: Offset,
+        range: &ColdRange,
+    ) -> bool {
+        let is_current = self.generation.accepts(&range.stamp);
+        if is_current {
+            self.direct_reads.get_or_insert_default().goes_direct(now.monotonic_ms, start);
+        }
+        is_current
+    }
+
     /// The range that a read touches, or the segment's whole index if that is not in memory.
     fn range_of(&mut self, start: Offset, max_bytes: u32) -> Result<ColdRange, StorageError> {
         let first = self.segment_for(start);
@@ -236,18 +309,23 @@ impl Log {
 
     /// Decides whether a range is read with direct I/O.
     fn choose_io_mode(&mut self, now: Tick, start: Offset, range: ColdRange) -> ColdRange {
-        if range.is_index || range.end - range.position < MIN_DIRECT_BYTES {
-            return range;
+        let direct = self.allows_direct_io(now, &range)
+            && self.direct_reads.get_or_insert_default().goes_direct(now.monotonic_ms, start);
+        ColdRange { direct, ..range }
+    }
+
+    fn allows_direct_io(&self, now: Tick, range: &ColdRange) -> bool {
+        if std::env::var_os("X_STEP").is_some() {
+            return !range.is_index;
+        } // TEMP
+        if range.is_index || range.end < range.position + MIN_DIRECT_BYTES {
+            return false;
         }
         // A direct read blocks appends to the same file, so use the page cache for an active
         // segment that was appended to recently.
         let is_active = range.base == self.active.base_offset();
         let written = self.appended_ms.filter(|_| is_active);
-        if written.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS) {
-            return range;
-        }
-        let reads = self.direct_reads.get_or_insert_default();
-        ColdRange { direct: reads.goes_direct(now.monotonic_ms, start), ..range }
+        written.is_none_or(|then| now.monotonic_ms.saturating_sub(then) >= IDLE_MS)
     }
 
     /// Makes reads of the range's segment use the buffer that `range` has loaded, until

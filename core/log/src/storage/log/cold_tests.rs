@@ -205,6 +205,40 @@ fn a_read_of_large_batches_finds_them_all_in_memory() {
 }
 
 #[test]
+fn read_ahead_covers_the_next_read_until_the_log_is_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = empty(dir.path(), 8_000_000);
+    for (batches, value) in [(40, 5_000), (3, 140_000), (900, 100), (9, 60_000)] {
+        append(&mut log, batches, &vec![7; value]);
+    }
+    let end = log.log_end_offset();
+    let now = Tick { monotonic_ms: Tick::at(1).monotonic_ms + IDLE_MS, ..Tick::at(1) };
+    let mut appending = AppendActivity::default();
+    appending.note(now);
+    let mut start = Offset::ZERO;
+    let Some(mut range) = brought(&mut log, start, STEP) else { return };
+    let mut position = 0;
+    loop {
+        assert!(log.accept_read_ahead(now, start, &range));
+        let own = log.install_buffer(&range).unwrap();
+        let slice = log.read(start, STEP, end, true).unwrap();
+        log.restore_file(&range, own);
+        assert!(slice.held().is_some() && slice.position == position, "from {start}");
+        position += u64::from(slice.length);
+        // The segment is still being written at that time.
+        assert!(log.next_read(Tick::at(1), &slice, 1 << 20, appending).is_none());
+        let Some(mut next) = log.next_read(now, &slice, 1 << 20, appending) else { break };
+        assert_eq!(next.max_bytes, STEP);
+        next.load();
+        start = next.start;
+        range = next.range;
+    }
+    assert_eq!(position, u64::from(log.active.size()));
+    log.truncate_to(now, start, Diverged).unwrap();
+    assert!(!log.accept_read_ahead(now, start, &range));
+}
+
+#[test]
 fn a_segment_that_is_written_to_is_read_through_the_cache() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 20_000);

@@ -49,7 +49,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use append::Appended;
-pub use cold::{AppendActivity, ColdRange, ColdRead};
+pub use cold::{AppendActivity, ColdRange, ColdRead, NextRead};
 pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
 pub use flush::{FlushJob, Flushed};
 use ottla_wire::base::{Offset, Tick, TopicPartition};

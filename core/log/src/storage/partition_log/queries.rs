@@ -6,7 +6,7 @@ use super::AppendInfo;
 use super::{PartitionLog, StorageError};
 use crate::partition::TransactionChange;
 use crate::storage::WrittenBatch;
-use crate::storage::{AppendActivity, ColdRange, ColdRead, LogSlice};
+use crate::storage::{AppendActivity, ColdRange, ColdRead, LogSlice, NextRead};
 
 /// The result of a read.
 #[derive(Debug)]
@@ -98,6 +98,22 @@ impl PartitionLog {
         appending: AppendActivity,
     ) -> Result<ColdRead, StorageError> {
         self.log.cold_read(now, start, max_bytes, appending)
+    }
+
+    /// See `Log::next_read`.
+    pub fn next_read(
+        &mut self,
+        now: Tick,
+        served: &LogSlice,
+        max_bytes: u32,
+        appending: AppendActivity,
+    ) -> Option<NextRead> {
+        self.log.next_read(now, served, max_bytes, appending)
+    }
+
+    /// See `Log::accept_read_ahead`.
+    pub fn accept_read_ahead(&mut self, now: Tick, start: Offset, range: &ColdRange) -> bool {
+        self.log.accept_read_ahead(now, start, range)
     }
 
     /// Whether the records found are in an older segment than the read limit. A fetch then returns
