@@ -2,34 +2,28 @@
 //! default, `reqwest`, would be a second HTTP and TLS stack in the binary.
 
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hyper::body::Body;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use bytes::Bytes;
 use hyper::header::HOST;
 use hyper::{Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use ottla_client::{BoxError, Security, Tcp, Transport};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::connection::Connection;
 use crate::StoreError;
 
 const MAX_IDLE_CONNECTIONS: usize = 32;
 /// S3 closes a connection after 20 s without a request.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(15);
-/// The size limit of a response. The largest object is the checkpoint of a huge catalog.
-const MAX_BODY_BYTES: usize = 2 << 30;
 
 /// The pool. Its requests must run inside a `LocalSet`.
 #[derive(Clone)]
@@ -37,7 +31,7 @@ pub(super) struct Connections {
     /// The file with the trusted authorities, if they are not the system's.
     authorities: Option<String>,
     tls: Arc<OnceLock<Arc<dyn Transport>>>,
-    idle: Arc<Mutex<Vec<Connection>>>,
+    idle: Arc<Mutex<Vec<IdleConnection>>>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -47,12 +41,10 @@ struct Origin {
     uses_tls: bool,
 }
 
-struct Connection {
+struct IdleConnection {
     origin: Origin,
-    sender: SendRequest<HttpRequestBody>,
+    connection: Connection,
     last_used: Instant,
-    /// Dropping it closes the socket.
-    _driver: JoinSet<hyper::Result<()>>,
 }
 
 impl fmt::Debug for Connections {
@@ -94,25 +86,22 @@ impl Connections {
 
     fn take_idle(&self, origin: &Origin) -> Option<Connection> {
         let mut idle = self.idle.lock();
-        idle.retain(|it| !it.sender.is_closed() && it.last_used.elapsed() < MAX_IDLE_TIME);
+        idle.retain(|it| !it.connection.is_closed() && it.last_used.elapsed() < MAX_IDLE_TIME);
         let index = idle.iter().rposition(|it| it.origin == *origin)?;
-        Some(idle.remove(index))
+        Some(idle.remove(index).connection)
     }
 
-    async fn connection(&self, origin: Origin) -> Result<Connection, BoxError> {
-        if let Some(mut connection) = self.take_idle(&origin)
-            && connection.sender.ready().await.is_ok()
+    async fn connection(&self, origin: &Origin) -> Result<Connection, BoxError> {
+        if let Some(mut connection) = self.take_idle(origin)
+            && connection.ready().await
         {
             return Ok(connection);
         }
-        let stream = self.transport(&origin)?.connect(&origin.host, origin.port).await?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-        let mut driver = JoinSet::new();
-        driver.spawn_local(connection);
-        Ok(Connection { origin, sender, last_used: Instant::now(), _driver: driver })
+        let stream = self.transport(origin)?.connect(&origin.host, origin.port).await?;
+        Connection::start(stream).await
     }
 
-    async fn exchange(self, mut request: HttpRequest) -> Result<Response<Vec<u8>>, BoxError> {
+    async fn exchange(self, mut request: HttpRequest) -> Result<Response<Bytes>, BoxError> {
         let uri = request.uri().clone();
         let origin = Origin::of(&uri);
         // The signature covers the host in this normal form.
@@ -122,25 +111,18 @@ impl Connections {
         }
         request.headers_mut().insert(HOST, host.parse()?);
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        let mut connection = self.connection(origin).await?;
-        let (head, mut body) = connection.sender.send_request(request).await?.into_parts();
-        let mut bytes = Vec::with_capacity(MAX_BODY_BYTES.min(body.size_hint().lower() as usize));
-        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if bytes.len() > MAX_BODY_BYTES {
-                return Err("the response is too long".into());
-            }
-        }
+        let (response, connection) = self.connection(&origin).await?.exchange(request).await?;
         let mut idle = self.idle.lock();
-        // After an error the server may not read the rest of the request.
-        if head.status.is_success() && idle.len() < MAX_IDLE_CONNECTIONS {
-            idle.push(Connection { last_used: Instant::now(), ..connection });
+        if let Some(connection) = connection
+            && idle.len() < MAX_IDLE_CONNECTIONS
+        {
+            idle.push(IdleConnection { origin, connection, last_used: Instant::now() });
         }
-        Ok(Response::from_parts(head, bytes))
+        Ok(response)
     }
 
     /// Runs an exchange as a local task, because a transport's streams are not `Send`.
-    fn spawn(&self, request: HttpRequest) -> JoinSet<Result<Response<Vec<u8>>, BoxError>> {
+    fn spawn(&self, request: HttpRequest) -> JoinSet<Result<Response<Bytes>, BoxError>> {
         let mut task = JoinSet::new();
         task.spawn_local(self.clone().exchange(request));
         task

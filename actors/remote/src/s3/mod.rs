@@ -1,6 +1,7 @@
 //! S3 and compatible stores, through `object_store`. Requests run on a thread of their own, so that
 //! signing and encrypting megabytes never delays a core.
 
+mod connection;
 mod environment;
 mod http;
 
