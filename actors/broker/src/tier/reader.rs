@@ -1,7 +1,8 @@
 //! The remote reader: serves consumers from extents that it downloads from the bucket.
 
-use std::sync::Arc;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -16,6 +17,7 @@ use ottla_runtime::{
     Child, ExitNotice, LastResort, Route, Supervisor, monotonic_ms, run_later, timeout,
 };
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{TierHandles, lookup, setting};
@@ -31,6 +33,8 @@ const MAX_LOOKUPS: usize = 4;
 /// The records in responses that are not yet sent. Beyond this, each read gets few batches.
 const RESPONSE_BYTES: usize = 24 << 20;
 const SMALL_READ_BYTES: usize = 64 << 10;
+/// The part of `RESPONSE_BYTES` that whole extents may not take.
+const RESERVED_FOR_COPIES: usize = 8 << 20;
 /// The timer's interval. It runs only while there are reads or cached extents.
 const TICK: Duration = Duration::from_millis(50);
 /// The pause between two requests for a newer catalog.
@@ -47,6 +51,7 @@ pub(super) fn start(handles: Arc<TierHandles>, supervisor: &Supervisor) {
         lookup_turns: Arc::new(Semaphore::new(MAX_LOOKUPS)),
         refresh: Refresh::Allowed,
         download_at_us: 0,
+        bytes_per_second: u64::MAX,
         is_ticking: false,
         _exit_notice: exit_notice,
     };
@@ -75,6 +80,8 @@ struct RemoteReader {
     refresh: Refresh,
     /// When the rate limit allows the next download, in monotonic microseconds.
     download_at_us: u64,
+    /// The rate limit, as of the last tick.
+    bytes_per_second: u64,
     is_ticking: bool,
     _exit_notice: ExitNotice,
 }
@@ -99,13 +106,37 @@ struct Contents {
     aborted: Vec<AbortedTxn>,
     /// The offset below which `aborted` is complete. Later transactions were still undecided.
     stable: Offset,
+    /// The response memory for the whole extent, while any response shares `batches`.
+    permit: Mutex<Weak<OwnedSemaphorePermit>>,
 }
 
-/// Batches for a response. They are a copy, so that a client that does not read its socket keeps no
-/// extent from being evicted.
+impl Contents {
+    /// A part of the batches, for a response. A client that does not read its socket keeps a shared
+    /// extent alive after its eviction, so all its `size` counts against `memory`. If that does not
+    /// fit, the part is copied.
+    fn for_response(&self, part: Range<usize>, size: u32, memory: &Arc<Semaphore>) -> Bytes {
+        let acquire = |bytes| Arc::clone(memory).try_acquire_many_owned(bytes).ok().map(Arc::new);
+        let fits = memory.available_permits() >= size as usize + RESERVED_FOR_COPIES;
+        let fits = fits && std::env::var_os("X_COPY").is_none(); // TEMP
+        let mut shared = self.permit.lock();
+        let buffer = match shared.upgrade().or_else(|| fits.then_some(size).and_then(acquire)) {
+            Some(permit) => {
+                *shared = Arc::downgrade(&permit);
+                ResponseBuffer { batches: self.batches.slice(part), _permit: Some(permit) }
+            }
+            None => ResponseBuffer {
+                _permit: u32::try_from(part.len()).ok().and_then(acquire),
+                batches: Bytes::copy_from_slice(&self.batches[part]),
+            },
+        };
+        Bytes::from_owner(buffer)
+    }
+}
+
+/// Batches for a response, with the memory that they count against.
 struct ResponseBuffer {
-    batches: Vec<u8>,
-    _permit: Option<OwnedSemaphorePermit>,
+    batches: Bytes,
+    _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl AsRef<[u8]> for ResponseBuffer {
@@ -221,10 +252,8 @@ impl RemoteReader {
         if found.offsets.end >= limit {
             self.cache.on_read_to_end(now_ms, extent);
         }
-        let batches = contents.batches[found.bytes].to_vec();
-        let length = u32::try_from(batches.len()).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.response_memory).try_acquire_many_owned(length).ok();
-        let batches = Bytes::from_owner(ResponseBuffer { batches, _permit: permit });
+        let batches =
+            contents.for_response(found.bytes, extent.batches.length, &self.response_memory);
         let is_needed = |it: &&AbortedTxn| {
             plan.lists_aborted && it.last_offset >= from && it.first_offset < found.offsets.end
         };
@@ -278,12 +307,14 @@ impl RemoteReader {
     /// Starts the downloads that memory and the rate limit allow. Every event ends here.
     fn start_downloads(&mut self, ctx: &mut Context<Self>) {
         let now_ms = monotonic_ms();
+        if !self.is_ticking {
+            let key = "remote.log.manager.fetch.max.bytes.per.second";
+            self.bytes_per_second = setting(&self.handles.settings.load(), key);
+        }
         while self.download_at_us <= now_ms * 1_000 + TICK.as_micros() as u64
             && let Some((source, extent)) = self.cache.next_download(now_ms)
         {
-            let key = "remote.log.manager.fetch.max.bytes.per.second";
-            let rate = setting(&self.handles.settings.load(), key);
-            let duration_us = u64::from(extent.batches.length) * 1_000_000 / rate;
+            let duration_us = u64::from(extent.batches.length) * 1_000_000 / self.bytes_per_second;
             self.download_at_us = self.download_at_us.max(now_ms * 1_000) + duration_us;
             self.download(source, extent, ctx);
         }
@@ -302,7 +333,12 @@ impl RemoteReader {
         let bucket = self.handles.bucket.clone();
         let download = async move {
             let both = try_join(bucket.read(&extent), bucket.aborted(&saved, &extent)).await;
-            both.map(|(batches, aborted)| Contents { batches, aborted, stable: saved.stable })
+            both.map(|(batches, aborted)| Contents {
+                batches,
+                aborted,
+                stable: saved.stable,
+                permit: Mutex::default(),
+            })
         };
         ctx.spawn(download.into_actor(self).map(move |result, actor, ctx| {
             let tier = actor.handles.partitions.tier();
