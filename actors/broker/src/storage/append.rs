@@ -80,7 +80,8 @@ impl StorageActor {
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
-        if should_offload || slot.has_queued_abort() && self.close_later.is_none() {
+        let may_block = slot.has_queued_abort() || slot.is_being_scrubbed();
+        if should_offload || may_block && self.close_later.is_none() {
             return self.offload(id, OffloadTask::Write);
         }
         let work = self.dir.slow_disk_detector().begin(now);

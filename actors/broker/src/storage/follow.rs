@@ -167,7 +167,8 @@ impl StorageActor {
         }
         // Truncation waits for fsyncs and may copy a segment, so every action that may truncate or
         // fsync runs on a worker thread.
-        if slot.may_truncate(&msg) || slot.may_sync(&msg) || should_offload {
+        let is_scrubbed = slot.is_being_scrubbed() && self.close_later.is_none();
+        if slot.may_truncate(&msg) || slot.may_sync(&msg) || should_offload || is_scrubbed {
             return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);

@@ -71,7 +71,13 @@ impl StorageActor {
             return;
         };
         match step {
-            RepairStep::Scrub(from, reply) => reply.send(slot.log.scrub_job(from)),
+            RepairStep::Scrub(from, reply) => {
+                let job = slot.log.scrub_job(from);
+                if let Some(job) = &job {
+                    slot.scrubber = job.active_reader();
+                }
+                reply.send(job);
+            }
             RepairStep::Report(finding, reply) => {
                 if let Some(base) = finding.corrupt_txn_index() {
                     self.dir.damaged().count_found();

@@ -1,7 +1,7 @@
 //! The open logs of one storage actor, by id.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_log::storage::PartitionLog;
 use ottla_runtime::{ReplyPort, serial};
@@ -41,6 +41,8 @@ pub(super) struct Slot {
     pub(super) single_write_ms: Option<u64>,
     /// This log's share of the directory's dirty bytes.
     pub(super) dirty: DirtyShare,
+    /// Alive while the scrubber reads the active segment.
+    pub(super) scrubber: Weak<()>,
     /// Whether the log is in `Sweep::touched`, the list of logs whose checkpoint entries must be
     /// updated.
     pub(super) touched: bool,
@@ -100,6 +102,7 @@ impl Slot {
             inbox: Vec::new(),
             single_write_ms: None,
             dirty: DirtyShare::new(dirty),
+            scrubber: Weak::new(),
             touched: false,
             unsynced: false,
             deleting: false,
@@ -107,6 +110,11 @@ impl Slot {
             was_mirrored: false,
             is_copied: false,
         }
+    }
+
+    /// Whether a write may have to wait for a direct read of the scrubber.
+    pub(super) fn is_being_scrubbed(&self) -> bool {
+        self.scrubber.strong_count() > 0
     }
 
     /// Whether the log is fsynced up to `upto`, or as far as a truncation has left of that.

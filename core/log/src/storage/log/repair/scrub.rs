@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_wire::base::Offset;
 
@@ -35,6 +35,8 @@ pub struct ScrubJob {
     aborted: AbortedCheck,
     checked: u64,
     batches: u64,
+    /// Present if the segment is the active one.
+    active_reader: Option<Arc<()>>,
 }
 
 /// The result of one step of a [`ScrubJob`].
@@ -78,6 +80,13 @@ impl ScrubJob {
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.log_end
+    }
+
+    /// A reference that is alive while this job may read the active segment. A direct read holds
+    /// the inode's lock until the disk has responded, so an append may block meanwhile.
+    #[must_use]
+    pub fn active_reader(&self) -> Weak<()> {
+        self.active_reader.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }
 
     /// The bytes checked so far.
@@ -195,6 +204,7 @@ impl Log {
             aborted: AbortedCheck::default(),
             checked: 0,
             batches: 0,
+            active_reader: (at == self.closed.len()).then(Arc::default),
         })
     }
 
