@@ -139,6 +139,14 @@ impl Cores {
         }
     }
 
+    /// The percentage of its latest sample in which this thread ran or waited for a CPU; 0 for a
+    /// guest core.
+    #[must_use]
+    pub fn runnable_percent(&self) -> u64 {
+        let here = self.scheduler().zip(Self::here());
+        here.map_or(0, |(scheduler, thread)| scheduler.runnable_percent(thread))
+    }
+
     /// The CPU time of all threads, as of their latest samples; `None` for a guest core.
     #[must_use]
     pub fn cpu_time(&self) -> Option<Duration> {

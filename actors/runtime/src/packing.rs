@@ -82,6 +82,11 @@ impl Packing {
         self.threads.iter().map(|usage| usage.times.cpu).sum()
     }
 
+    /// The percentage of its latest sample in which `thread` ran or waited for a CPU.
+    pub(super) fn runnable_percent(&self, thread: usize) -> u64 {
+        self.threads[thread].recent.map_or(0, |(ran, waited)| ((ran + waited) * 100.0) as u64)
+    }
+
     /// Records the times of `thread`.
     pub(super) fn on_sample(&mut self, now_ms: u64, thread: usize, times: ThreadTimes) {
         let usage = &mut self.threads[thread];

@@ -30,13 +30,19 @@ struct Slot {
     /// next poll, so they can be on different threads, but must not run at the same time.
     turn: Mutex<()>,
     next_sample_ms: AtomicU64,
+    runnable_percent: AtomicU64,
 }
 
 impl Scheduler {
     /// Starts with every core on its own thread.
     pub(super) fn new(arbiters: Vec<ArbiterHandle>) -> Self {
         let packing = Packing::new(system_monotonic_ms(), arbiters.len());
-        let slot = |arbiter| Slot { arbiter, turn: Mutex::new(()), next_sample_ms: 0.into() };
+        let slot = |arbiter| Slot {
+            arbiter,
+            turn: Mutex::new(()),
+            next_sample_ms: 0.into(),
+            runnable_percent: 0.into(),
+        };
         Self {
             slots: arbiters.into_iter().map(slot).collect(),
             active: AtomicUsize::new(packing.active()),
@@ -87,10 +93,16 @@ impl Scheduler {
         let times = ThreadTimes { cpu: thread_cpu_time(), waited: run_queue_time() };
         let (now_ms, mut packing) = (system_monotonic_ms(), self.packing.lock());
         packing.on_sample(now_ms, thread, times);
+        let percent = packing.runnable_percent(thread);
+        self.slots[thread].runnable_percent.store(percent, Ordering::Relaxed);
         if packing.active() != self.active() {
             self.active.store(packing.active(), Ordering::Relaxed);
             tracing::debug!(threads = packing.active(), "changed the number of active threads");
         }
+    }
+
+    pub(super) fn runnable_percent(&self, thread: usize) -> u64 {
+        self.slots.get(thread).map_or(0, |slot| slot.runnable_percent.load(Ordering::Relaxed))
     }
 
     /// Waits until no other actor of `core` runs.
