@@ -197,14 +197,14 @@ async fn acquire(request: &Request, fetch: &mut Fetch) -> BTreeMap<PartitionId, 
             demand
         }
     };
-    let end = async {
-        tokio::select! {
-            biased;
-            () = demand.due() => {}
-            () = request.reply.hung_up() => {}
-        }
-    };
     if let left_ms @ 1.. = deadline_ms.saturating_sub(monotonic_ms()) {
+        let end = async {
+            tokio::select! {
+                biased;
+                () = demand.due() => {}
+                () = request.reply.hung_up() => {}
+            }
+        };
         timeout(Duration::from_millis(left_ms), end).await;
     }
     if demand.pause() {
