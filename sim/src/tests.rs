@@ -1,7 +1,7 @@
 //! Simulation tests, with a few seeds for each scenario.
 
 use super::*;
-use crate::scenarios::{compaction, failover, losses, single, startup};
+use crate::scenarios::{compaction, failover, losses, single, startup, transactions};
 
 const ALL: &[Workload] = &[Workload::Records, Workload::Compaction, Workload::Transactions];
 const RECORDS: &[Workload] = &[Workload::Records];
@@ -81,6 +81,11 @@ fn a_replica_that_returns_to_an_unregistered_broker_keeps_its_directory() {
 #[test]
 fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
     compaction::unclean_election_after_compaction().assert_holds();
+}
+
+#[test]
+fn a_deferred_commit_marker_is_fsynced_before_the_next_transaction() {
+    transactions::power_loss_after_deferred_marker().assert_holds();
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ottla_wire::base::TopicPartition;
 use tokio::time::sleep;
 
 use super::driver::{Driver, MOMENT, text};
-use super::{Scenario, Step, Stop};
+use super::{Scenario, Step, Stop, require};
 use crate::Workload;
 use crate::check::ledger::{Content, Sender};
 use crate::check::losses::Loss;
@@ -20,7 +20,7 @@ use crate::topics::{OUTPUT, TRANSACTIONAL_IDS, partitions_of};
 /// How long a follower does not hear its leader: too short for either to be fenced.
 const CUT: Duration = Duration::from_millis(500);
 
-/// The partition of `__transaction_state` that has the transactional id of these scenarios.
+/// The partition of `__transaction_state` that has the first transactional id.
 fn state_log() -> TopicPartition {
     TopicPartition::new(TRANSACTION_STATE, 0)
 }
@@ -28,26 +28,32 @@ fn state_log() -> TopicPartition {
 /// A producer of transaction version 1 that enters its transactions in the ledger.
 struct Application<'a> {
     driver: &'a Driver<'a>,
+    /// The index of its transactional id.
+    index: u8,
     client: TransactionalProducer,
 }
 
 impl<'a> Application<'a> {
     /// Starts a producer. The coordinator first completes the transaction of the previous one.
     async fn start(driver: &'a Driver<'a>) -> Step<Self> {
+        Self::start_with_index(driver, 0).await
+    }
+
+    async fn start_with_index(driver: &'a Driver<'a>, index: u8) -> Step<Self> {
         let mut config = ProducerConfig::new(&driver.cluster.clients.bootstrap);
         config.client = driver.cluster.clients.config("application");
-        let mut transactions = TransactionConfig::new("p0".to_owned());
+        let mut transactions = TransactionConfig::new(format!("p{index}"));
         transactions.max_version = 1;
         let client = TransactionalProducer::start(config, transactions).await.map_err(text)?;
-        Ok(Self { driver, client })
+        Ok(Self { driver, index, client })
     }
 
     /// Begins a transaction, and waits until its only record is acknowledged.
     async fn write(&mut self, output: &TopicPartition) -> Step<TransactionId> {
         let ledger = &self.driver.env.ledger;
         self.client.begin().await.map_err(text)?;
-        let id = ledger.borrow_mut().transactions.begin(0);
-        let sender = Sender { producer: 0, transaction: Some(id) };
+        let id = ledger.borrow_mut().transactions.begin(self.index.into());
+        let sender = Sender { producer: self.index.into(), transaction: Some(id) };
         let (write, record) =
             ledger.borrow_mut().send(sender, output.clone(), Content::Output, monotonic_ms());
         let stored = self.client.send(record).await.map_err(text)?.await.map_err(text)?;
@@ -57,7 +63,8 @@ impl<'a> Application<'a> {
 
     async fn commit(&mut self, id: TransactionId) -> Step {
         let env = self.driver.env;
-        let before_decision = env.observer.borrow_mut().replicated_end(&state_log());
+        let log = TopicPartition::new(TRANSACTION_STATE, self.index.into());
+        let before_decision = env.observer.borrow_mut().replicated_end(&log);
         env.ledger.borrow_mut().transactions.request_commit(id, before_decision);
         self.client.commit().await.map_err(text)?;
         env.ledger.borrow_mut().transactions.acknowledge_commit(id);
@@ -152,5 +159,36 @@ pub(crate) fn power_loss_after_marker() -> Scenario {
     })
     .with_workload(Workload::Transactions)
     // with expiring ids, a lost marker excuses more
+    .with_settings(|config| !config.expires_ids)
+}
+
+/// Like [`power_loss_after_marker`], for a marker whose fsync is deferred because its producer
+/// usually pauses.
+pub(crate) fn power_loss_after_deferred_marker() -> Scenario {
+    Scenario::new(1, async |driver| {
+        let mut application = Application::start(driver).await?;
+        let mut other = Application::start_with_index(driver, 1).await?;
+        let output = TopicPartition::new(OUTPUT, 0);
+        for _ in 0..15 {
+            let id = application.write(&output).await?;
+            application.commit(id).await?;
+            sleep(MOMENT).await;
+        }
+        let deferred = application.write(&output).await?;
+        // only a commit that closely follows another is deferred
+        let preceding = other.write(&TopicPartition::new(OUTPUT, 1)).await?;
+        other.commit(preceding).await?;
+        let marker = driver.disk(1).log_end(&output).expect("a log");
+        application.commit(deferred).await?;
+        sleep(MOMENT / 10).await;
+        require("the fsync is deferred", !driver.synced(1, &output).contains_key(&marker))?;
+        application.write(&output).await?;
+        driver.env.ledger.borrow_mut().transactions.settle(deferred);
+        driver.shut_down(1, Shutdown::Kill).await;
+        driver.lose_unsynced(1, Loss::Power, &output, marker..).await?;
+        driver.boot(&[1]).await?;
+        Application::start(driver).await.map(drop)
+    })
+    .with_workload(Workload::Transactions)
     .with_settings(|config| !config.expires_ids)
 }
