@@ -43,7 +43,9 @@ class Load:
 
 
 LOADS = [
-    *(Load(f"30k-12p-{codec}", 30_000, 12, codec) for codec in ("none", "lz4", "zstd", "gzip")),
+    *(Load(f"30k-12p-{codec}", 30_000, 12, codec) for codec in ("none", "lz4", "zstd")),
+    # Batches of the same size. At 30,000 a second, the producer can fall behind in compressing.
+    Load("10k-4p-gzip", 10_000, 4, "gzip"),
     Load("1k-12p", 1_000, 12, "none"),
     Load("5k-1000p", 5_000, 1_000, "none"),
     Load("busy", 30_000, 1, "none"),
