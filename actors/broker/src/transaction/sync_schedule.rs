@@ -74,11 +74,6 @@ impl<G> SyncSchedule<G> {
         let pause = self.pauses.entry(commit.producer_id).or_default();
         pause.since_ms = Some(now_ms);
         let due_ms = self.started_ms + pause.delay_ms;
-        let due_ms = match std::env::var("TXN_SYNC").as_deref() {
-            Ok("now") => 0,
-            Ok("late") => now_ms + 400,
-            _ => due_ms,
-        };
         if due_ms <= now_ms {
             self.start(now_ms);
             return Weak::new();
