@@ -276,6 +276,12 @@ fn the_heartbeat_interval_adapts_unless_it_is_set() {
     assert_eq!(reply(&harness, waiter).unwrap().heartbeat_interval_ms, 5_000);
     let _others: Vec<_> = (1..400).map(|_| harness.machine().held.reserve_member(1)).collect();
     assert_eq!(interval(&mut harness), 2_000);
+    harness.driver.advance(7);
+    assert_eq!(interval(&mut harness), 2_000, "Java would log every change");
+    let mut call = Call::internal(Request::ConsumerHeartbeat(Box::new(beat("a", 2)), None));
+    call.caller.library = ClientLibrary::FranzGo;
+    let waiter = harness.driver.call(call);
+    assert_eq!(reply(&harness, waiter).unwrap().heartbeat_interval_ms, 1_993);
     harness.cluster.set("consumer.session.timeout.ms", 3_000);
     assert_eq!(interval(&mut harness), 1_000);
     harness.cluster.set("consumer.heartbeat.interval.ms", 1_234);
