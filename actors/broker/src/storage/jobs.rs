@@ -64,7 +64,7 @@ impl Jobs {
     pub(super) fn new(recovery_threads: usize) -> Self {
         Self {
             opens: Lane::new(recovery_threads),
-            write_backs: Lane::new(super::tune(7, MAX_WRITE_BACKS as u64) as usize),
+            write_backs: Lane::new(MAX_WRITE_BACKS),
             prefetches: Lane::new(MAX_PREFETCHES),
             scans: Lane::new(1),
             offloads: Lane::new(MAX_OFFLOADS),

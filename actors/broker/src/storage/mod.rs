@@ -102,8 +102,6 @@ pub(crate) struct StorageActor {
     /// The logs being opened whose partition has since died and been stopped.
     evicted: HashMap<TopicPartition, Evict>,
     jobs: Jobs,
-    /// The logs whose appends are held at the limit on dirty bytes, longest waiting first.
-    held: VecDeque<LogId>,
     handles: handles::Handles,
     sweep: sweep::Sweep,
     /// The logs that most recently moved to other directories, with their partition actors. Work
@@ -142,7 +140,6 @@ impl StorageActor {
             evicted: HashMap::default(),
             jobs: Jobs::new(options.recovery_threads),
             handles: handles::Handles::new(options.open_files),
-            held: VecDeque::new(),
             sweep: sweep::Sweep::new(),
             moved: VecDeque::new(),
             outcomes: Vec::new(),
@@ -208,21 +205,3 @@ impl Actor for StorageActor {
 
 /// The replies that wait for an fsync, and all replies queued behind them.
 type Waiting = VecDeque<slot::PendingReply>;
-
-/// Temporary: a number from the file that `OTTLA_TUNE` names.
-pub(crate) fn tune(index: usize, default: u64) -> u64 {
-    static PATH: std::sync::LazyLock<Option<String>> =
-        std::sync::LazyLock::new(|| std::env::var("OTTLA_TUNE").ok());
-    static CACHE: parking_lot::Mutex<(u64, Vec<u64>)> = parking_lot::Mutex::new((0, Vec::new()));
-    let Some(path) = &*PATH else { return default };
-    let mut cache = CACHE.lock();
-    let now_ms = ottla_runtime::monotonic_ms();
-    if now_ms >= cache.0 {
-        let text = std::fs::read_to_string(path).unwrap_or_default();
-        *cache = (
-            now_ms + 200,
-            text.split_whitespace().filter_map(|it| it.parse::<u64>().ok()).collect(),
-        );
-    }
-    cache.1.get(index).copied().unwrap_or(default)
-}

@@ -13,7 +13,6 @@ use ottla_log::storage::StorageError;
 
 use super::StorageActor;
 use super::messages::{Job, LogId};
-use super::ops::LogOp;
 use super::slot::Place;
 
 /// The dirty bytes per log that start a write-back: enough for good throughput, yet done quickly.
@@ -32,13 +31,7 @@ impl Dirty {
     /// Creates a directory's counter of dirty bytes with this `limit`. Each log may push the count
     /// slightly past the limit.
     pub(super) fn new(limit: u64) -> Arc<Self> {
-        Arc::new(Self {
-            bytes: AtomicU64::new(0),
-            limit: match super::tune(4, 0) {
-                0 => limit,
-                mb => mb << 20,
-            },
-        })
+        Arc::new(Self { bytes: AtomicU64::new(0), limit })
     }
 
     fn step(&self) -> u64 {
@@ -64,7 +57,7 @@ impl Dirty {
     fn due(&self) -> u64 {
         if self.is_near_limit() {
             self.grain()
-        } else if self.bytes.load(Ordering::Relaxed) >= self.limit / super::tune(5, 2) {
+        } else if self.bytes.load(Ordering::Relaxed) >= self.limit / 2 {
             self.step()
         } else {
             u64::MAX
@@ -138,32 +131,10 @@ impl StorageActor {
         share.running |= begins;
         // At the directory's limit on dirty bytes, hold this log's appends until its write-back
         // completes.
-        let was_held = share.is_held;
         share.is_held = share.running && share.of.is_full();
-        match (was_held, share.is_held) {
-            (false, true) => self.held.push_back(id),
-            (true, false) => self.held.retain(|held| *held != id),
-            _ => {}
-        }
         if begins {
-            let job =
-                slot.log.take_write_back_job(super::tune(6, MAX_WRITE_BACK_BYTES.into()) as u32);
+            let job = slot.log.take_write_back_job(MAX_WRITE_BACK_BYTES);
             self.push_job(Job::WriteBack(id, job));
-        }
-    }
-
-    /// Lets held logs write, in turn, until the directory is at its limit again.
-    fn release_held(&mut self) {
-        for _ in 0..self.held.len() {
-            let Some(id) = self.held.pop_front_if(|_| !self.dir.dirty().is_full()) else { return };
-            match self.slots.locate(id) {
-                Place::Here(slot) => {
-                    slot.dirty.is_held = false;
-                    self.submit(id, LogOp::Write);
-                }
-                Place::Offloaded => self.held.push_back(id),
-                Place::Gone => {}
-            }
         }
     }
 
@@ -178,9 +149,6 @@ impl StorageActor {
                 let due = slot.dirty.of.due();
                 self.write_back_if_due(id, due);
                 self.write_some(id);
-                if super::tune(3, 1) == 1 {
-                    self.release_held();
-                }
             }
             Err(error) => {
                 tracing::error!(%error, "write-back to disk failed");

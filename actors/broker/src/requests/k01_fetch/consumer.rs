@@ -85,9 +85,6 @@ pub(super) async fn serve(
     let image = node.image.load();
     let mut found = std::mem::take(&mut reading.found);
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
-        let tune = crate::storage::tune;
-        let excess = node.cores.runnable_percent().saturating_sub(tune(0, 100)).min(tune(1, 1));
-        let pause_ms = pause_ms + pause_ms * tune(2, 0) * excess / tune(1, 1);
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);
     }
     let is_trimmed = |it: &Target| {
