@@ -15,14 +15,16 @@ use ottla_wire::base::Offset;
 
 use super::dir::DisplacedLog;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
+use super::write_back::MAX_WRITE_BACK_BYTES;
 use super::{ReplaceSegments, StorageActor, StorageDir};
 
 /// The maximum number of concurrent reads from disk into the page cache, per directory and core.
 /// One keeps a fast disk busy; four would take CPU from producers.
 const MAX_PREFETCHES: usize = 1;
 
-/// The concurrent write-backs per directory and core: enough to keep the disk busy without delaying
-/// other I/O for long.
+/// The concurrent small write-backs per directory and core. Large ones run one at a time: ext4
+/// blocks appends to a file while its write-back reads a block bitmap, and that read waits behind
+/// all bytes in flight.
 const MAX_WRITE_BACKS: usize = 4;
 
 /// The maximum number of logs that worker threads write at once, per directory and core. It is high
@@ -122,7 +124,13 @@ impl Lane {
     fn start(&mut self, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
         while let Some(next) = self.queue.front() {
             let is_flush = matches!(next, Job::Flush(..));
-            let limit = if is_flush && self.is_flushing { MAX_FLUSHES } else { self.limit };
+            let limit = match next {
+                Job::Flush(..) if self.is_flushing => MAX_FLUSHES,
+                Job::WriteBack(_, job) => {
+                    ((MAX_WRITE_BACK_BYTES / job.bytes().max(1)) as usize).clamp(1, self.limit)
+                }
+                _ => self.limit,
+            };
             let Some(job) = self.queue.pop_front_if(|_| self.running < limit) else { return };
             (self.running, self.is_flushing) = (self.running + 1, is_flush);
             let lane = job.lane();

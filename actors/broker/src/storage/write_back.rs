@@ -19,7 +19,7 @@ use super::slot::Place;
 const STEP: u64 = 4 << 20;
 
 /// The maximum bytes per write-back, so that appends that wait for the write-back do not wait long.
-const MAX_WRITE_BACK_BYTES: u32 = 8 << 20;
+pub(super) const MAX_WRITE_BACK_BYTES: u32 = 4 << 20;
 
 /// The dirty bytes of a directory: written by its logs but possibly not on disk yet.
 pub(super) struct Dirty {

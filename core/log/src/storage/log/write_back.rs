@@ -50,6 +50,12 @@ pub struct WriteBackJob {
 }
 
 impl WriteBackJob {
+    /// The total length of the ranges.
+    #[must_use]
+    pub fn bytes(&self) -> u32 {
+        self.ranges.iter().map(|(_, _, len)| len).sum()
+    }
+
     /// Waits until the ranges are written back. They are not durable yet, because the file sizes
     /// and extents may not be.
     ///
