@@ -85,6 +85,7 @@ pub(super) async fn serve(
     let image = node.image.load();
     let mut found = std::mem::take(&mut reading.found);
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
+        let pause_ms = pacing::under_load(pause_ms, node.cores.runnable_percent());
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);
     }
     let is_trimmed = |it: &Target| {

@@ -15,6 +15,11 @@ const PARTITIONS_PER_MS: usize = 50;
 const MAX_PAUSE_MS: usize = 10;
 /// With more record bytes per partition than this, the records are the larger cost.
 const SPARSE_BYTES: u64 = 256;
+/// The pause grows once the thread runs or waits for a CPU for more of its time than this.
+const BUSY_PERCENT: u64 = 60;
+/// Each further percentage point lengthens the pause by so many percent.
+const GROWTH_PERCENT: u64 = 15;
+const MAX_BUSY_PAUSE_MS: u64 = 25;
 
 /// The least time in milliseconds between this response and the reading of the next fetch. It is 0
 /// if a byte limit or the end of a segment may have left records unread.
@@ -38,6 +43,13 @@ pub(super) fn pause_ms(
     }
     let sparse = (SPARSE_BYTES * requested.len() as u64).min(u64::from(max_bytes / 2));
     if (1..sparse).contains(&total) { pause_ms as u64 } else { 0 }
+}
+
+/// Lengthens a pause while CPU time is short. Producers would otherwise queue behind these fetches,
+/// which delays their records for much longer than the pause does.
+pub(super) fn under_load(pause_ms: u64, runnable_percent: u64) -> u64 {
+    let growth_percent = runnable_percent.saturating_sub(BUSY_PERCENT) * GROWTH_PERCENT;
+    (pause_ms + pause_ms * growth_percent / 100).min(MAX_BUSY_PAUSE_MS)
 }
 
 #[cfg(test)]
@@ -85,6 +97,11 @@ mod tests {
     fn the_pause_grows_with_the_partitions() {
         let pauses = [199, 200, 350, 9_000].map(|count| pause(count, 99, 1 << 20, 1 << 20, false));
         assert_eq!(pauses, [0, 4, 7, 10]);
+    }
+
+    #[test]
+    fn the_pause_grows_only_on_a_busy_thread() {
+        assert_eq!([0, 60, 70, 80, 100].map(|percent| under_load(6, percent)), [6, 6, 15, 24, 25]);
     }
 
     #[test]
