@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::LogConfig;
-use ottla_runtime::tell;
+use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::partition::testing::{Rig, batch, spec, until};
-use crate::storage::StorageOptions;
 use crate::storage::disk_latency::SLOW_MS;
 use crate::storage::messages::{ListLogs, PanicNow};
 use crate::storage::slow_disk::SlowDisk;
+use crate::storage::{RepairLog, RepairStep, StorageOptions};
 
 const NEIGHBOURS: i32 = 4;
 
@@ -91,6 +91,35 @@ fn a_slow_write_does_not_block_other_logs() {
         }
         assert!(read.await.expect("readable").records.is_some());
         assert_eq!(rig.offsets(&heavy()).await, [0, 1, 3, 5, 7, 9, 11]);
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
+fn a_write_that_waits_for_the_scrubber_does_not_block_other_logs() {
+    run(async |path| {
+        let disk = SlowDisk::default();
+        let rig = Rig::on(Arc::new(disk.clone()), path);
+        rig.open(spec("heavy", 0)).await;
+        for at in 0..NEIGHBOURS {
+            rig.open(spec("small", at)).await;
+        }
+        rig.append(&heavy(), 1, batch(1)).await.expect("appended");
+        let mut jobs = Vec::new();
+        for storage in rig.storage.dirs()[0].storages() {
+            let (reply, job) = ReplyPort::oneshot();
+            let step = RepairStep::Scrub(Offset::ZERO, reply);
+            tell(&storage, RepairLog { partition: heavy(), step });
+            jobs.extend(job.await);
+        }
+        assert_eq!(jobs.len(), 1);
+
+        disk.writes.set(true);
+        let append = rig.append(&heavy(), 1, batch(1));
+        until(async || *disk.writes.waiting.lock() > 0).await;
+        neighbours_are_served(&rig, 0).await;
+        disk.writes.set(false);
+        assert_eq!(append.await.expect("appended").first_offset, Offset(1));
         assert!(rig.close().await);
     });
 }
