@@ -32,9 +32,6 @@ const UNSENT_BYTES: usize = 1024 * 1024;
 /// The maximum rounds of writing responses and reading requests in one poll, before the connection
 /// yields to the core's other tasks.
 const ROUNDS: usize = 8;
-static READ_BYTES_PER_POLL: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-    std::env::var("TUNE_READ").ok().and_then(|it| it.parse().ok()).unwrap_or(usize::MAX)
-});
 /// The number of requests after which a connection is assigned a core round-robin. Until then it
 /// stays on the core that accepted it: a short-lived connection is not worth waking another core
 /// for.
@@ -123,8 +120,6 @@ pub(super) struct Connection {
     unsent: MemoryPermit,
     /// Whether bytes were read or written in this poll.
     progressed: bool,
-    /// The bytes read in this poll.
-    read_bytes: usize,
     /// Whether a request was started or a response was fully written in this poll.
     done: bool,
     /// Whether the peer has closed its sending side. It may still read, so all its responses are
@@ -194,7 +189,6 @@ impl Connection {
             outbox: parts.outbox,
             writer: Writer::new(parts.fit_send_buffer),
             progressed: false,
-            read_bytes: 0,
             done: false,
             read_closed: false,
             barrier: None,
@@ -216,7 +210,6 @@ impl Connection {
     fn poll_io(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         self.outbox.register(cx.waker());
         self.writer.begin_poll();
-        self.read_bytes = 0;
         for _ in 0..ROUNDS {
             let wrote_all = self.poll_replies(cx)?;
             self.check_established();
@@ -235,9 +228,6 @@ impl Connection {
                 }
                 self.end_poll(cx, false);
                 return Ok(());
-            }
-            if self.read_bytes >= *READ_BYTES_PER_POLL {
-                break;
             }
         }
         // Yield to the other tasks on this core.
@@ -400,8 +390,7 @@ impl Connection {
             let is_idle = || self.outbox.in_flight() + self.writer.queue.len() == 0;
             match self.intake.poll_read(&self.transport, is_idle, cx) {
                 Poll::Ready(Ok(0)) => self.read_closed = true,
-                Poll::Ready(Ok(read)) => {
-                    self.read_bytes += read;
+                Poll::Ready(Ok(_)) => {
                     self.progressed = true;
                     started = true;
                     self.start_requests()?;

@@ -334,11 +334,8 @@ impl DiskFile for RealFile {
 
 /// How many of `remaining` bytes to write at `position` with one call.
 fn chunk_len_at(position: u64, remaining: usize) -> usize {
-    static CHUNK: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-        std::env::var("TUNE_CHUNK").ok().and_then(|it| it.parse().ok()).unwrap_or(WRITE_CHUNK)
-    });
-    let into = usize::try_from(position % *CHUNK as u64).unwrap_or(0);
-    if remaining < 2 * *CHUNK { remaining } else { *CHUNK - into }
+    let into = usize::try_from(position % WRITE_CHUNK as u64).unwrap_or(0);
+    if remaining < 2 * WRITE_CHUNK { remaining } else { WRITE_CHUNK - into }
 }
 
 /// Writes `range` of the concatenation of at most [`MAX_SLICES`] buffers with one call.
