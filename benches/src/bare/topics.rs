@@ -169,8 +169,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Appends batches with one `write_at` call, which writes in chunks of 16 KB if the total
-    /// exceeds 32 KB.
+    /// Appends batches with one `write_at` call, as the broker does.
     pub(super) fn append(&mut self, batches: &[IoSlice<'_>]) -> io::Result<()> {
         self.file.write_at(batches, self.size)?;
         self.size += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();

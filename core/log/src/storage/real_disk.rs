@@ -28,12 +28,11 @@ const MAX_SLICES: usize = 64;
 
 /// Long writes are split into chunks that end at multiples of this size.
 ///
-/// A file system with large folios sizes a new folio by the remaining length of the write. A
-/// four-page folio comes from the page allocator's per-CPU lists, which hold recently used pages.
-/// Writing a megabyte in one call instead allocates large, long-unused blocks of memory, which the
-/// host of a VM has reclaimed and must fault back in page by page. On such a VM a megabyte took 0.4
-/// to 0.5 ms in 16 KB chunks, and 2.1 to 2.5 ms in one call.
-const WRITE_CHUNK: usize = 16 * 1024;
+/// A file system with large folios sizes a new folio by the remaining length of the write, and much
+/// of its work is per folio: on ext4, a megabyte takes 0.5 ms in chunks of 16 KiB and 0.3 ms in
+/// chunks of this size. Larger folios save no more. They need larger free blocks of memory, which
+/// the host of a VM is more likely to have reclaimed and must then fault back in page by page.
+const WRITE_CHUNK: usize = 256 * 1024;
 
 /// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
 /// fetch response of old records usually takes one such read.

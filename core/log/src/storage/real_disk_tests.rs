@@ -11,8 +11,8 @@ proptest! {
 
     #[test]
     fn a_chunked_write_preserves_every_byte(
-        start in 0u64..70_000,
-        lengths in prop::collection::vec(0usize..60_000, 1..20),
+        start in 0..2 * WRITE_CHUNK as u64,
+        lengths in prop::collection::vec(prop_oneof![0usize..100, 0..2 * WRITE_CHUNK], 1..8),
     ) {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::Create).unwrap();
@@ -32,8 +32,8 @@ proptest! {
 
     #[test]
     fn chunks_are_aligned_and_not_empty(
-        position in 0u64..100_000,
-        length in 1usize..100_000,
+        position in 0..6 * WRITE_CHUNK as u64,
+        length in 1..6 * WRITE_CHUNK,
     ) {
         let piece = chunk_len_at(position, length);
         prop_assert!((1..=length).contains(&piece));
