@@ -65,9 +65,6 @@ impl StorageActor {
     pub(super) fn expect_read(&mut self, log: LogId, next: NextRead, is_sequential: bool) {
         let key = (log, next.start);
         let reads = &mut self.read_ahead.0;
-        if std::env::var_os("X_NOAHEAD").is_some() {
-            return;
-        } // TEMP
         if reads.len() >= MAX_READERS || reads.contains_key(&key) {
             return;
         }

@@ -117,7 +117,6 @@ impl Contents {
     fn for_response(&self, part: Range<usize>, size: u32, memory: &Arc<Semaphore>) -> Bytes {
         let acquire = |bytes| Arc::clone(memory).try_acquire_many_owned(bytes).ok().map(Arc::new);
         let fits = memory.available_permits() >= size as usize + RESERVED_FOR_COPIES;
-        let fits = fits && std::env::var_os("X_COPY").is_none(); // TEMP
         let mut shared = self.permit.lock();
         let buffer = match shared.upgrade().or_else(|| fits.then_some(size).and_then(acquire)) {
             Some(permit) => {

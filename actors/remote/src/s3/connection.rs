@@ -81,7 +81,6 @@ impl Connection {
             && options.all(|it| it.as_bytes().eq_ignore_ascii_case(b"keep-alive"));
         let length = body.size_hint().exact().and_then(|it| usize::try_from(it).ok());
         let length = length.filter(|it| *it >= LONG_BODY_BYTES && is_success && is_persistent);
-        let length = length.filter(|_| std::env::var_os("X_HYPER").is_none()); // TEMP
         let (bytes, connection) = match length.and_then(|it| BODIES.acquire(it)) {
             Some(buffer) => {
                 // A driver that is gone fails the next line.

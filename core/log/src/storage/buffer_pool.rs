@@ -101,10 +101,7 @@ impl BufferPool {
             // One more page leaves room for the padding.
             let mapping = MmapMut::map_anon((PAGES + 1) * PAGE_BYTES).ok()?;
             // This is only advice, which a kernel may not support.
-            if std::env::var_os("X_SMALL").is_none() {
-                // TEMP
-                _ = mapping.advise(Advice::HugePage);
-            } // TEMP
+            _ = mapping.advise(Advice::HugePage);
             Some(self.mapping.get_or_init(|| mapping.into()))
         })
     }

@@ -255,8 +255,6 @@ impl Log {
             return None;
         }
         let max_bytes = if appending.is_recent(now) { max_bytes.min(STEP) } else { max_bytes };
-        let max_bytes =
-            std::env::var("X_STEP").ok().and_then(|it| it.parse::<u32>().ok()).unwrap_or(max_bytes); // TEMP
         // An error is left to the read itself.
         let mut range = self.range_of(start, max_bytes).ok()?;
         // The position of the first batch is known, which gives a closer bound than the index.
@@ -315,9 +313,6 @@ impl Log {
     }
 
     fn allows_direct_io(&self, now: Tick, range: &ColdRange) -> bool {
-        if std::env::var_os("X_STEP").is_some() {
-            return !range.is_index;
-        } // TEMP
         if range.is_index || range.end < range.position + MIN_DIRECT_BYTES {
             return false;
         }
