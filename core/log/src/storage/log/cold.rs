@@ -241,6 +241,8 @@ impl Log {
     }
 
     /// Plans the read of up to `max_bytes` after `served`, if both are direct reads of one segment.
+    /// Returns `None` while appends are going on: a reader that never waits for the disk keeps the
+    /// thread busy, which doubles their median latency.
     pub(crate) fn next_read(
         &mut self,
         now: Tick,
@@ -248,13 +250,12 @@ impl Log {
         max_bytes: u32,
         appending: AppendActivity,
     ) -> Option<NextRead> {
-        let batches = served.held()?;
+        let batches = served.held().filter(|_| !appending.is_recent(now))?;
         let start = BatchIter::new(&batches).map_while(Result::ok).last()?.header.next_offset();
         let is_behind = self.direct_reads.as_ref().is_some_and(|it| start <= it.furthest);
         if is_behind || start >= self.end_of(self.segment_for(served.segment_base_offset)) {
             return None;
         }
-        let max_bytes = if appending.is_recent(now) { max_bytes.min(STEP) } else { max_bytes };
         // An error is left to the read itself.
         let mut range = self.range_of(start, max_bytes).ok()?;
         // The position of the first batch is known, which gives a closer bound than the index.

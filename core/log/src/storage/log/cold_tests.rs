@@ -215,6 +215,7 @@ fn read_ahead_covers_the_next_read_until_the_log_is_truncated() {
     let now = Tick { monotonic_ms: Tick::at(1).monotonic_ms + IDLE_MS, ..Tick::at(1) };
     let mut appending = AppendActivity::default();
     appending.note(now);
+    let idle = AppendActivity::default();
     let mut start = Offset::ZERO;
     let Some(mut range) = brought(&mut log, start, STEP) else { return };
     let mut position = 0;
@@ -226,9 +227,9 @@ fn read_ahead_covers_the_next_read_until_the_log_is_truncated() {
         assert!(slice.held().is_some() && slice.position == position, "from {start}");
         position += u64::from(slice.length);
         // The segment is still being written at that time.
-        assert!(log.next_read(Tick::at(1), &slice, 1 << 20, appending).is_none());
-        let Some(mut next) = log.next_read(now, &slice, 1 << 20, appending) else { break };
-        assert_eq!(next.max_bytes, STEP);
+        assert!(log.next_read(Tick::at(1), &slice, STEP, idle).is_none());
+        assert!(log.next_read(now, &slice, STEP, appending).is_none());
+        let Some(mut next) = log.next_read(now, &slice, STEP, idle) else { break };
         next.load();
         start = next.start;
         range = next.range;
