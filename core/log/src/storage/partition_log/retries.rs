@@ -1,8 +1,8 @@
 //! Tells a retry from the batch of another producer with the same id, epoch and sequences.
 //!
-//! Only keys, values and headers are the same in every client's retry: Sarama and KafkaJS set the
-//! timestamps again, as does `LogAppendTime`. Kafka's snapshot format has no room for a hash of
-//! them, and retries are rare, so the earlier batch is read from the log.
+//! Only keys, values and headers are compared: Sarama and KafkaJS set the timestamps again, as does
+//! `LogAppendTime`. Kafka's snapshot format has no room for a hash of them, and retries are rare,
+//! so the earlier batch is read from the log.
 
 use bytes::Bytes;
 use ottla_wire::base::Offset;
@@ -62,8 +62,15 @@ fn has_same_records(
     verify_crc(stored.bytes).ok()?;
     let sent_bytes = batch.to_bytes();
     let sent = BatchIter::new(&sent_bytes).next()?.ok()?;
-    let content = |it: Record| (it.offset_delta, it.key, it.value, it.headers);
-    let mut sent = RecordIter::of_batch(&sent_bytes, &sent, limit).ok()?.flatten().map(content);
-    let mut stored = RecordIter::of_batch(&bytes, &stored, limit).ok()?.flatten().map(content);
-    Some(stored.all(|record| sent.any(|it| it == record)))
+    let mut sent = RecordIter::of_batch(&sent_bytes, &sent, limit).ok()?.flatten();
+    let mut stored = RecordIter::of_batch(&bytes, &stored, limit).ok()?.flatten();
+    Some(stored.all(|record| sent.any(|it| repeats(&it, &record))))
+}
+
+/// A retry may have further headers, because Sarama runs its interceptors again.
+fn repeats(sent: &Record, stored: &Record) -> bool {
+    sent.offset_delta == stored.offset_delta
+        && sent.key == stored.key
+        && sent.value == stored.value
+        && sent.headers.starts_with(&stored.headers)
 }

@@ -150,6 +150,21 @@ fn a_retry_with_a_shared_id_is_recognised_by_its_records_also_within_one_write()
 }
 
 #[test]
+fn a_retry_with_a_shared_id_may_add_headers_but_not_change_them() {
+    let (_, mut log) = fresh();
+    let build = |traces: &[&str]| {
+        let headers: Vec<_> = traces.iter().map(|it| ("trace", Some(it.as_bytes()))).collect();
+        let mut builder = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), 0);
+        builder.push(1000, None, Some(b"value"), &headers);
+        builder.build(Offset(0), LeaderEpoch::NONE, Compression::None)
+    };
+    append(&mut log, 0, build(&["a"])).expect("appended");
+    assert!(append(&mut log, 0, build(&["a", "b"])).expect("known").duplicate);
+    let other = append(&mut log, 0, build(&["b"]));
+    assert!(matches!(other, Err(AppendError::Sequence(SequenceError::OutOfOrder { .. }))));
+}
+
+#[test]
 fn a_coordinator_may_leave_gaps() {
     let (_, mut log) = fresh();
     let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Coordinator);
