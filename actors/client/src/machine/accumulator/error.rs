@@ -69,6 +69,10 @@ impl fmt::Display for ProduceError {
             Self::TimedOut(Some(error)) => {
                 write!(f, "delivery timed out (delivery.timeout.ms): {}", reason(*error))
             }
+            // A user gets a producer id only with the right to write to some topic.
+            Self::Refused(error @ ResponseError::ClusterAuthorizationFailed) => {
+                write!(f, "{}: a producer needs the right to write to its topic", reason(*error))
+            }
             Self::Refused(error) => f.write_str(&reason(*error)),
             Self::Closed => f.write_str("producer is closed"),
         }
