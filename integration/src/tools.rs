@@ -271,12 +271,17 @@ pub fn nginx() -> Result<Command, Missing> {
     Ok(Command::new("/usr/sbin/nginx"))
 }
 
+/// Checks for what gives a test a network of its own.
+pub fn require_network_namespace() -> Result<(), Missing> {
+    require("ip", "-V", "iproute2")?;
+    run(Command::new("unshare").args(["--map-root-user", "--net", "--mount", "true"]))
+        .map_err(|_| Missing::UserNamespaces)
+}
+
 /// Checks for Helm, and for what runs a chart's pods as processes.
 pub fn require_helm() -> Result<(), Missing> {
-    require("ip", "-V", "iproute2")?;
+    require_network_namespace()?;
     require("openssl", "version", "openssl")?;
-    run(Command::new("unshare").args(["--map-root-user", "--net", "--mount", "true"]))
-        .map_err(|_| Missing::UserNamespaces)?;
     run(Command::new("helm").arg("version"))
 }
 

@@ -30,8 +30,9 @@ pub(super) fn allow_for_start(config: &mut ClientConfig) {
 }
 
 /// Waits, for the grace period at most, until a loopback address accepts connections.
-pub(crate) async fn await_local_start(address: &str) {
-    if let Some((host, port)) = split_loopback(address) {
+pub async fn await_local_start(address_or_url: &str) {
+    let rest = address_or_url.split_once("://").map_or(address_or_url, |(_, rest)| rest);
+    if let Some((host, port)) = rest.split('/').next().and_then(split_loopback) {
         drop(retry_refused(Instant::now() + GRACE_PERIOD, &Tcp, host, port).await);
     }
 }

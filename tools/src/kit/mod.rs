@@ -80,7 +80,7 @@ mod formats;
 pub mod java;
 mod joptsimple;
 mod json_file;
-pub(crate) mod local_start;
+pub mod local_start;
 mod lookup;
 mod native;
 mod out;

@@ -15,6 +15,7 @@ use ottla_registry::{Format, Registry};
 pub(crate) use records::{Decoder, Encoder, warn_of_unused_schemas};
 use serde_json::{Value, json};
 
+use crate::kit::local_start::await_local_start;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla schemas`.
@@ -88,6 +89,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let version = given.value("schema-version")?;
     let command = Command { given, registry: given.registry()?, subject, version };
     let (value, text) = block_on(async {
+        for option in ["schema-registry", "from"] {
+            await_local_start(given.value(option)?.unwrap_or_default()).await;
+        }
         match action {
             "list" => command.list().await,
             "describe" => command.describe().await,

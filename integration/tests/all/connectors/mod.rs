@@ -1,6 +1,7 @@
 //! Tests of the connector runtime, in brokers, workers and applications. kcat reads the results.
 
 mod converters;
+mod default_port;
 mod embedded;
 mod files;
 mod http_sink;

@@ -137,7 +137,7 @@ type Outcome = Result<(String, Value), String>;
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let action = arguments.action.as_ref().unwrap_or(&Action::List);
     let outcome = actix::System::new().block_on(async {
-        let mut rest = Rest::new(&arguments.server)?;
+        let mut rest = Rest::connect(&arguments.server).await?;
         if let Action::Verify(_) = action {
             rest = rest.with_timeout(ottla_connect::Worker::VERIFY_TIMEOUT);
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_client::{HttpEndpoint, Properties};
-use ottla_tools::kit::contexts;
+use ottla_client::{Admin, ClientConfig, HttpEndpoint, Properties};
+use ottla_tools::kit::contexts::{self, Context};
+use ottla_tools::kit::local_start::await_local_start;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -14,6 +15,8 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:8081";
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// Longer than a validation may wait for a database.
 const TIMEOUT: Duration = Duration::from_secs(130);
+/// How long the broker of a context may take to name its cluster.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
@@ -42,14 +45,22 @@ pub(super) fn path_of(connector: &str, route: &str) -> String {
     format!("/connectors/{}{route}", encoded(connector))
 }
 
-/// The properties file of the current context. Fails if that context is on another machine, for
-/// which the local listener must not be mistaken.
-fn local_context_file() -> Result<Option<String>, String> {
+/// The current context. Fails if it is on another machine, for which the local listener must not be
+/// mistaken.
+fn local_context() -> Result<Option<Context>, String> {
     let Some((name, context)) = contexts::resolve(None)? else { return Ok(None) };
     if !["localhost:", "127.0.0.1:"].iter().any(|it| context.bootstrap_server.starts_with(it)) {
         return Err(format!("the context {name} has no HTTP address: pass --url"));
     }
-    Ok(context.command_config)
+    Ok(Some(context))
+}
+
+async fn cluster_id(context: &Context) -> Option<String> {
+    let mut config = ClientConfig::new(&context.bootstrap_server);
+    context.properties().ok()?.client(&mut config).ok()?;
+    config.api_timeout = CLUSTER_ID_TIMEOUT;
+    let cluster = Admin::start(config).ok()?.describe_cluster().await.ok()?;
+    Some(cluster.cluster_id.to_string())
 }
 
 /// Completes an address without a scheme: a client that uses TLS for Kafka does so for HTTP too.
@@ -76,11 +87,12 @@ fn sasl_login(file: &Properties) -> Option<String> {
 }
 
 impl Rest {
-    pub(super) fn new(options: &Options) -> Result<Self, String> {
+    pub(super) async fn connect(options: &Options) -> Result<Self, String> {
         let address = options.url.clone().or(env::var("CONNECT_URL").ok());
         let token = env::var("CONNECT_TOKEN").ok();
         // The context's login goes to no other address, and never replaces a given one.
-        let of_context = if address.is_none() { local_context_file()? } else { None };
+        let context = if address.is_none() { local_context()? } else { None };
+        let of_context = context.as_ref().and_then(|it| it.command_config.clone());
         let of_context = of_context.filter(|_| options.user.is_none() && token.is_none());
         let path = options.command_config.clone().or(of_context);
         let file = path.as_deref().map(Properties::file).transpose();
@@ -100,7 +112,26 @@ impl Rest {
             format!("Basic {}", BASE64_STANDARD.encode(login))
         });
         let authorization = basic.or(token.map(|it| format!("Bearer {it}")));
-        Ok(Self { url, endpoint: endpoint.with_timeout(TIMEOUT), authorization })
+        await_local_start(&url).await;
+        let rest = Self { url, endpoint: endpoint.with_timeout(TIMEOUT), authorization };
+        if let Some(context) = context {
+            rest.check_cluster(&context).await?;
+        }
+        Ok(rest)
+    }
+
+    /// Fails unless the server belongs to the context's cluster. Of several brokers on one machine,
+    /// only the first to start gets the default port.
+    async fn check_cluster(&self, context: &Context) -> Result<(), String> {
+        let root = self.get("/").await?;
+        let broker = &context.bootstrap_server;
+        match cluster_id(context).await {
+            Some(id) if root["kafka_cluster_id"] == id => Ok(()),
+            Some(_) => {
+                Err(format!("{} serves another cluster than {broker}: pass --url", self.url))
+            }
+            None => Err(format!("cannot reach the context's broker {broker}: pass --url")),
+        }
     }
 
     pub(super) fn with_timeout(self, timeout: Duration) -> Self {
