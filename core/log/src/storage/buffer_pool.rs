@@ -7,11 +7,11 @@
 #![expect(clippy::indexing_slicing, reason = "every page number is below `PAGES`")]
 
 use std::ops::Range;
-use std::slice;
 use std::sync::OnceLock;
+use std::{ptr, slice};
 
-use memmap2::{Advice, MmapMut, MmapRaw, UncheckedAdvice};
 use parking_lot::{Mutex, MutexGuard};
+use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect};
 
 const PAGE_BYTES: usize = 2 << 20;
 const PAGES: usize = 32;
@@ -21,10 +21,12 @@ const MAX_IDLE_PAGES: usize = 8;
 const BLOCK_BYTES: usize = PAGE_BYTES / BLOCKS_PER_PAGE;
 const BLOCKS_PER_PAGE: usize = u32::BITS as usize;
 
-/// A pool of 64 MiB. It takes memory only as it is used.
+/// A pool of 64 MiB. It takes memory only as it is used. Its other pages are inaccessible, because
+/// a writable page counts against `ulimit -d` even if it is never touched.
 #[derive(Debug, Default)]
 pub struct BufferPool {
-    mapping: OnceLock<MmapRaw>,
+    /// The address of the first page; `None` if the address space had no room.
+    base: OnceLock<Option<usize>>,
     pages: Mutex<Pages>,
 }
 
@@ -32,7 +34,7 @@ pub struct BufferPool {
 struct Pages {
     /// For each huge page, a bitmap of its allocated blocks.
     allocated: [u32; PAGES],
-    is_resident: [bool; PAGES],
+    is_writable: [bool; PAGES],
 }
 
 impl Pages {
@@ -47,7 +49,6 @@ impl Pages {
                 let blocks = start..block + 1;
                 for (page, bit) in blocks.clone().map(locate) {
                     self.allocated[page] |= bit;
-                    self.is_resident[page] = true;
                 }
                 return Some(blocks);
             }
@@ -56,7 +57,7 @@ impl Pages {
     }
 
     fn idle(&self) -> impl Iterator<Item = usize> {
-        (0..PAGES).filter(|&page| self.is_resident[page] && self.allocated[page] == 0)
+        (0..PAGES).filter(|&page| self.is_writable[page] && self.allocated[page] == 0)
     }
 
     fn first_surplus(&self) -> Option<usize> {
@@ -69,41 +70,50 @@ fn locate(block: usize) -> (usize, u32) {
     (block / BLOCKS_PER_PAGE, 1 << (block % BLOCKS_PER_PAGE))
 }
 
-/// The offset of the first huge page in a mapping.
-fn padding(mapping: &MmapRaw) -> usize {
-    let address = mapping.as_ptr().addr();
-    address.next_multiple_of(PAGE_BYTES) - address
+/// Reserves the address space of a pool for good, and returns the address of its first page.
+fn reserve() -> Option<usize> {
+    // One more page leaves room for the alignment.
+    let len = (PAGES + 1) * PAGE_BYTES;
+    // SAFETY: the kernel chooses an unused range, and the advice changes no contents.
+    let start = unsafe {
+        let start =
+            mmap_anonymous(ptr::null_mut(), len, ProtFlags::empty(), MapFlags::PRIVATE).ok()?;
+        // This is only advice, which a kernel may not support.
+        _ = madvise(start, len, Advice::LinuxHugepage);
+        start
+    };
+    Some(start.expose_provenance().next_multiple_of(PAGE_BYTES))
 }
 
 impl BufferPool {
     /// Creates an empty pool.
     #[must_use]
     pub const fn new() -> Self {
-        let pages = Pages { allocated: [0; PAGES], is_resident: [false; PAGES] };
-        Self { mapping: OnceLock::new(), pages: Mutex::new(pages) }
+        let pages = Pages { allocated: [0; PAGES], is_writable: [false; PAGES] };
+        Self { base: OnceLock::new(), pages: Mutex::new(pages) }
     }
 
     /// Returns a buffer of `len` bytes, which may hold earlier contents. `None` if `len` is zero or
-    /// the pool has no room.
+    /// the pool or the memory limit has no room.
     pub fn acquire(&'static self, len: usize) -> Option<PooledBuffer> {
-        let mapping = self.mapping()?;
+        let base = (*self.base.get_or_init(reserve))?;
         let blocks = self.pages.lock().allocate(len.div_ceil(BLOCK_BYTES))?;
-        Some(PooledBuffer { pages: &self.pages, mapping, blocks, len })
+        let covered = blocks.start / BLOCKS_PER_PAGE..blocks.end.div_ceil(BLOCKS_PER_PAGE);
+        let buffer = PooledBuffer { pages: &self.pages, base, blocks, len };
+        let is_writable = !self.pages.lock().is_writable[covered.clone()].contains(&false);
+        if !is_writable {
+            let start = buffer.pool_pointer(covered.start * PAGE_BYTES);
+            let access = MprotectFlags::READ | MprotectFlags::WRITE;
+            // SAFETY: the pages belong to the pool, and other buffers in them keep their access.
+            unsafe { mprotect(start.cast(), covered.len() * PAGE_BYTES, access) }.ok()?;
+            self.pages.lock().is_writable[covered].fill(true);
+        }
+        Some(buffer)
     }
 
     pub(super) fn is_half_full(&self) -> bool {
         let blocks: u32 = self.pages.lock().allocated.iter().map(|it| it.count_ones()).sum();
         blocks as usize >= PAGES * BLOCKS_PER_PAGE / 2
-    }
-
-    fn mapping(&self) -> Option<&MmapRaw> {
-        self.mapping.get().or_else(|| {
-            // One more page leaves room for the padding.
-            let mapping = MmapMut::map_anon((PAGES + 1) * PAGE_BYTES).ok()?;
-            // This is only advice, which a kernel may not support.
-            _ = mapping.advise(Advice::HugePage);
-            Some(self.mapping.get_or_init(|| mapping.into()))
-        })
     }
 }
 
@@ -111,22 +121,26 @@ impl BufferPool {
 #[derive(Debug)]
 pub struct PooledBuffer {
     pages: &'static Mutex<Pages>,
-    mapping: &'static MmapRaw,
+    /// The address of the pool's first page.
+    base: usize,
     blocks: Range<usize>,
     len: usize,
 }
 
 impl PooledBuffer {
     fn start(&self) -> *mut u8 {
-        let offset = padding(self.mapping) + self.blocks.start * BLOCK_BYTES;
-        self.mapping.as_mut_ptr().wrapping_add(offset)
+        self.pool_pointer(self.blocks.start * BLOCK_BYTES)
+    }
+
+    fn pool_pointer(&self, offset: usize) -> *mut u8 {
+        ptr::with_exposed_provenance_mut(self.base + offset)
     }
 }
 
 impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the bytes are within this buffer's blocks, which no other buffer has. The mapping
-        // is never unmapped, and anonymous memory is initialised.
+        // SAFETY: the bytes are within this buffer's blocks, which no other buffer has. Their pages
+        // stay writable while it lives, and anonymous memory is initialised.
         unsafe { slice::from_raw_parts(self.start(), self.len) }
     }
 }
@@ -146,16 +160,18 @@ impl Drop for PooledBuffer {
         }
         while let Some(page) = pages.first_surplus() {
             pages.allocated[page] = u32::MAX;
-            let offset = padding(self.mapping) + page * PAGE_BYTES;
-            // The cores take the lock too, so it is not held during the system call.
+            let start = self.pool_pointer(page * PAGE_BYTES);
+            // The cores take the lock too, so it is not held during the system calls.
             MutexGuard::unlocked(&mut pages, || {
-                let advice = UncheckedAdvice::DontNeed;
                 // SAFETY: no buffer has a part of the page, and none gets one while it is marked as
                 // allocated.
-                _ = unsafe { self.mapping.unchecked_advise_range(advice, offset, PAGE_BYTES) };
+                unsafe {
+                    _ = madvise(start.cast(), PAGE_BYTES, Advice::LinuxDontNeed);
+                    _ = mprotect(start.cast(), PAGE_BYTES, MprotectFlags::empty());
+                }
             });
             pages.allocated[page] = 0;
-            pages.is_resident[page] = false;
+            pages.is_writable[page] = false;
         }
     }
 }
@@ -176,6 +192,21 @@ mod tests {
         buffers.clear();
         assert!(!POOL.is_half_full());
         assert_eq!(POOL.pages.lock().idle().count(), MAX_IDLE_PAGES);
+    }
+
+    #[test]
+    fn only_used_and_idle_pages_count_against_the_data_limit() {
+        static POOL: BufferPool = BufferPool::new();
+        let first = POOL.acquire(1).unwrap();
+        let writable_range_ends_at = |page: usize| {
+            let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+            maps.contains(&format!("-{:x} rw-p", first.base + page * PAGE_BYTES))
+        };
+        assert!(writable_range_ends_at(1));
+        let second = POOL.acquire(20 * PAGE_BYTES).unwrap();
+        assert!(writable_range_ends_at(21));
+        drop(second);
+        assert!(writable_range_ends_at(1 + MAX_IDLE_PAGES));
     }
 
     #[test]
