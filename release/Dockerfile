@@ -7,6 +7,7 @@ RUN /source/assemble /source/ottla /image
 
 FROM scratch
 COPY --from=build /image /
+COPY LICENSE-* THIRD-PARTY-NOTICES /usr/share/doc/ottla/
 USER 1000:1000
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
