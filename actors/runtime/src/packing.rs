@@ -18,8 +18,11 @@ const PACK_AFTER_MS: u64 = 2_000;
 /// the first figure per remaining thread, which wake-ups use up, and wait more than the second.
 const CONTENDED_CPU: f64 = 1.3;
 const CONTENDED_WAIT: f64 = 0.4;
-/// How long the threads stay deactivated then, before they are tried again.
-const RETRY_AFTER_MS: u64 = 2_000;
+/// How long the threads stay deactivated then, before they are tried again. The first delay is
+/// short, because a burst of write-back or of another process may have passed by then.
+const RETRY_DELAYS_MS: [u64; 3] = [100, 400, 2_000];
+/// A retry has failed if the threads are contended again within this time.
+const RETRY_TRIAL_MS: u64 = 300;
 
 /// The times of a thread since it started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +53,11 @@ pub(super) struct Packing {
     calm_since_ms: u64,
     /// The number of consecutive samples at which the threads were contended.
     contended: usize,
+    /// When the number of active threads last rose, and when it may rise again.
+    spread_at_ms: u64,
     spread_from_ms: u64,
+    /// The index of the latest retry's delay.
+    retry: usize,
 }
 
 impl Packing {
@@ -63,7 +70,9 @@ impl Packing {
             active: count,
             calm_since_ms: now_ms,
             contended: 0,
+            spread_at_ms: 0,
             spread_from_ms: 0,
+            retry: 0,
         }
     }
 
@@ -101,8 +110,14 @@ impl Packing {
         let calm_ms = now_ms.saturating_sub(self.calm_since_ms);
         if let Some(count) = previous.filter(|_| self.contended >= self.active) {
             (self.active, self.contended) = (count, 0);
-            self.spread_from_ms = now_ms + RETRY_AFTER_MS;
+            let has_failed = now_ms < self.spread_at_ms + RETRY_TRIAL_MS;
+            self.retry =
+                if has_failed { (self.retry + 1).min(RETRY_DELAYS_MS.len() - 1) } else { 0 };
+            self.spread_from_ms = now_ms + RETRY_DELAYS_MS[self.retry];
         } else if ran > SPREAD_ABOVE && now_ms >= self.spread_from_ms {
+            if self.active < self.threads.len() {
+                self.spread_at_ms = now_ms;
+            }
             self.active = (self.active * 2).min(self.threads.len());
         } else if ran < PACK_BELOW {
             if calm_ms < PACK_AFTER_MS {
@@ -208,9 +223,15 @@ mod tests {
         assert_eq!(run(&mut packing, SAMPLE_MS, &[98]), 2);
         assert_eq!(run_waiting(&mut packing, 1_000, &[55, 55], 5), 2, "there are CPUs to spare");
         assert_eq!(run_waiting(&mut packing, 1_000, &[69, 69], 30), 2, "they get more than one");
+        for delay_ms in [100, 400, 2_000, 2_000] {
+            assert_eq!(run_waiting(&mut packing, 2 * SAMPLE_MS, &[50, 50], 40), 1);
+            assert_eq!(run(&mut packing, delay_ms - 2 * SAMPLE_MS, &[98]), 1);
+            assert_eq!(run(&mut packing, 2 * SAMPLE_MS, &[98]), 2);
+            assert_eq!(run(&mut packing, SAMPLE_MS, &[69, 69]), 2);
+        }
+        assert_eq!(run(&mut packing, RETRY_TRIAL_MS, &[90, 90]), 2);
         assert_eq!(run_waiting(&mut packing, 2 * SAMPLE_MS, &[50, 50], 40), 1);
-        assert_eq!(run(&mut packing, RETRY_AFTER_MS - 2 * SAMPLE_MS, &[98]), 1);
-        assert_eq!(run(&mut packing, 2 * SAMPLE_MS, &[98]), 2);
+        assert_eq!(run(&mut packing, 100, &[98]), 2, "a retry that succeeded resets the delay");
     }
 
     #[test]
