@@ -18,7 +18,7 @@ use ottla_client::{
 };
 use ottla_runtime::random;
 
-use crate::clients::{Clients, one_in, pause, text};
+use crate::clients::{Clients, ensure_topics, one_in, pause, text};
 use crate::topics::{TIERED, with_settings};
 
 pub(super) const ORDERS: &str = "orders";
@@ -92,9 +92,7 @@ impl Bank {
             topic(RECEIPTS, 1, &[]),
         ];
         let admin = self.admin()?;
-        for (name, result) in admin.create_topics(&topics, false).await.map_err(text)? {
-            result.map_err(|refusal| format!("cannot create the topic {name}: {refusal}"))?;
-        }
+        ensure_topics(&admin, &topics).await?;
         let changes = [
             ConfigChange::Set("share.auto.offset.reset".into(), "earliest".into()),
             ConfigChange::Set("share.delivery.count.limit".into(), "10".into()),

@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::task::JoinHandle;
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::NewTopic;
 use ottla_client::{Admin, ClientConfig};
 use ottla_runtime::random;
 use ottla_runtime::spawn;
@@ -64,6 +66,19 @@ pub(crate) async fn pause(max_ms: u64) {
     tokio::time::sleep(Duration::from_millis(random() % max_ms)).await;
 }
 
+/// Creates the topics of a workload. On a slow link the request can time out, and its retry then
+/// finds the topics of the first attempt.
+pub(crate) async fn ensure_topics(admin: &Admin, topics: &[NewTopic]) -> Result<(), String> {
+    for (name, result) in admin.create_topics(topics, false).await.map_err(text)? {
+        if let Err(refusal) = result
+            && refusal.error != ResponseError::TopicAlreadyExists
+        {
+            return Err(format!("cannot create the topic {name}: {refusal}"));
+        }
+    }
+    Ok(())
+}
+
 impl Clients {
     /// Returns the configuration of a client with the id `name`.
     pub(crate) fn config(&self, name: &str) -> ClientConfig {
@@ -82,10 +97,7 @@ impl Clients {
         if self.env.config.runs(Workload::Queues) {
             self.configure_queue(&admin).await?;
         }
-        let results = admin.create_topics(&new_topics(&self.env.config), false).await;
-        results.map_err(text)?.into_iter().try_for_each(|(name, result)| {
-            result.map_err(|refusal| format!("cannot create the topic {name}: {refusal}"))
-        })
+        ensure_topics(&admin, &new_topics(&self.env.config)).await
     }
 
     /// Starts the clients of the run's workloads. They run until `done` is set.
