@@ -5,9 +5,7 @@ mod cli;
 use std::process::ExitCode;
 use std::time::Instant;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    cli::allocator::adapt_to_data_limit();
     ottla_cli::run(Instant::now(), cli::LIBRARY)
 }

@@ -1,5 +1,6 @@
 //! The parts of the commands that need an [`Engine`]. The command line itself is in `tools/cli`.
 
+pub(crate) mod allocator;
 mod demo;
 mod embedded;
 
