@@ -10,17 +10,20 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// `mi_option_arena_reserve`, the size of a new arena in KiB, which the Rust bindings lack.
 const ARENA_RESERVE: c_int = 23;
+/// Up to this limit, the first arena of 128 MiB is a large part of the heap. That matters because
+/// pages outside an arena are not reused once their thread has ended.
+const SMALL_LIMIT_BYTES: u64 = 512 << 20;
 
 unsafe extern "C" {
     fn mi_option_set(option: c_int, value: c_long);
 }
 
-/// Under `ulimit -d`, keeps the allocator to its first arena. Must run before other threads start.
+/// Under a small `ulimit -d`, keeps the allocator to its first arena. Must precede other threads.
 ///
 /// An arena is never unmapped, so it counts against that limit even when it is empty. After one
 /// peak, arenas would leave no room for a thread's stack or a large buffer.
 pub(crate) fn adapt_to_data_limit() {
-    if getrlimit(Resource::Data).current.is_some() {
+    if getrlimit(Resource::Data).current.is_some_and(|limit| limit <= SMALL_LIMIT_BYTES) {
         // The first allocation creates the first arena.
         drop(std::hint::black_box(Box::new(0_u8)));
         // SAFETY: no other thread reads the option, and mimalloc takes 0 to mean no further arenas.
