@@ -30,8 +30,9 @@ const MAX_WAIT_MS: u64 = 60_000;
 /// How long the first poll waits for the group's rebalance, so that it is not always empty.
 const JOIN_TIME: Duration = Duration::from_secs(10);
 const BUFFER_BYTES: i32 = 1 << 20;
-/// Polled records are held as bytes, as text, as JSON and in the response.
-const POLL_COPIES: usize = 4;
+/// Polled records are held as bytes, as text, and as JSON in a buffer that grows by doubling.
+/// Base64 adds a third to all but the first.
+const POLL_COPIES: usize = 6;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 type Reply = ApiResult<HttpResponse>;
@@ -328,11 +329,15 @@ async fn poll(
         records = consumer.poll(Duration::from_millis(wait_ms.min(MAX_WAIT_MS))).await?;
     }
     let mut polled = Polled { consumer, records: records.into(), delivered: 0 };
+    // Waiting polls were admitted before any of their responses counted.
+    if !polled.records.is_empty() {
+        caller.state.unsent.check()?;
+    }
     let _reserved = reserve_polled(&caller, &polled.records, POLL_COPIES)?;
     let (decoder, records) =
         (Decoder::new(&caller, Formats::default())?, Arc::clone(&polled.records));
     let decoded =
         caller.compute(move || format.decode_some(&decoder, &records, poll.max_bytes)).await??;
     polled.delivered = decoded.len();
-    Ok(format.respond(&decoded))
+    format.respond(&decoded)
 }

@@ -17,6 +17,8 @@ use crate::records::encode::{Json, invalid};
 
 /// The most bytes of records in one response, unless a single record is larger.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
+/// Room in a response for the other fields of an ordinary record.
+const RECORD_OVERHEAD_BYTES: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Embedded {
@@ -82,8 +84,13 @@ impl Embedded {
         format!("application/vnd.kafka.{}.v2+json", self.name())
     }
 
-    pub(super) fn respond(self, records: &[ProxyRecord]) -> HttpResponse {
-        HttpResponse::Ok().content_type(self.media_type()).json(records)
+    pub(super) fn respond(self, records: &[ProxyRecord]) -> ApiResult<HttpResponse> {
+        // A buffer that had to grow would hold twice the size of a large record.
+        let parts = records.iter().flat_map(|it| it.key.iter().chain(&it.value));
+        let bytes: usize = parts.map(|json| json.get().len()).sum();
+        let mut body = Vec::with_capacity(bytes + records.len() * RECORD_OVERHEAD_BYTES);
+        serde_json::to_writer(&mut body, records).map_err(invalid)?;
+        Ok(HttpResponse::Ok().content_type(self.media_type()).body(body))
     }
 
     /// Decodes the first records: at least one, within `max_bytes`, and up to one that fails. So

@@ -136,5 +136,5 @@ async fn records(
     let (count, filter) = (read.count.unwrap_or(MAX_COUNT), Arc::clone(&scan.filter));
     let page = scan.next_page(count.min(MAX_COUNT), selection.deadline()?).await?;
     let decode = move || format.decode_some(&filter.decoder, &page, read.max_bytes);
-    Ok(format.respond(&caller.compute(decode).await??))
+    format.respond(&caller.compute(decode).await??)
 }
