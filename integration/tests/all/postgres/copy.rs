@@ -209,6 +209,28 @@ fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
 }
 
 #[test]
+fn a_copy_without_a_key_follows_an_enum_label_renamed_during_a_snapshot() {
+    let (Some(rig), Some(target)) = (Rig::start(), Database::start()) else { return };
+    rig.db.sql(
+        "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (n int, mood mood DEFAULT 'sad');
+         ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1), (2)",
+    );
+    // The source itself runs this after it has taken a snapshot, and before it reads the rows.
+    let rename = "DO $$ BEGIN
+        IF EXISTS (SELECT FROM pg_stat_activity, pg_enum
+            WHERE state = 'idle in transaction' AND backend_xmin IS NOT NULL AND enumlabel = 'sad')
+        THEN DELETE FROM public.t WHERE n = 1; ALTER TYPE public.mood RENAME VALUE 'sad' TO 'calm';
+        END IF; END $$";
+    rig.capture(&json!({"heartbeat.interval.ms": 1, "heartbeat.action.query": rename}));
+    let mirror = with(replica(&target, "public", &["t"]), &json!({"schema.evolution": "full"}));
+    rig.rest.create("mirror", &mirror);
+    let rows = "SELECT string_agg(n || ' ' || mood, ', ' ORDER BY n) FROM t";
+    target.wait_for(rows, "1 sad, 2 sad");
+    rig.db.sql("ALTER TABLE t ADD added int DEFAULT 1; INSERT INTO t VALUES (3)");
+    target.wait_for(rows, "2 calm, 3 calm");
+}
+
+#[test]
 fn a_snapshot_of_one_shard_keeps_the_rows_of_the_others() {
     let Some(rig) = Rig::start() else { return };
     let event = |shard: &str, id: i32| {

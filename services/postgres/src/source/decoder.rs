@@ -184,6 +184,16 @@ impl Decoder {
         Ok(())
     }
 
+    /// Makes the table's next change look for a migration again, because a snapshot replaces what
+    /// the topic holds. An enum's label may have been renamed after the snapshot's LSN: its rows
+    /// then have the new label before the changes do, and `pgoutput` sends no new description.
+    pub(super) fn forget_comparison(&mut self, table: u32) {
+        if let Some(known) = self.relations.get_mut(&table) {
+            known.is_compared = false;
+            known.labels.clear();
+        }
+    }
+
     /// Frees the descriptions of dropped tables.
     pub(super) fn forget_dropped(&mut self, task: &Task<'_>) {
         // Under their root, partitions are described but not listed.

@@ -136,6 +136,9 @@ impl Snapshot {
             if self.budget == Some(0) {
                 break;
             }
+            if let Some(session) = &mut task.session {
+                session.decoder.forget_comparison(table.oid);
+            }
             let mut scan = self.prepare(task, table).await?;
             if !self.read(task, table, &mut scan, last == Some(table.oid)).await? {
                 task.order = Some(Rc::new(scan.order));

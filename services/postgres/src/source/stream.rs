@@ -31,7 +31,7 @@ const ANY_STANDBY: &str = "SELECT strpos(current_setting('synchronous_standby_na
 pub(super) struct Session {
     replication: Replication,
     parser: LogicalReplicationParser,
-    decoder: Decoder,
+    pub(super) decoder: Decoder,
     confirmed_lsn: u64,
     confirmed_at: Instant,
     /// Set under [`ANY_STANDBY`]. A client that reports no flush position is never chosen, so the
