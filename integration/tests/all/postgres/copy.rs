@@ -226,7 +226,9 @@ fn a_copy_without_a_key_follows_an_enum_label_renamed_during_a_snapshot() {
     rig.rest.create("mirror", &mirror);
     let rows = "SELECT string_agg(n || ' ' || mood, ', ' ORDER BY n) FROM t";
     target.wait_for(rows, "1 sad, 2 sad");
-    rig.db.sql("ALTER TABLE t ADD added int DEFAULT 1; INSERT INTO t VALUES (3)");
+    // In two transactions, or `pgoutput` would describe the table again before the delete.
+    rig.db.sql("ALTER TABLE t ADD added int DEFAULT 1");
+    rig.db.sql("INSERT INTO t VALUES (3)");
     target.wait_for(rows, "2 calm, 3 calm");
 }
 
