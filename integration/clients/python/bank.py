@@ -6,6 +6,7 @@ committed transfers after each transaction. `audit` checks a restored cluster, p
 of transfers, and then shows that teller and queue go on.
 """
 
+import faulthandler
 import random
 import sys
 import threading
@@ -162,6 +163,8 @@ def run() -> None:
     def report(committed: int) -> bool:
         sys.stdout.write(f"{committed}\n")
         sys.stdout.flush()
+        # If no further transfer follows, this shows the call in which the teller waits.
+        faulthandler.dump_traceback_later(10)
         return False
 
     threading.Thread(target=retrying, args=[place_orders], daemon=True).start()
