@@ -51,6 +51,13 @@ pub(super) struct ProxyRecord {
     headers: Vec<ProxyHeader>,
 }
 
+impl ProxyRecord {
+    /// The size of the key and the value in a response.
+    fn json_bytes(&self) -> usize {
+        self.key.iter().chain(&self.value).map(|json| json.get().len()).sum()
+    }
+}
+
 #[derive(Serialize, ToSchema)]
 struct ProxyHeader {
     name: String,
@@ -86,8 +93,7 @@ impl Embedded {
 
     pub(super) fn respond(self, records: &[ProxyRecord]) -> ApiResult<HttpResponse> {
         // A buffer that had to grow would hold twice the size of a large record.
-        let parts = records.iter().flat_map(|it| it.key.iter().chain(&it.value));
-        let bytes: usize = parts.map(|json| json.get().len()).sum();
+        let bytes: usize = records.iter().map(ProxyRecord::json_bytes).sum();
         let mut body = Vec::with_capacity(bytes + records.len() * RECORD_OVERHEAD_BYTES);
         serde_json::to_writer(&mut body, records).map_err(invalid)?;
         Ok(HttpResponse::Ok().content_type(self.media_type()).body(body))
@@ -106,8 +112,7 @@ impl Embedded {
         for record in records {
             let next = self.decode(decoder, record);
             // Decoded sizes count, because a few bytes of Avro can stand for megabytes of JSON.
-            let parts = next.iter().flat_map(|it| it.key.iter().chain(&it.value));
-            bytes += parts.map(|json| json.get().len()).sum::<usize>();
+            bytes += next.as_ref().map_or(0, ProxyRecord::json_bytes);
             match next {
                 first if decoded.is_empty() => decoded.push(first?),
                 Ok(next) if bytes <= max_bytes.min(MAX_RESPONSE_BYTES) => decoded.push(next),
