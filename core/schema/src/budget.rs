@@ -2,7 +2,8 @@
 //!
 //! Work takes part by running inside [`metered`]. Each estimate that it makes before it parses then
 //! raises its reservation, and waits if the budget is short. It gives up what it has while it
-//! waits, so two threads never wait for each other. Other threads, such as event loops, never wait.
+//! waits, so two threads never wait for each other. Other threads, such as event loops, never wait
+//! for memory.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,16 +12,18 @@ use std::time::Duration;
 
 use crate::error::{Result, fail};
 use crate::memory::MAX_PARSED_BYTES;
+use crate::parser_thread::ParserThreads;
 
 /// What each thread may use without a reservation, so that ordinary records never wait.
 const FREE_BYTES: usize = 1 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(10);
-/// More than the parsers need at the limits on nesting and imports, without optimisation.
-const PARSER_STACK_BYTES: usize = 16 << 20;
+/// Longer than an ordinary schema takes to parse, so that only a large one causes another thread.
+const MAX_PARSER_WAIT: Duration = Duration::from_millis(100);
 
 static LIMIT: AtomicUsize = AtomicUsize::new(MAX_PARSED_BYTES);
 static RESERVED: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
+static PARSERS: ParserThreads = ParserThreads::new(MAX_PARSER_WAIT);
 
 thread_local! {
     /// The state of the metered work on this thread, if there is any.
@@ -34,6 +37,15 @@ struct Work {
     reservation: Option<Reservation>,
     overloaded: Option<Overloaded>,
     has_waited: bool,
+}
+
+/// Ends this thread's work also if it panics, and returns to the work that it interrupted.
+struct Restore(Option<Work>);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        CURRENT.set(self.0.take());
+    }
 }
 
 /// Why this node could not do some work. It says nothing about the input.
@@ -88,13 +100,6 @@ pub fn lower_limit(bytes: usize) {
 /// A step has failed for lack of resources. The result is dropped, because `work` may have taken
 /// that for invalid input.
 pub fn metered<T>(work: impl FnOnce() -> T) -> std::result::Result<T, Overloaded> {
-    /// Ends the work also if it panics.
-    struct Restore(Option<Work>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            CURRENT.set(self.0.take());
-        }
-    }
     let _restore = Restore(CURRENT.replace(Some(Work::default())));
     let result = work();
     overload().map_or(Ok(result), Err)
@@ -107,25 +112,20 @@ pub fn measure<T>(parse: impl FnOnce() -> T) -> (T, usize) {
 }
 
 /// Continues this thread's work on another, because a parser may need more stack than it has.
-pub(crate) fn on_large_stack<T: Send>(parse: impl FnOnce() -> Result<T> + Send) -> Result<T> {
-    let mut work = CURRENT.take();
-    let joined = std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("ottla-parse".to_owned());
-        let thread = thread.stack_size(PARSER_STACK_BYTES).spawn_scoped(scope, || {
-            CURRENT.set(work.take());
-            let measured = measure(parse);
-            work = CURRENT.take();
-            measured
-        });
-        thread.map(|thread| thread.join())
+pub(crate) fn on_large_stack<T: Send + 'static>(
+    parse: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let work = CURRENT.with_borrow_mut(|work| work.as_mut().map(std::mem::take));
+    let done = PARSERS.run(move || {
+        let _restore = Restore(CURRENT.replace(work));
+        (measure(parse), CURRENT.take())
     });
-    CURRENT.set(work);
-    let Ok(joined) = joined else {
+    let Some(((result, peak), work)) = done else {
         let reason = "this node cannot start a parser's thread";
         set_overloaded(reason);
         return fail(reason);
     };
-    let (result, peak) = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    CURRENT.set(work);
     PEAK.set(PEAK.get().max(peak));
     result
 }

@@ -35,7 +35,8 @@ pub fn fingerprint(
         Format::Avro => sorted(with_json_texts(definition, imports, origin, avro::normalized)?),
         Format::Json => sorted(parse_json(&definition.text)?),
         Format::Protobuf => {
-            on_large_stack(|| Ok(Protobuf::parse(&definition.text, imports, origin)?.identity()))?
+            let (text, imports) = (definition.text.clone(), imports.to_vec());
+            on_large_stack(move || Ok(Protobuf::parse(&text, &imports, origin)?.identity()))?
         }
     };
     let digest = Md5::new_with_prefix(text).chain_update(definition.format.to_string());

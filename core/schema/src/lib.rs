@@ -15,6 +15,7 @@ mod framing;
 mod json;
 mod memory;
 mod numbers;
+mod parser_thread;
 mod protobuf;
 mod schema;
 #[cfg(test)]

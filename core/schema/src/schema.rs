@@ -61,19 +61,27 @@ impl Schema {
     #[doc(hidden)]
     pub fn parse_as(definition: Definition, imports: &[Import], origin: Origin) -> Result<Self> {
         check_schema(&definition, imports)?;
-        let (text, parsed) = on_large_stack(|| {
-            if definition.format == Format::Protobuf {
-                let protobuf = Protobuf::parse(&definition.text, imports, origin)?;
-                return Ok((protobuf.source(&definition.text), Parsed::Protobuf(protobuf)));
-            }
+        let imports = imports.to_vec();
+        on_large_stack(move || Self::parse_on_this_thread(definition, &imports, origin))
+    }
+
+    fn parse_on_this_thread(
+        definition: Definition,
+        imports: &[Import],
+        origin: Origin,
+    ) -> Result<Self> {
+        let (text, parsed) = if definition.format == Format::Protobuf {
+            let protobuf = Protobuf::parse(&definition.text, imports, origin)?;
+            (protobuf.source(&definition.text), Parsed::Protobuf(protobuf))
+        } else {
             with_json_texts(&definition, imports, origin, |text, imports| {
                 let parsed = match definition.format {
                     Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),
                     _ => Parsed::Json(Box::new(JsonSchema::parse(text, imports, origin)?)),
                 };
                 Ok((compact_json(text), parsed))
-            })
-        })?;
+            })?
+        };
         Ok(Self { definition: Definition { text, ..definition }, parsed })
     }
 

@@ -87,9 +87,14 @@ impl Avro {
     }
 
     fn library_schema(&self, has_defaults: bool) -> Result<&Schema> {
-        let parse = || Schema::parse(rewrite::for_library(&self.json, has_defaults)?).or_else(fail);
+        let parse = || {
+            let json = self.json.clone();
+            on_large_stack(move || {
+                Schema::parse(rewrite::for_library(json, has_defaults)?).or_else(fail)
+            })
+        };
         let slot = if has_defaults { &self.with_defaults } else { &self.without_defaults };
-        slot.get_or_init(|| on_large_stack(parse)).as_ref().map_err(Clone::clone)
+        slot.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
 
     pub(crate) fn serialize(&self, value: &impl Serialize, out: &mut Vec<u8>) -> Result<()> {

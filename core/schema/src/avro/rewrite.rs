@@ -182,13 +182,12 @@ pub(super) fn inlined(text: &str, imports: &[Import]) -> Result<Value> {
 }
 
 /// The schema as `apache-avro` accepts it. The names of types do not affect a Rust value.
-pub(super) fn for_library(json: &Value, has_defaults: bool) -> Result<Value> {
+pub(super) fn for_library(mut json: Value, has_defaults: bool) -> Result<Value> {
     fn make_valid(name: &mut Value) {
         if let Value::String(name) = name {
             *name = name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "_");
         }
     }
-    let mut json = json.clone();
     walk(&mut json, "", 0, &mut |node, _| {
         make_valid(node);
         for key in ["name", "namespace"] {
