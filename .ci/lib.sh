@@ -6,6 +6,8 @@ logs=$target/logs
 mkdir -p "$logs"
 # The state for incremental builds would double the size of the target directory.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+# Huge pages in the compiler's allocator save page faults, which are costly in a virtual machine.
+export MALLOC_CONF=${MALLOC_CONF:-thp:always}
 
 # phase NAME COMMAND...: runs the command and prints how long it took.
 phase() {
