@@ -63,7 +63,7 @@ MATRIX_ROWS = (
 PUBLISHED = [
     ("applications", "applications --floor --rounds 2 --only k-", 2.8, 3.1),
     ("applications-3", "applications --floor --rounds 2 --nodes 3 --only lz4|1k|5k", 2.5, 1.6),
-    ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 2, 8.5),
+    ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 4, 8.5),
     ("failover", "failover", 2.5, 0),
     ("replicated", "replicated", 2, 1.1),
     ("transactions", "transactions", 0.5, 0.8),

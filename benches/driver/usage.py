@@ -20,6 +20,16 @@ def cpu_seconds(*pids: int) -> float:
     return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
 
 
+def jit_seconds(*pids: int) -> float:
+    """The CPU time of the compiler threads of JVMs so far."""
+    nanoseconds = 0
+    for thread in (it for pid in pids for it in Path(f"/proc/{pid}/task").iterdir()):
+        with suppress(OSError):
+            if (thread / "comm").read_bytes().startswith((b"C1 Compiler", b"C2 Compiler")):
+                nanoseconds += int((thread / "schedstat").read_text("ascii").split()[0])
+    return nanoseconds / 1e9
+
+
 def megabytes(pid: int, name: str = "VmHWM") -> float:
     """A memory figure of a process; by default its peak resident memory."""
     return int(field(f"/proc/{pid}/status", name).removesuffix("kB")) * 1024 / 1e6
