@@ -213,6 +213,8 @@ def sample(run: Run, cluster: Cluster, load: Load, seconds: float) -> Figures:
     latencies, delays, load.latencies, load.delays = load.latencies, load.delays, [], []
     return {
         "memory_mb": sum(usage.megabytes(pid, "RssAnon") for pid in cluster.pids),
+        # Not judged, because workers come and go, but each one holds memory.
+        "threads": sum(int(usage.field(f"/proc/{it}/status", "Threads")) for it in cluster.pids),
         "descriptors": usage.descriptors(*cluster.pids).total(),
         "disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]")),
         # Not judged, because these logs shrink a segment at a time, but the total would hide them.

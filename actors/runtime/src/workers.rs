@@ -46,7 +46,6 @@ struct PoolConfig {
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    work: Condvar,
     ended: Condvar,
 }
 
@@ -55,6 +54,10 @@ struct State {
     queue: VecDeque<Work>,
     /// The number of idle workers, including those that were woken but are not running yet.
     waiting: usize,
+    /// The condition variables of the workers that wait and were not woken, the most recent last.
+    /// That one gets the next job. If they took turns, a steady load would keep all threads of the
+    /// largest burst alive, each with the free memory that the allocator caches for it.
+    sleepers: Vec<Arc<Condvar>>,
     threads: usize,
     /// Whether a task is retrying to spawn a worker because there is none.
     reviving: bool,
@@ -88,11 +91,13 @@ impl Workers {
         let mut state = self.shared.lock();
         state.queue.push_back(Box::new(work));
         let add = state.queue.len() > state.waiting && state.threads < self.rules.max_threads;
+        let sleeper = state.sleepers.pop();
         drop(state);
-        if !add || !self.shared.add(self.rules) {
-            self.shared.work.notify_one();
+        if let Some(wakeup) = sleeper {
+            wakeup.notify_one();
         }
         if add {
+            self.shared.add(self.rules);
             self.shared.ensure_worker(self.rules);
         }
     }
@@ -130,23 +135,24 @@ impl Shared {
 
     /// Closes the pool. Returns false if it was already closed.
     fn close(&self) -> bool {
-        let before = std::mem::replace(&mut self.lock().closed, true);
-        self.work.notify_all();
-        !before
+        let mut state = self.lock();
+        for wakeup in state.sleepers.drain(..) {
+            wakeup.notify_one();
+        }
+        !std::mem::replace(&mut state.closed, true)
     }
 
-    /// Spawns another worker. Returns false if the system refuses a thread.
-    fn add(self: &Arc<Self>, rules: PoolConfig) -> bool {
+    /// Spawns another worker, unless the system refuses a thread.
+    fn add(self: &Arc<Self>, rules: PoolConfig) {
         self.lock().threads += 1;
         let shared = Arc::clone(self);
         let spawned = (rules.spawn_thread)(Box::new(move || {
             allow_blocking();
             shared.serve(rules);
         }));
-        let Err(error) = spawned else { return true };
+        let Err(error) = spawned else { return };
         self.lock().threads -= 1;
         warn_spawn_failed(&error);
-        false
     }
 
     /// If work is queued and there is no worker, keeps retrying to spawn one.
@@ -178,6 +184,7 @@ impl Shared {
 
     fn serve(&self, rules: PoolConfig) {
         let min_threads = usize::from(rules.keep);
+        let wakeup = Arc::new(Condvar::new());
         let mut state = self.lock();
         loop {
             if let Some(work) = state.queue.pop_front() {
@@ -191,16 +198,20 @@ impl Shared {
                 break;
             }
             state.waiting += 1;
-            if state.threads == min_threads {
-                state = self.work.wait(state).unwrap_or_else(PoisonError::into_inner);
-                state.waiting -= 1;
-                continue;
-            }
-            let waited = self.work.wait_timeout(state, rules.idle);
-            let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-            state = woken;
+            state.sleepers.push(Arc::clone(&wakeup));
+            let timed_out = if state.threads == min_threads {
+                state = wakeup.wait(state).unwrap_or_else(PoisonError::into_inner);
+                false
+            } else {
+                let waited = wakeup.wait_timeout(state, rules.idle);
+                let (woken, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+                state = woken;
+                timeout.timed_out()
+            };
             state.waiting -= 1;
-            if timeout.timed_out() && state.queue.is_empty() && state.threads > min_threads {
+            // After a timeout or a spurious wake-up, the worker is still listed.
+            state.sleepers.retain(|it| !Arc::ptr_eq(it, &wakeup));
+            if timed_out && state.queue.is_empty() && state.threads > min_threads {
                 break;
             }
         }

@@ -1,7 +1,7 @@
 //! Tests that work runs exactly once, on as few threads as needed, and is awaited at shutdown.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Barrier, mpsc};
 
 use super::*;
 
@@ -23,6 +23,30 @@ fn sequential_jobs_reuse_one_thread() {
         wait_for(&workers, |state| state.waiting == 1);
     }
     wait_for(&workers, |state| state.threads == 1);
+}
+
+#[test]
+fn sequential_jobs_leave_the_other_threads_of_a_burst_idle() {
+    const BURST: usize = 8;
+    let mut workers = Workers::default();
+    workers.rules.idle = Duration::from_secs(3600);
+    let barrier = Arc::new(Barrier::new(BURST + 1));
+    for _ in 0..BURST {
+        let barrier = Arc::clone(&barrier);
+        workers.run(move || _ = barrier.wait());
+    }
+    barrier.wait();
+    let (sender, done) = mpsc::channel();
+    let mut threads = Vec::new();
+    for _ in 0..100 {
+        wait_for(&workers, |state| state.waiting == state.threads);
+        let sender = sender.clone();
+        workers.run(move || sender.send(std::thread::current().id()).unwrap());
+        threads.push(done.recv().unwrap());
+    }
+    threads.dedup();
+    // A spurious wake-up may change the order of the idle workers.
+    assert!(threads.len() < BURST, "{threads:?}");
 }
 
 #[test]
