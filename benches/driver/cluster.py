@@ -117,9 +117,7 @@ class Cluster:
             # A random id may begin with a dash and be taken for an option.
             tool = ["kafka.tools.StorageTool", "format", "-t", "b3R0bGFDb21wYXJpc29uIQ", "-c"]
             call(JAVA, *jvm, *tool, file)
-        # The CPU time of a compiler thread that has ended could not be read.
-        jvm.append("-XX:-UseDynamicNumberOfCompilerThreads")
-        return [JAVA, *KAFKA_OPTIONS.split(), *jvm, "kafka.Kafka", file]
+        return [JAVA, *KAFKA_OPTIONS.split(), usage.KEEP_JIT_THREADS, *jvm, "kafka.Kafka", file]
 
     def start(self, node: int) -> None:
         """Starts a node, with the data that it had."""
@@ -176,8 +174,8 @@ class Cluster:
         return [it.pid for it in self.processes.values()]
 
     def cpu_seconds(self) -> float:
-        """The CPU time of all brokers so far, without JIT compilation, which ends in a long run."""
-        return usage.cpu_seconds(*self.pids) - usage.jit_seconds(*self.pids)
+        """The CPU time of all brokers so far."""
+        return usage.cpu_seconds(*self.pids)
 
     def call(self, words: str, feed: str = "") -> str:
         """Runs a command of Ottla's against the cluster, and returns its output."""

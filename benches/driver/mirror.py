@@ -41,7 +41,7 @@ def mirror_maker(source: Cluster, target: Cluster) -> Iterator[int]:
     file = target.root / "mm2.properties"
     file.write_text("\n".join(settings), "utf-8")
     jars = tools.jars("mirror-maker", "mirror-maker")
-    java = [tools.JAVA, *KAFKA_OPTIONS.split(), "-cp", f"{jars}/*"]
+    java = [tools.JAVA, *KAFKA_OPTIONS.split(), usage.KEEP_JIT_THREADS, "-cp", f"{jars}/*"]
     main = "org.apache.kafka.connect.mirror.MirrorMaker"
     with tools.process(*java, main, file, stdout=subprocess.DEVNULL) as child:
         yield child.pid

@@ -85,7 +85,7 @@ class Rig:
         command = [self.run.ottla, "connect-distributed"]
         if engine == "debezium":
             classes = f"{tools.jars('debezium', 'bench-debezium')}/*"
-            command = [tools.JAVA, *JAVA.split(), "-cp", classes]
+            command = [tools.JAVA, *JAVA.split(), usage.KEEP_JIT_THREADS, "-cp", classes]
             command += ["org.apache.kafka.connect.cli.ConnectDistributed"]
         with process(*command, file, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as child:
             put = partial(tools.request, self.rest_port, f"PUT /connectors/{name}/config", config)

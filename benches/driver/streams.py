@@ -71,7 +71,8 @@ def streams(
         with run.cluster(Setup(settings=SETTINGS)) as cluster:
             state, place = cluster.root / "state", [cluster.address, workload]
             call(bench, "create", *place, keys, 50)
-            java = [tools.JAVA, "-Xmx512m", f"-Djava.io.tmpdir={cluster.root}", "-cp", classes]
+            java = [tools.JAVA, "-Xmx512m", usage.KEEP_JIT_THREADS, "-cp", classes]
+            java.append(f"-Djava.io.tmpdir={cluster.root}")
             ours, theirs = (
                 [bench, "run", *place, state, budget],
                 ["StreamsBench", *place, state, engine],

@@ -7,6 +7,9 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
+# The CPU time of a JVM's compiler thread cannot be read once the thread has ended.
+KEEP_JIT_THREADS = "-XX:-UseDynamicNumberOfCompilerThreads"
+
 
 def field(file: str | Path, name: str) -> str:
     """The value of a `name: value` line in a file of /proc."""
@@ -15,9 +18,12 @@ def field(file: str | Path, name: str) -> str:
 
 
 def cpu_seconds(*pids: int) -> float:
-    """The CPU time of processes so far, including threads that have ended."""
+    """The CPU time of processes so far, including threads that have ended.
+
+    JIT compilation is left out, because it ends in a long run. A JVM needs `KEEP_JIT_THREADS`.
+    """
     # The id of another process's CPU clock, as clock_getcpuclockid(3) computes it.
-    return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
+    return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids) - jit_seconds(*pids)
 
 
 def jit_seconds(*pids: int) -> float:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -120,6 +121,7 @@ func (b *broker) read(
 
 // cpuSeconds returns the user and system time of the broker's process so far. Its CPU clock is
 // read because /proc counts in steps of 10 ms, too coarse for a short pass of the cleaner.
+// JIT compilation is left out, because it ends in a long run.
 func (b *broker) cpuSeconds() (float64, error) {
 	clock := ^b.pid<<3 | 2 // As clock_getcpuclockid(3) computes it.
 	var used syscall.Timespec
@@ -128,7 +130,34 @@ func (b *broker) cpuSeconds() (float64, error) {
 	if errno != 0 {
 		return 0, errno
 	}
-	return time.Duration(used.Nano()).Seconds(), nil
+	compiling, err := b.jitTime()
+	return (time.Duration(used.Nano()) - compiling).Seconds(), err
+}
+
+// jitTime returns the CPU time of the broker's compiler threads so far, if it runs on a JVM.
+func (b *broker) jitTime() (time.Duration, error) {
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", b.pid))
+	if err != nil {
+		return 0, err
+	}
+	var total time.Duration
+	for _, thread := range threads {
+		// Threads other than the compilers may end at any time.
+		name, err := os.ReadFile(filepath.Join(thread, "comm"))
+		if err != nil || !strings.Contains(string(name), " Compiler") {
+			continue
+		}
+		statistics, err := os.ReadFile(filepath.Join(thread, "schedstat"))
+		if err != nil {
+			return 0, err
+		}
+		var used time.Duration
+		if _, err := fmt.Sscan(string(statistics), &used); err != nil {
+			return 0, err
+		}
+		total += used
+	}
+	return total, nil
 }
 
 // cpuDuring returns the CPU seconds that the broker uses while work runs.
