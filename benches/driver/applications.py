@@ -153,7 +153,8 @@ class Application:
         manager.create_topics([new], **patience)[topic].result()
         stack.callback(time.sleep, load.partitions / 500)
         stack.callback(lambda: manager.delete_topics([topic], **patience)[topic].result())
-        time.sleep(0.5 + load.partitions / 500)
+        # Kafka responds before its brokers have created the logs.
+        time.sleep(0.5 + load.partitions / (100 if cluster.name == KAFKA else 500))
         context = multiprocessing.get_context("spawn")
         self.cluster, self.received = cluster, context.Value("q", 0)
         self.name = cluster.name

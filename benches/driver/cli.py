@@ -4,8 +4,8 @@ Measures Ottla, beside Apache Kafka where that applies, and writes benches/resul
 
 Without a name, runs `matrix`. `all` runs the published benchmarks on one binary, and skips those
 whose file is already complete for the same binary, machine and options. A lost record fails a
-benchmark. A measurement with CPU steal is repeated; if every attempt has steal, the least
-disturbed one counts, the file says so, and the exit status is 3.
+benchmark. A measurement with CPU steal is repeated, and counts only if all rounds have steal.
+The file then says so, and the exit status is 3.
 
 Builds Ottla unless given a binary, and downloads other programs into target/. Kafka needs a JDK of
 17 or later and Maven. Data goes to TMPDIR, up to 30 GB, and is removed at the end.
@@ -140,7 +140,7 @@ def parser_of(name: str) -> argparse.ArgumentParser:
     add("--warmup", type=float, help="seconds of unmeasured load for Kafka")
     add("--attempts", type=count, default=3, help="of a turn with CPU steal (3)")
     add("--max-steal", type=float, default=10, help="in percent of a core (10)")
-    add("--out", type=absolute, default=tools.BENCHES / "results", help="the results' directory")
+    add("--out", type=absolute, default=tools.RESULTS, help="the results' directory")
     if name != "all":
         add("--name", default=name, help="the result file's name")
         add("--only", default="", help="a regular expression for the rows")

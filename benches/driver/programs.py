@@ -17,7 +17,7 @@ def once(run: Run, row: str, *command: object) -> None:
         return {"seconds": time.monotonic() - began}
 
     if run.wants(row):
-        run.undisturbed("ottla", row, measure)
+        run.summary("ottla", row, [run.undisturbed("ottla", row, measure)])
 
 
 def paths(run: Run, external_records: float = 2e6) -> None:

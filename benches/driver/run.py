@@ -13,13 +13,20 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Protocol, TextIO, TypeVar
+from typing import Any, NamedTuple, Protocol, TextIO, TypeVar
 
 from . import tools, usage
 from .cluster import FLOOR, KAFKA, Cluster, Setup
 from .tools import Failure, require
 
 Figures = dict[str, float]
+
+
+class Attempt(NamedTuple):
+    """One measurement, and the share of a core that the host took meanwhile."""
+
+    steal_pct: float
+    figures: Figures
 
 
 class Named(Protocol):
@@ -135,7 +142,7 @@ class Run:
             lambda n: n == 1 or time.monotonic() < deadline, itertools.count(1)
         )
 
-    def undisturbed(self, name: str, row: str, measure: Callable[[], Figures]) -> Figures:
+    def undisturbed(self, name: str, row: str, measure: Callable[[], Figures]) -> Attempt:
         """Repeats a measurement while it has CPU steal. Returns the least disturbed attempt."""
         attempts = []
         for _ in range(self.given.attempts):
@@ -145,11 +152,17 @@ class Run:
             steal = 100 * (usage.stolen_seconds() - stolen) / max(time.monotonic() - began, 1)
             is_quiet = steal <= self.given.max_steal
             self.show("run" if is_quiet else "stolen", name, row, figures | {"steal_pct": steal})
+            attempts.append(Attempt(steal, figures))
             if is_quiet:
-                return figures
-            attempts.append((steal, figures))
+                break
+        return min(attempts, key=lambda it: it.steal_pct)
+
+    def summary(self, name: str, row: str, turns: list[Attempt]) -> Figures:
+        """The medians of the turns without CPU steal, or else the least disturbed turn."""
+        if quiet := [it.figures for it in turns if it.steal_pct <= self.given.max_steal]:
+            return median(quiet)
         self.disturbed.append(f"{name} {row}")
-        return min(attempts, key=lambda it: it[0])[1]
+        return min(turns, key=lambda it: it.steal_pct).figures
 
     def turns(
         self, row: str, sides: Iterable[Side], measure: Callable[[Side], Figures], rounds: int = 0
@@ -158,12 +171,12 @@ class Run:
         if not self.wants(row):
             return
         order = [(it if isinstance(it, str) else it.name, it) for it in sides]
-        runs: dict[str, list[Figures]] = {name: [] for name, _ in order}
+        runs: dict[str, list[Attempt]] = {name: [] for name, _ in order}
         for _ in range(rounds or self.given.rounds):
             for name, side in order:
                 runs[name].append(self.undisturbed(name, row, partial(measure, side)))
             order.reverse()
-        medians = {name: median(own) for name, own in runs.items()}
+        medians = {name: self.summary(name, row, own) for name, own in runs.items()}
         base, ours = next(iter(medians.items()))
         for name, figures in medians.items():
             self.show("median", name, row, figures)

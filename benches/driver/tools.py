@@ -16,6 +16,7 @@ from typing import Any
 
 BENCHES = Path(__file__).resolve().parent.parent
 ROOT = BENCHES.parent
+RESULTS = BENCHES / "results"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 JAVA = f"{home}/bin/java" if (home := os.environ.get("JAVA_HOME")) else "java"
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "4.3.0")

@@ -204,6 +204,20 @@ pub(super) const ROWS: &[Row] = &[
     both("rss-after", "idle --after 2 --seconds 4", None).nats("idle --after 2 --seconds 4"),
 ];
 
+/// The further warm-up of the other broker, without which Kafka reaches only a fraction of its rate
+/// on a slow processor. The limited rates leave CPU time for the JIT compiler.
+pub(super) const JIT_WARM_UP: &[Row] = &[
+    row(WARM_UP, "produce --seconds JIT --partitions 16 --rate 300000", None),
+    row(WARM_UP, "e2e --seconds JIT --rate 1000", None),
+    row(WARM_UP, "consume --seconds JIT --fill TENTH --record-size 1000 --batch-records 16", None),
+    row(
+        WARM_UP,
+        "produce --seconds JIT --partitions 16 --connections 64 --in-flight 1 --batch-records 1",
+        None,
+    ),
+    row(WARM_UP, "produce --seconds JIT --partitions 16", None),
+];
+
 /// The durations and sizes for a comparison.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scale {
@@ -291,7 +305,7 @@ mod tests {
         let topics = ROWS.iter().find(|row| row.label.starts_with("topics")).unwrap();
         assert_eq!(topics.label(&scale), "topics-10", "the label shows the actual size");
         let mut commands = 0;
-        for row in ROWS {
+        for row in ROWS.iter().chain(JIT_WARM_UP) {
             for protocol in [Protocol::Kafka, Protocol::Nats] {
                 let Some(words) = row.args(protocol, &scale) else { continue };
                 let beside = row.background_args(&scale).map(|words| super::super::parse(&words));
@@ -305,7 +319,7 @@ mod tests {
                 commands += 1;
             }
         }
-        assert!(commands > ROWS.len(), "some rows are for NATS too");
+        assert!(commands > ROWS.len() + JIT_WARM_UP.len(), "some rows are for NATS too");
         assert!(ROWS.iter().filter(|row| row.short).count() < 16, "the short form is short");
     }
 }

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use clap::Parser;
-use matrix::{ROWS, Row, Scale};
+use matrix::{JIT_WARM_UP, ROWS, Row, Scale};
 use serde_json::{Value, json};
 
 use crate::clock::{now, seconds};
@@ -43,6 +43,15 @@ pub struct CompareOptions {
     /// Number of times to measure each row on each broker; the median is reported
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub rounds: usize,
+    /// Maximum number of attempts at a measurement that has CPU steal
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub attempts: usize,
+    /// CPU steal, in percent of a core, above which a run counts only if there is no other
+    #[arg(long, value_name = "PERCENT", default_value_t = 10.0)]
+    pub max_steal: f64,
+    /// Seconds of further warm-up for the other broker's JIT compiler [default: 120, short: 0]
+    #[arg(long, value_name = "S")]
+    pub warmup: Option<f64>,
     /// Run only rows whose label contains one of these comma-separated strings
     #[arg(long, value_name = "TEXT")]
     pub only: Option<String>,
@@ -55,7 +64,7 @@ pub struct CompareOptions {
     /// Base name of the output files [default: today's date]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Also write the three README plots to the output directory
+    /// Also write the three charts of the manual to the output directory
     #[arg(long)]
     pub readme: bool,
     /// Directory for the data of Ottla and of the baseline measurements [default: a new one in the
@@ -111,6 +120,8 @@ struct Broker {
 /// The broker name in the results of the bare server, the minimal baseline server. The comparison
 /// table has no column for it.
 const BARE: &str = "bare";
+/// The field of a result that says whether its CPU steal exceeded `--max-steal`.
+const HAS_STEAL: &str = "has_steal";
 
 /// The name, version and protocol of a broker.
 #[derive(Clone, Debug)]
@@ -205,9 +216,11 @@ pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError>
             let turn = (position + round) % order.len().max(1);
             order.rotate_left(turn);
             for broker in order {
-                let Some(line) = measure(options, row, broker, &stop).await else { continue };
-                print_progress(&line);
-                lines.push(line);
+                lines.extend(if row.is_warm_up() {
+                    warm_up(options, row, broker, &stop).await
+                } else {
+                    measure_until_undisturbed(options, row, broker, &stop).await
+                });
             }
             if row.is_warm_up() {
                 break;
@@ -332,15 +345,48 @@ async fn measure_floors(options: &CompareOptions, scratch: &Path) -> Result<Valu
     Ok(report.json())
 }
 
-/// Runs one benchmark on one broker and returns its JSON result, or `None` if the benchmark has no
-/// form for the broker's protocol. A failure is returned as a result with an `error` field.
-async fn measure(
+/// Runs the warm-up `row`, and on the other broker also the loads for its JIT compiler.
+async fn warm_up(options: &CompareOptions, row: &Row, broker: &Broker, stop: &Stop) -> Vec<Value> {
+    let mut lines = Vec::from_iter(measure(options, options.scale(), row, broker, stop).await);
+    let seconds = options.warmup.unwrap_or(if options.short { 0.0 } else { 120.0 });
+    if broker.address == options.other_address && seconds > 0.0 {
+        let scale = Scale { jit: seconds / JIT_WARM_UP.len() as f64, ..options.scale() };
+        for load in JIT_WARM_UP.iter().take_while(|_| !stop.is_requested()) {
+            lines.extend(measure(options, scale, load, broker, stop).await);
+        }
+    }
+    lines
+}
+
+/// Repeats a measurement while it has CPU steal. Returns every attempt, so that a record lost in
+/// any of them fails the comparison.
+async fn measure_until_undisturbed(
     options: &CompareOptions,
     row: &Row,
     broker: &Broker,
     stop: &Stop,
+) -> Vec<Value> {
+    let mut lines = Vec::new();
+    while let Some(mut line) = measure(options, options.scale(), row, broker, stop).await {
+        let has_steal = line["steal_pct"].as_f64().is_some_and(|it| it > options.max_steal);
+        line[HAS_STEAL] = json!(has_steal);
+        lines.push(line);
+        if !has_steal || lines.len() >= options.attempts || stop.is_requested() {
+            break;
+        }
+    }
+    lines
+}
+
+/// Runs one benchmark on one broker, and prints and returns its JSON result. `None` if it has no
+/// form for the broker's protocol. A failure is returned as a result with an `error` field.
+async fn measure(
+    options: &CompareOptions,
+    scale: Scale,
+    row: &Row,
+    broker: &Broker,
+    stop: &Stop,
 ) -> Option<Value> {
-    let scale = options.scale();
     let mut args = row.args(broker.info.protocol, &scale)?;
     let (name, label) = (broker.info.name.as_str(), row.label(&scale));
     let pid = broker.started.pid().unwrap_or(0).to_string();
@@ -369,10 +415,12 @@ async fn measure(
         // the result is invalid if the background load failed
         both.1.and(both.0)
     };
-    Some(match measured.await {
+    let line = match measured.await {
         Ok(report) => report.json(),
         Err(error) => json!({"label": label, "broker_name": name, "error": error.to_string()}),
-    })
+    };
+    print_progress(&line);
+    Some(line)
 }
 
 /// Pre-faults memory for the page cache that the appends will use.

@@ -161,6 +161,9 @@ impl Page<'_> {
         if let Some(seconds) = options.seconds {
             words.push(format!("--seconds {seconds}"));
         }
+        if let Some(seconds) = options.warmup {
+            words.push(format!("--warmup {seconds}"));
+        }
         if options.rounds > 1 {
             words.push(format!("--rounds {}", options.rounds));
         }

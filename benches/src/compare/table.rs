@@ -5,14 +5,17 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use super::BARE;
 use super::matrix::{Floor, ROWS, Scale};
+use super::{BARE, HAS_STEAL};
 use crate::report::{digits, is_valid};
 use crate::usage::disturbance;
 
-/// Returns the results of all repeated runs (rounds) of the benchmark `label` on one broker.
+/// Returns the results of the repeated runs (rounds) of the benchmark `label` on one broker. Runs
+/// with CPU steal are left out, unless there is no other.
 pub(super) fn rounds<'a>(lines: &'a [Value], label: &str, broker: &str) -> Vec<&'a Value> {
-    lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker).collect()
+    let runs = lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker);
+    let (with_steal, quiet): (Vec<_>, Vec<_>) = runs.partition(|line| line[HAS_STEAL] == true);
+    if quiet.is_empty() { with_steal } else { quiet }
 }
 
 /// Returns the run with the median `figure`, ignoring runs without that figure. With an even count,

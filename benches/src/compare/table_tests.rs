@@ -25,6 +25,17 @@ fn rounds_with_cpu_steal_are_discarded() {
 }
 
 #[test]
+fn a_quiet_run_outweighs_any_number_with_cpu_steal() {
+    let run = |rate: u32| {
+        json!({"label": "row", "broker_name": "a", "msgs_per_s": rate,
+               HAS_STEAL: rate < 100})
+    };
+    let lines = [10, 20, 30, 900].map(run);
+    assert_eq!(line(&lines, "row", "a"), Some(&run(900)));
+    assert_eq!(line(&lines[..3], "row", "a"), Some(&run(20)));
+}
+
+#[test]
 fn the_bare_server_sets_the_floor_of_a_row() {
     let mut lines = lines();
     let mut bare = json!({"mode": "produce", "label": "produce-1KBx16-p16-acks1", "stored_ok": true,
