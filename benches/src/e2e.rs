@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::batch;
-use crate::clock::{SECOND, Window, now};
+use crate::clock::{Window, now};
 use crate::error::BenchError;
-use crate::fleet::SharedRecorder;
+use crate::fleet::{CONSUMER_GRACE, SharedRecorder};
 use crate::generator::Generator;
 use crate::options::{Common, RecordOptions, TimeOptions, TopicOptions};
 use crate::pairs::{self, Pairs};
@@ -73,12 +73,11 @@ struct Tail {
 
 impl Tail {
     /// Whether the producer is still sending or has sent records that have not arrived yet. False
-    /// from 5 seconds after the measurement window ends, so that a lost record cannot block the
-    /// run.
+    /// after the grace period, so that a lost record cannot block the run.
     fn expects_more(&self) -> bool {
         let window = &self.plan.window;
         let had = u64::try_from(self.next - self.base).unwrap_or(0);
-        had < self.share.sent.load(Ordering::Acquire) && now() < window.end() + 5 * SECOND
+        had < self.share.sent.load(Ordering::Acquire) && now() < window.end() + CONSUMER_GRACE
     }
 
     async fn read(mut self, mut stream: FetchStream) -> Result<(), BenchError> {

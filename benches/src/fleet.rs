@@ -8,7 +8,7 @@ use actix_rt::{Arbiter, ArbiterHandle};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use crate::clock::Window;
+use crate::clock::{SECOND, Window};
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 
@@ -206,6 +206,9 @@ pub(crate) async fn connect_all<A: LoadActor>(actors: &[Addr<A>]) -> Result<(), 
 
 /// How long to wait for outstanding responses after the measurement window ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a consumer may take to get ready, or to read the last records before they count as
+/// lost. It is below `DRAIN_TIMEOUT`, so that the result says how many are missing.
+pub(crate) const CONSUMER_GRACE: u64 = 15 * SECOND;
 
 /// Starts the load on all actors. Returns the first failure once all have finished, or times out if
 /// any is still running `DRAIN_TIMEOUT` after the measurement window has ended.

@@ -14,9 +14,9 @@ use ottla_client::{
 use parking_lot::Mutex;
 
 use super::ApplicationOptions;
-use crate::clock::{SECOND, Window, now, sleep_until};
+use crate::clock::{Window, now, sleep_until};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::{CONSUMER_GRACE, Connect, SharedRecorder, StartLoad};
 use crate::floors::thread_cpu;
 use crate::usage::Cpu;
 use crate::wire::Topic;
@@ -26,8 +26,6 @@ const SAMPLE_EVERY: u64 = 7;
 /// The records that are sent between two looks at the clock when no rate is set.
 const BURST: u64 = 1_000;
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the consumer may take to join its group, or to read the last records.
-const GRACE: u64 = 15 * SECOND;
 
 /// What both actors and the benchmark's main task share.
 pub(super) struct Shared {
@@ -124,7 +122,7 @@ impl Shared {
             ConsumerConfig { client: self.client_config(), group, ..ConsumerConfig::new("") };
         let consumer = Consumer::start(config).map_err(failed("the consumer"))?;
         consumer.subscribe(&[name]).map_err(failed("the subscription"))?;
-        let deadline = now() + GRACE;
+        let deadline = now() + CONSUMER_GRACE;
         while consumer.assignment().len() < partitions {
             consumer.poll(POLL_TIMEOUT).await.map_err(failed("a poll"))?;
             if now() > deadline {
@@ -148,7 +146,7 @@ impl Shared {
             let totals = self.totals.lock();
             totals.is_produced && received >= totals.sent
         };
-        while !is_complete(received) && now() < self.window.end() + GRACE {
+        while !is_complete(received) && now() < self.window.end() + CONSUMER_GRACE {
             let records = consumer.poll(POLL_TIMEOUT).await.map_err(failed("a poll"))?;
             let bytes: usize = records.iter().flat_map(|it| &it.value).map(Bytes::len).sum();
             let counts = &mut recorder.lock().counts;

@@ -10,7 +10,7 @@ use super::puller::{Pulls, sequence};
 use super::streams::{RunStreams, StreamOptions};
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::SharedRecorder;
+use crate::fleet::{CONSUMER_GRACE, SharedRecorder};
 use crate::generator::Generator;
 use crate::options::{Common, TimeOptions};
 use crate::pairs::{self, Pairs};
@@ -47,8 +47,6 @@ pub struct NatsE2eOptions {
 const IN_FLIGHT: usize = 10_000;
 /// The number of messages requested per pull.
 const BATCH: u64 = 500;
-/// Seconds to wait for in-flight messages after the measurement window ends.
-const DRAIN_TIMEOUT_S: u64 = 5;
 
 /// The actor that consumes the messages that one publisher sends to its stream, and records their
 /// latency.
@@ -80,7 +78,7 @@ impl Tail {
     }
 
     fn deadline(&self) -> u64 {
-        self.plan.window.end() + DRAIN_TIMEOUT_S * SECOND
+        self.plan.window.end() + CONSUMER_GRACE
     }
 
     async fn read(self, mut client: Client) -> Result<(), BenchError> {
