@@ -22,7 +22,7 @@ from confluent_kafka import Consumer, Message, Producer, TopicPartition, admin
 from . import usage
 from .cluster import FLOOR, KAFKA, Cluster, Setup
 from .run import Figures, Run
-from .tools import require
+from .tools import require, wait
 
 EVENTS = 20_000
 SETTLE_SECONDS = 2
@@ -143,6 +143,17 @@ def count_syscalls(cluster: Cluster, writer: Writer) -> float:
     return int(found[0]) / records if found else float("nan")
 
 
+def wait_for_leaders(manager: admin.AdminClient, topic: str, partitions: int) -> None:
+    """Waits until every partition reports its end: brokers open the logs after CreateTopics."""
+    ends = {TopicPartition(topic, index): admin.OffsetSpec.latest() for index in range(partitions)}
+
+    def has_leaders() -> bool:
+        responses = manager.list_offsets(ends, request_timeout=10).values()
+        return not any(it.exception() for it in responses)
+
+    wait(f"the leaders of {topic}", has_leaders)
+
+
 class Application:
     """A writer and a reader of a new topic."""
 
@@ -153,8 +164,7 @@ class Application:
         manager.create_topics([new], **patience)[topic].result()
         stack.callback(time.sleep, load.partitions / 500)
         stack.callback(lambda: manager.delete_topics([topic], **patience)[topic].result())
-        # Kafka responds before its brokers have created the logs.
-        time.sleep(0.5 + load.partitions / (100 if cluster.name == KAFKA else 500))
+        wait_for_leaders(manager, topic, load.partitions)
         context = multiprocessing.get_context("spawn")
         self.cluster, self.received = cluster, context.Value("q", 0)
         self.name = cluster.name
