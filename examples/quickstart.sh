@@ -19,7 +19,7 @@ if [ -n "$archive" ]; then
   ottla=$target/quickstart/ottla
 else
   command -v cargo >/dev/null || { echo "quickstart: install Rust first (rustup)" >&2; exit 1; }
-  echo "--- building takes about 7 minutes on two cores, the first time"
+  echo "--- building takes about 8 minutes on two fast cores, the first time"
   cargo build --profile quick --locked -p ottla --bin ottla
   ottla=$target/quick/ottla
 fi

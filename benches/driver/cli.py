@@ -54,35 +54,29 @@ MODULES = {
     "soak": "soak",
 }
 NEED_LIBRDKAFKA = {"applications", "callgrind", "quotas", "soak", "transactions"}
-MATRIX_ROWS = (
-    "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,beside,20MBs-1KB,tail,"
-    "p1-1conn,p1-16KB,topics,conns"
-)
-# What `all` runs: the file's name, the arguments, and estimates for two cores of the minutes before
-# the first round and for each round of 10 s.
+MATRIX_ROWS = "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,tail,p1-1conn,topics,conns"
+# What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
 PUBLISHED = [
-    ("applications", "applications --floor --rounds 2 --only k-", 2.8, 3.1),
-    ("applications-3", "applications --floor --rounds 2 --nodes 3 --only lz4|1k|5k", 2.5, 1.6),
-    ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 4, 8.5),
-    ("failover", "failover", 2.5, 0),
-    ("replicated", "replicated", 2, 1.1),
-    ("transactions", "transactions", 0.5, 0.8),
-    ("librdkafka-transactions", "librdkafka-transactions", 2.6, 0.7),
-    ("tls", "tls", 0.6, 0.9),
-    ("cleaning", "cleaning", 1, 0.8),
-    ("slow-fsync", "slow-fsync", 0.3, 0.4),
-    ("many-partitions", "many-partitions --without-kafka", 0.7, 0.7),
-    ("client-cpu", "client-cpu", 0.1, 0.8),
-    ("cold", "cold --fill 2e9", 0.3, 0.8),
-    ("mirror", "mirror", 2, 0.3),
-    ("groups", "groups", 4, 1),
-    ("postgres", "postgres", 4.5, 0),
-    ("paths", "paths", 0, 0.5),
-    *((name, name, 0.6, 0) for name in ("http", "zookeeper", "sim", "scrub")),
-    ("backup", "backup", 0.8, 0.4),
-    ("restore", "restore", 0.6, 0.3),
-    ("acls", "acls", 0.6, 0.5),
-    ("quotas", "quotas --seconds 15", 2.7, 0),
+    ("applications", "applications --floor --warmup 150 --only k-", 10),
+    ("applications-3", "applications --floor --warmup 150 --nodes 3 --only lz4|1k|5k", 9),
+    ("matrix", f"matrix --readme --warmup 150 --attempts 1 --quiet 1 --only {MATRIX_ROWS}", 23),
+    ("slow-fsync", "slow-fsync", 1),
+    ("librdkafka-transactions", "librdkafka-transactions --warmup 90", 5),
+    ("groups", "groups --warmup 60 --delayed 0 --only queue|share", 4),
+    ("tls", "tls --warmup 60", 5),
+    ("failover", "failover", 2),
+    ("replicated", "replicated --without-kafka", 1),
+    ("many-partitions", "many-partitions --without-kafka", 2),
+    ("cold", "cold --fill 2e9", 2),
+    ("backup", "backup --only load", 1),
+    ("restore", "restore", 2),
+    ("mirror", "mirror --only copy", 2),
+    ("postgres", "postgres --only source|sink", 2),
+    ("paths", "paths", 6),
+    ("http", "http", 1),
+    ("acls", "acls", 2),
+    ("quotas", "quotas --rounds 1 --seconds 15", 3),
+    ("sim", "sim", 1),
 ]
 # Removed from the environment, where a broker would take it for an unknown setting.
 OTTLA_BIN = os.environ.pop("OTTLA_BIN", "")
@@ -135,8 +129,8 @@ def parser_of(name: str) -> argparse.ArgumentParser:
     add("--kafka", type=absolute, default=os.environ.get("KAFKA_LIBS") or None, help="its jars")
     add("--without-kafka", action="store_true")
     add("--kafka-optional", action="store_true", help="go on if Kafka cannot be fetched or run")
-    add("--rounds", type=count, help="turns of each broker (3; fewer in `all`)")
-    add("--seconds", type=positive, help="the length of a turn (10)")
+    add("--rounds", type=count, help="turns of each broker (3)")
+    add("--seconds", type=positive, help="the length of a turn (10; 5 in `all`)")
     add("--warmup", type=float, help="seconds of unmeasured load for Kafka")
     add("--attempts", type=count, default=3, help="of a turn with CPU steal (3)")
     add("--max-steal", type=float, default=10, help="in percent of a core (10)")
@@ -209,17 +203,17 @@ def measure(name: str, given: argparse.Namespace) -> int:
 def measure_all(words: list[str]) -> int:
     """Runs the published benchmarks that have no complete result yet."""
     parser_of("all").parse_args(words)
-    due, minutes = [], 0.0
-    for file, line, fixed, each in PUBLISHED:
+    due, minutes = [], 0
+    for file, line, duration in PUBLISHED:
         name, *own = line.split()
-        given = parse(name, ["--name", file, "--rounds", "1", *own, *words])
+        given = parse(name, ["--name", file, "--seconds", "5", *own, *words])
         path = given.out / f"{file}.txt"
         text = path.read_text("utf-8") if path.exists() else ""
         if not (text.startswith(header(given)) and text.endswith(f"{COMPLETE}\n")):
             due.append((name, given))
-            minutes += fixed + each * given.rounds * given.seconds / 10
-    print(f"{len(due)} of {len(PUBLISHED)} benchmarks to run: about {minutes:.0f} minutes", end="")
-    print(", plus builds, downloads and repeats", flush=True)
+            minutes += duration
+    print(f"{len(due)} of {len(PUBLISHED)} benchmarks to run: about {minutes} minutes", end="")
+    print(" with the default options, plus builds, downloads and repeats", flush=True)
     statuses = {given.name: measure(name, given) for name, given in due}
     for status, what in ((DISTURBED, "had CPU steal"), (1, "failed")):
         if names := [file for file, it in statuses.items() if it == status]:

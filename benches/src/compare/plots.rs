@@ -1,5 +1,5 @@
 //! The plots of a broker comparison: those on the result page, with every benchmark that was run,
-//! and three for the README, with selected benchmarks.
+//! and three for the manual, with selected benchmarks.
 
 use serde_json::Value;
 
@@ -60,11 +60,11 @@ const PLOTS: &[Plot] = &[
     },
 ];
 
-/// A row of a README plot: its caption, the label of its benchmark in `matrix::ROWS`, and the
+/// A row of a manual's plot: its caption, the label of its benchmark in `matrix::ROWS`, and the
 /// plotted value.
 type Pick = (&'static str, &'static str, Shown);
 
-/// The README plots: file name suffix, title and rows.
+/// The manual's plots, which `--readme` asks for: file name suffix, title and rows.
 const README: &[(&str, &str, &[Pick])] = &[
     (
         "throughput",
@@ -124,7 +124,7 @@ pub(super) fn of_page(
     PLOTS.iter().filter_map(drawn).collect()
 }
 
-/// Renders the README plots.
+/// Renders the manual's plots.
 pub(super) fn of_readme(note: &str, brokers: &[&str], lines: &[Value]) -> Vec<Drawn> {
     let drawn = |(kind, title, picks): &(&str, &'static str, &[Pick])| {
         let rows = picks
