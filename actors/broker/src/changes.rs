@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use ottla_config::{Definition, Scope, definition_of, lookup};
 use ottla_metadata::{ResourceType, ScramChange};
 use ottla_sasl::ScramMechanism;
-use ottla_wire::base::Principal;
+use ottla_wire::base::{HashMap, HashSet, Principal};
 
 use crate::capped_list::CappedList;
 
@@ -137,9 +137,10 @@ impl Requester {
         response: &CreatePartitionsResponse,
     ) {
         let Self { principal, client, address } = self;
+        let counts: HashMap<_, _> =
+            requested.topics.iter().map(|topic| (topic.name.as_str(), topic.count)).collect();
         for topic in response.results.iter().filter(|topic| topic.error_code == 0) {
-            let requested = requested.topics.iter().find(|requested| requested.name == topic.name);
-            let partitions = requested.map_or(-1, |requested| requested.count);
+            let partitions = counts.get(topic.name.as_str()).copied().unwrap_or(-1);
             let topic = topic.name.as_str();
             tracing::info!(%topic, partitions, principal, client, %address, "partitions added");
         }
@@ -191,12 +192,12 @@ impl Requester {
         response: &OffsetCommitResponse,
     ) {
         let Self { principal, client, address } = self;
-        let is_done = |topic: &str, index: i32| {
-            let of_topic = response.topics.iter().filter(|it| it.name.as_str() == topic);
-            let mut parts = of_topic.flat_map(|it| &it.partitions);
-            parts.any(|it| it.partition_index == index && it.error_code == 0)
-        };
-        let done = to.iter().filter(|(topic, index, _)| is_done(topic, *index));
+        let committed = response.topics.iter().flat_map(|topic| {
+            let parts = topic.partitions.iter().filter(|it| it.error_code == 0);
+            parts.map(|it| (topic.name.as_str(), it.partition_index))
+        });
+        let committed: HashSet<_> = committed.collect();
+        let done = to.iter().filter(|(topic, index, _)| committed.contains(&(topic, *index)));
         if let Some(offsets) =
             summarize(done.map(|(topic, index, offset)| PartitionOffset(topic, *index, *offset)))
         {

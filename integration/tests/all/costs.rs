@@ -11,12 +11,12 @@ use ottla_integration::costs::{Cost, Plan, measure};
 use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaOptions, wait_for};
 
-#[test]
-fn no_request_costs_much_more_than_it_is_long() {
+/// Checks the cost of the requests whose names contain `only`.
+fn assert_linear_cost(only: &str, elements: usize) {
     let beyond = |only: &str| {
         let broker = OttlaOptions::default().set("auto.create.topics.enable", false).start();
         let mut beyond = Vec::new();
-        let plan = Plan { elements: 100, only, ends: true };
+        let plan = Plan { elements, only, ends: true };
         let measured = measure(&broker, plan, |cost| {
             if !cost.passes() {
                 beyond.push(cost);
@@ -25,7 +25,7 @@ fn no_request_costs_much_more_than_it_is_long() {
         measured.expect("every request is answered");
         beyond
     };
-    let mut seen = beyond("");
+    let mut seen = beyond(only);
     // On a busy machine CPU time is reported late, so measure again: a real excess is reproducible.
     seen.retain(|cost| {
         let name = cost.request.split(' ').next().unwrap_or_default();
@@ -34,6 +34,17 @@ fn no_request_costs_much_more_than_it_is_long() {
     });
     let beyond: Vec<String> = seen.iter().map(ToString::to_string).collect();
     assert!(beyond.is_empty(), "{}\n{}", Cost::header(), beyond.join("\n"));
+}
+
+#[test]
+fn no_request_costs_much_more_than_it_is_long() {
+    assert_linear_cost("", 100);
+}
+
+/// With fewer offsets, a fast machine is done too soon for quadratic work to show.
+#[test]
+fn a_commit_of_thousands_of_offsets_takes_linear_time() {
+    assert_linear_cost("OffsetCommit", 2_000);
 }
 
 #[test]
