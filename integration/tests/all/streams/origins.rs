@@ -109,7 +109,8 @@ async fn input_that_is_deleted_unread_is_counted() {
     client.admin().await.unwrap().delete_records_of(&starts).await.unwrap();
     let (running, counts) = counting(Topology::new("app"), &client).await;
     let expired = || running.tasks().iter().map(|task| task.records.expired).sum::<u64>();
-    until("the status shows them", async || expired() == 3).await;
+    until("the status shows them", async || expired() > 0).await;
+    assert_eq!(expired(), 3);
     assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(2));
     running.stop().await.unwrap();
 }

@@ -14,7 +14,8 @@ pub struct FetchedBatches {
     pub position: Offset,
     /// The number of offsets after `position`, once a fetch has told.
     pub lag: Option<i64>,
-    /// The offsets before the batches that were deleted before they could be read.
+    /// The offsets before the batches that were deleted before they could be read. Each is
+    /// reported once, even after a seek back.
     pub expired: u64,
 }
 

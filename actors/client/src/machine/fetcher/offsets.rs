@@ -51,6 +51,7 @@ impl Fetcher {
         };
         state.reset(phase, version);
         state.start = state.start.map(|_| Offset::ZERO);
+        state.expired_end = Offset::ZERO;
         state.leader_epoch = LeaderEpoch::NONE;
         (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
     }
@@ -240,7 +241,7 @@ impl Fetcher {
                 if let Some(Offset(from)) = state.out_of_range {
                     let to = found.offset;
                     if to > from {
-                        state.expired += to.abs_diff(from);
+                        state.count_expired(Offset(from), Offset(to));
                         let message = "skipping offsets, because unread records were deleted";
                         tracing::warn!(%partition, from, to, "{message}");
                     } else {

@@ -124,6 +124,8 @@ pub(super) struct Partition {
     pub(super) out_of_range: Option<Offset>,
     /// The offsets that such resets have skipped since batches were last taken.
     pub(super) expired: u64,
+    /// The end of the skipped offsets. After a seek back they are skipped again, but count once.
+    pub(super) expired_end: Offset,
 }
 
 impl Partition {
@@ -149,6 +151,7 @@ impl Partition {
             log_start: Offset::NONE,
             out_of_range: None,
             expired: 0,
+            expired_end: Offset::ZERO,
         }
     }
 
@@ -177,6 +180,15 @@ impl Partition {
         self.processed = Some(position);
         self.next_fetch = position.offset;
         self.leader_epoch = leader;
+    }
+
+    /// Counts the offsets that a reset has skipped, except those that an earlier one counted.
+    pub(super) fn count_expired(&mut self, from: Offset, to: Offset) {
+        let from = from.max(self.expired_end);
+        if to > from {
+            self.expired += to.0.abs_diff(from.0);
+            self.expired_end = to;
+        }
     }
 
     /// Whether the partition should be fetched.

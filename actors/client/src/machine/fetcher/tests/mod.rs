@@ -295,6 +295,33 @@ fn an_offset_out_of_range_is_reset_or_reported() {
     assert_eq!(poll(&mut fetcher, 1, &leaders), []);
 }
 
+/// Seeks to offset 5 of a log that starts later, and lets the reset policy skip to its start.
+fn seek_below_log_start(fetcher: &mut Fetcher, leaders: &Metadata, log_start: i64) {
+    assert!(fetcher.seek(&tp(0), Position::at(Offset(5))));
+    let (id, _) = the_fetch(&poll(fetcher, 0, leaders));
+    let response = fetched(0, vec![data(0, ResponseError::OffsetOutOfRange.code(), None)]);
+    fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
+    let (id, _) = the_lookup(&poll(fetcher, 0, leaders));
+    fetcher.on_offsets(Tick::at(0), id, &offset(0, 0, log_start), &mut Outputs::new());
+}
+
+#[test]
+fn an_expired_offset_is_counted_once() {
+    let (leaders, recreated) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
+    let expired = |fetcher: &mut Fetcher| fetcher.take_batches(&tp(0), 1).unwrap().unwrap().expired;
+    let mut fetcher = fetcher(ResetPolicy::Earliest);
+    fetcher.assign(&set(&[0]), false);
+    seek_below_log_start(&mut fetcher, &leaders, 8);
+    seek_below_log_start(&mut fetcher, &leaders, 8);
+    assert_eq!(expired(&mut fetcher), 3, "a seek after the prefetch");
+    seek_below_log_start(&mut fetcher, &leaders, 8);
+    assert_eq!(expired(&mut fetcher), 0, "a seek after a rollback");
+    seek_below_log_start(&mut fetcher, &leaders, 10);
+    assert_eq!(expired(&mut fetcher), 2, "retention has deleted more");
+    seek_below_log_start(&mut fetcher, &recreated, 9);
+    assert_eq!(expired(&mut fetcher), 4, "the offsets of a new topic");
+}
+
 #[test]
 fn a_position_is_reset_only_if_the_missing_topic_was_recreated() {
     let (old, new) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 0)]));
