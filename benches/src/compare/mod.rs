@@ -46,7 +46,7 @@ pub struct CompareOptions {
     /// Maximum number of attempts at a measurement that has CPU steal
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub attempts: usize,
-    /// CPU steal, in percent of a core, above which a run counts only if there is no other
+    /// CPU steal, in percent of a core, above which a run counts only if a broker has no other
     #[arg(long, value_name = "PERCENT", default_value_t = 10.0)]
     pub max_steal: f64,
     /// Seconds of further warm-up for the other broker's JIT compiler [default: 120, short: 0]

@@ -11,11 +11,17 @@ use crate::report::{digits, is_valid};
 use crate::usage::disturbance;
 
 /// Returns the results of the repeated runs (rounds) of the benchmark `label` on one broker. Runs
-/// with CPU steal are left out, unless there is no other.
+/// with CPU steal are left out only if every compared broker has a run without, so that one
+/// broker's quiet runs are never singled out against another's disturbed ones.
 pub(super) fn rounds<'a>(lines: &'a [Value], label: &str, broker: &str) -> Vec<&'a Value> {
-    let runs = lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker);
-    let (with_steal, quiet): (Vec<_>, Vec<_>) = runs.partition(|line| line[HAS_STEAL] == true);
-    if quiet.is_empty() { with_steal } else { quiet }
+    let runs = || lines.iter().filter(|line| line["label"] == label);
+    let is_quiet = |line: &Value| line[HAS_STEAL] != true;
+    let all_have_quiet_runs = runs()
+        .map(|line| &line["broker_name"])
+        .filter(|name| *name == broker || *name != BARE)
+        .all(|name| runs().any(|line| line["broker_name"] == *name && is_quiet(line)));
+    let own = runs().filter(|line| line["broker_name"] == broker);
+    own.filter(|line| is_quiet(line) || !all_have_quiet_runs).collect()
 }
 
 /// Returns the run with the median `figure`, ignoring runs without that figure. With an even count,

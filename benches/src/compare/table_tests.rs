@@ -36,6 +36,19 @@ fn a_quiet_run_outweighs_any_number_with_cpu_steal() {
 }
 
 #[test]
+fn all_runs_count_if_another_broker_has_no_quiet_one() {
+    let run = |broker: &str, has_steal: bool| {
+        json!({"label": "row", "broker_name": broker,
+               HAS_STEAL: has_steal})
+    };
+    let mut lines = vec![run("a", false), run("a", true), run(BARE, true), run("b", true)];
+    let counts = |lines: &[Value]| ["a", "b", BARE].map(|it| rounds(lines, "row", it).len());
+    assert_eq!(counts(&lines), [2, 1, 1]);
+    lines.push(run("b", false));
+    assert_eq!(counts(&lines), [1, 1, 1]);
+}
+
+#[test]
 fn the_bare_server_sets_the_floor_of_a_row() {
     let mut lines = lines();
     let mut bare = json!({"mode": "produce", "label": "produce-1KBx16-p16-acks1", "stored_ok": true,
