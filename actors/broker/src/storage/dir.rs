@@ -33,9 +33,9 @@ pub(crate) struct StorageDir {
     actors: Vec<ArcSwapOption<Addr<StorageActor>>>,
     /// For each core, the partitions whose logs its storage actor has, or had before a restart.
     attached: Vec<Mutex<HashMap<TopicPartition, Arc<dyn LogOwner>>>>,
-    /// The logs opened since the process started. If one is opened again, the directory's
-    /// clean-shutdown marker no longer applies to it.
-    opened: Mutex<HashSet<TopicPartition>>,
+    /// The logs that were found at startup and have not been opened since. The directory's
+    /// clean-shutdown marker applies only to these.
+    unopened: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs have moved from here to another directory.
     moved_out: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs must not be compacted now, once for each pause.
@@ -62,10 +62,10 @@ impl StorageDir {
     ) -> Arc<Self> {
         Arc::new(Self {
             slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),
+            unopened: Mutex::new(log_dir.partitions().iter().cloned().collect()),
             log_dir,
             actors: (0..cores).map(|_| ArcSwapOption::empty()).collect(),
             attached: (0..cores).map(|_| Mutex::default()).collect(),
-            opened: Mutex::default(),
             moved_out: Mutex::default(),
             cleaning_paused: Mutex::default(),
             displaced: Mutex::default(),
@@ -152,9 +152,9 @@ impl StorageDir {
         self.attached.iter().map(|attached| attached.lock().len()).sum()
     }
 
-    /// Whether this is the first time a log is opened since the process started.
+    /// Records that a log is opened. Returns whether it is still as the previous process left it.
     pub(super) fn first_open(&self, partition: &TopicPartition) -> bool {
-        self.opened.lock().insert(partition.clone())
+        self.unopened.lock().remove(partition)
     }
 
     /// Records that a partition's log has moved away, so that an attach here does not create a new,
@@ -257,5 +257,26 @@ impl StorageDir {
                 watch(self.id());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::testing::{Rig, spec};
+
+    #[actix::test]
+    async fn only_logs_from_before_the_start_are_tracked_until_their_first_open() {
+        let path = tempfile::tempdir().expect("a directory");
+        let rig = Rig::real(path.path());
+        rig.open(spec("old", 0)).await;
+        assert!(rig.close().await);
+
+        let rig = Rig::real(path.path());
+        let dir = Arc::clone(rig.storage.dirs().first().expect("a log directory"));
+        let (old, new) = (TopicPartition::new("old", 0), TopicPartition::new("new", 0));
+        assert_eq!([&old, &old, &new].map(|it| dir.first_open(it)), [true, false, false]);
+        assert!(dir.unopened.lock().is_empty(), "topics that come and go must leave no entry");
+        rig.crash().await;
     }
 }
