@@ -157,6 +157,11 @@ impl Bucket {
                 self.publish(head.clone());
                 image.tracks_bucket_owner() && !self.is_ownership_confirmed()
             }
+            Standing::Fenced(BucketFence::Replaced)
+                if self.was_replaced_before_upgrade(image, head).await? =>
+            {
+                return Ok(Standing::Fenced(BucketFence::ReplacedBeforeUpgrade));
+            }
             Standing::Successor => identity.is_backup_enabled,
             Standing::Unrelated | Standing::TakingOver(_) | Standing::Fenced(_) => false,
         };
@@ -174,15 +179,38 @@ impl Bucket {
         image: &MetadataImage,
         head: &Catalog,
     ) -> Result<bool, BucketError> {
-        let has_none = image.bucket_writer().announcements.is_empty();
+        if !image.bucket_writer().announcements.is_empty() {
+            return Ok(false);
+        }
+        Ok(self.owner_metadata(head).await?.is_some_and(|saved| predates(image, &saved)))
+    }
+
+    /// Whether the cluster wrote its last commit with an earlier release, and a restore has
+    /// replaced it. An owner with the same origin is the upgraded original of these disks instead.
+    async fn was_replaced_before_upgrade(
+        &self,
+        image: &MetadataImage,
+        head: &Catalog,
+    ) -> Result<bool, BucketError> {
+        let own = image.timeline();
+        let writer = image.bucket_writer();
+        let has_claimed = head.timelines.iter().any(|claim| claim.id == own.id);
+        if !has_claimed || !writer.announcements.is_empty() || writer.takeover.is_some() {
+            return Ok(false);
+        }
+        let saved = self.owner_metadata(head).await?.filter(MetadataImage::tracks_bucket_owner);
+        Ok(saved.is_none_or(|saved| Timeline { id: own.id, ..saved.timeline() } != own))
+    }
+
+    /// The metadata in the newest point, if that is readable and on the head's timeline.
+    async fn owner_metadata(&self, head: &Catalog) -> Result<Option<MetadataImage>, BucketError> {
         let point = head.point.filter(|it| it.timeline as usize == head.timelines.len());
-        let Some(point) = point.filter(|_| has_none) else { return Ok(false) };
+        let Some(point) = point else { return Ok(None) };
         let records = match self.read_metadata(&point).await {
-            Err(error) if error.is_damage() => return Ok(false),
+            Err(error) if error.is_damage() => return Ok(None),
             other => other?,
         };
-        let saved = MetadataImage::default().apply(&records);
-        Ok(saved.is_ok_and(|(saved, _)| predates(image, &saved)))
+        Ok(MetadataImage::default().apply(&records).ok().map(|(saved, _)| saved))
     }
 
     /// Completes a claim of `catalog`, which is the head.

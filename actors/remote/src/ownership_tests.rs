@@ -173,6 +173,20 @@ fn an_upgraded_copy_is_fenced_if_the_original_has_started_again_without_the_upgr
 }
 
 #[test]
+fn a_cluster_that_lost_its_bucket_before_the_upgrade_still_accepts_records() {
+    simulate(1, async |store| {
+        let owner = Node::owner(&store, MetadataLevel::BUCKET).await;
+        Node::restored(&store).await.take_point().await.unwrap();
+        let upgraded = owner.copy(&store);
+        upgraded.log.append(&[level(MetadataLevel::LATEST)]);
+        upgraded.assert_fenced(BucketFence::ReplacedBeforeUpgrade).await;
+        assert_eq!(upgraded.log.image().bucket_writer().refusal(), None);
+        upgraded.take_over().await;
+        upgraded.take_point().await.unwrap();
+    });
+}
+
+#[test]
 fn an_idle_owner_keeps_the_bucket_and_the_loser_stays_fenced_without_it() {
     for fence in [BucketFence::Behind, BucketFence::OwnerAlive] {
         simulate(1, async |store| {

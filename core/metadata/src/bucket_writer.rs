@@ -46,7 +46,7 @@ impl Announcement {
     }
 }
 
-/// Why a cluster does not own its bucket. It then accepts no records, which no backup would have.
+/// Why a cluster does not own its bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BucketFence {
@@ -56,9 +56,18 @@ pub enum BucketFence {
     Behind = 2,
     /// The cluster was restored, but the original one was still running.
     OwnerAlive = 3,
+    /// A restore took the bucket while this cluster's release could not answer a challenge.
+    ReplacedBeforeUpgrade = 4,
 }
 
 impl BucketFence {
+    /// Whether the cluster refuses new records, which no backup would have. An upgrade must not
+    /// stop a cluster that was serving, and whose bucket a mere rehearsal may have taken.
+    #[must_use]
+    pub fn refuses_records(self) -> bool {
+        self != Self::ReplacedBeforeUpgrade
+    }
+
     /// What has happened.
     #[must_use]
     pub fn cause(self) -> &'static str {
@@ -72,6 +81,9 @@ impl BucketFence {
             Self::OwnerAlive => {
                 "this cluster was restored while the owner of the bucket was still running"
             }
+            Self::ReplacedBeforeUpgrade => {
+                "a restored cluster has taken the bucket over before this one was upgraded"
+            }
         }
     }
 
@@ -84,6 +96,10 @@ impl BucketFence {
             Self::OwnerAlive => {
                 "to rehearse, restore again with ottla.backup.enable=false; to replace the owner, \
                  run `ottla backup take-over`"
+            }
+            Self::ReplacedBeforeUpgrade => {
+                "if this cluster is the one in use, run `ottla backup take-over` once all its \
+                 nodes are upgraded; otherwise stop it"
             }
         }
     }
@@ -111,7 +127,7 @@ pub struct BucketTakeover {
 pub struct BucketWriter {
     /// The last announcement for each chain, the newest last.
     pub announcements: Vec<Announcement>,
-    /// Why the cluster must not write, if so.
+    /// Why the cluster must not write to the bucket, if so.
     pub fence: Option<BucketFence>,
     /// The order with which the cluster's timeline began, if it began with one.
     pub takeover: Option<BucketTakeover>,
@@ -120,6 +136,12 @@ pub struct BucketWriter {
 impl BucketWriter {
     /// The record's type.
     pub(super) const API_KEY: u32 = 10_301;
+
+    /// Why the cluster refuses new records, if it does.
+    #[must_use]
+    pub fn refusal(&self) -> Option<BucketFence> {
+        self.fence.filter(|it| it.refuses_records())
+    }
 
     /// Whether `commit` is the last one that the cluster has written to a chain, or its parent.
     #[must_use]
@@ -186,6 +208,7 @@ impl BucketWriter {
             1 => Some(BucketFence::Replaced),
             2 => Some(BucketFence::Behind),
             3 => Some(BucketFence::OwnerAlive),
+            4 => Some(BucketFence::ReplacedBeforeUpgrade),
             code => return Err(CodecError::UnknownBucketFence(code)),
         };
         let mut takeovers = r.list(|r| {

@@ -99,8 +99,13 @@ impl Shared {
         loop {
             let fence = self.fence();
             if std::mem::replace(&mut logged, fence) != fence {
-                match fence.map(BucketFence::message) {
-                    Some(reason) => tracing::error!(url, %reason, "refusing all new records"),
+                match fence {
+                    Some(fence) if fence.refuses_records() => {
+                        tracing::error!(url, reason = %fence.message(), "refusing all new records");
+                    }
+                    Some(fence) => {
+                        tracing::error!(url, reason = %fence.message(), "nothing is backed up");
+                    }
                     None => tracing::info!(url, "this cluster owns the bucket: accepting records"),
                 }
             }
@@ -175,8 +180,10 @@ impl BackupHandle {
     #[must_use]
     pub fn ownership_doubt(&self) -> Option<String> {
         let shared = self.0.as_ref()?;
-        let pending = || shared.awaits_verdict().then(|| BucketError::Contested.to_string());
-        shared.fence().map(BucketFence::message).or_else(pending)
+        match shared.fence() {
+            Some(fence) => fence.refuses_records().then(|| fence.message()),
+            None => shared.awaits_verdict().then(|| BucketError::Contested.to_string()),
+        }
     }
 
     /// Makes this cluster the owner of its bucket. The caller repeats it until that is reported.

@@ -52,7 +52,7 @@ pub(super) fn check_readiness(monitored: &Monitored) -> Result<(), String> {
     if let Some(why) = node.supervisor.fatal_error().reason() {
         return Err(format!("fatal broker error: {why}"));
     }
-    if let Some(fence) = node.backup.fence() {
+    if let Some(fence) = node.image.load().bucket_writer().refusal() {
         return Err(fence.message());
     }
     let Some(cluster) = node.controller.cluster() else { return Ok(()) };

@@ -37,7 +37,7 @@ impl WriteGate {
     /// Why the records of clients are refused, if they are.
     #[inline]
     pub(super) fn fence(&self) -> Option<BucketFence> {
-        self.image.get()?.load().bucket_writer().fence
+        self.image.get()?.load().bucket_writer().refusal()
     }
 
     #[inline]

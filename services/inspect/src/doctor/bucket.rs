@@ -35,7 +35,8 @@ fn judge(status: &BucketStatus) -> Option<Section> {
     let advice = "remove the cause; the uploads resume by themselves, and the local logs grow \
                   until then";
     if let Some(fence) = status.fence {
-        let what = format!("new records are refused, because {}", fence.cause());
+        let effect = if fence.refuses_records() { "refused" } else { "not backed up" };
+        let what = format!("new records are {effect}, because {}", fence.cause());
         section.add(Severity::Error, url, what, fence.cure());
     } else if let Some(seconds) = status.behind_seconds {
         let cause = status.error.as_deref().unwrap_or("the uploads have not finished");
