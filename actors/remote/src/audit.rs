@@ -1,8 +1,10 @@
-//! Compares a listing of the bucket with the catalog, to find the objects that are gone.
+//! Compares a listing of the bucket with the catalog, to find the objects that are gone or that
+//! a restore has found damaged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_bucket::collection::{Retention, by_pack};
 use ottla_bucket::keys::{self, COMMITS, PACKS};
 use ottla_bucket::{Catalog, PackId};
@@ -47,7 +49,9 @@ pub(crate) struct Audit {
     /// When the last listing ended, in monotonic milliseconds.
     ended_at_ms: Option<u64>,
     missing: BTreeSet<PackId>,
-    /// The packs that maintenance could not read.
+    /// The packs with a damage report that are yet to be read.
+    reported: BTreeSet<PackId>,
+    /// The packs that maintenance or a restore could not read.
     pub(crate) unreadable: BTreeSet<PackId>,
     /// A commit up to this one is missing, so a later checkpoint is needed.
     pub(crate) broken_at: Option<u64>,
@@ -83,6 +87,10 @@ impl Audit {
             } else {
                 self.missing.insert(id);
             }
+            let report = id.damage_report().key();
+            if report == self.after || page.binary_search(&report).is_ok() {
+                self.reported.insert(id);
+            }
         }
         self.after = page.pop().unwrap_or_default();
     }
@@ -108,6 +116,9 @@ impl Bucket {
             Box::pin(self.start_audit(audit, base, checkpoint.sequence)).await?;
             self.list_packs(audit, is_requested).await?;
         }
+        if !audit.reported.is_empty() {
+            Box::pin(self.check_reported(audit, base)).await?;
+        }
         if !audit.missing.is_empty() || !audit.unreadable.is_empty() {
             let live = live_packs(base).await?;
             audit.missing.retain(|id| live.contains(id));
@@ -126,6 +137,29 @@ impl Bucket {
         let needs_point =
             needs_full_commit || retention.needs_point(now().wall_ms, base, checkpoint);
         Ok(Findings { lost_packs, needs_full_commit, needs_point })
+    }
+
+    /// Tells the bucket's owner, which only lists its packs, that one of them is damaged.
+    pub async fn report_damage(&self, pack: PackId) -> Result<(), BucketError> {
+        let content = Bytes::from_static(b"a restore has found the next object damaged\n");
+        self.requests.create(&pack.damage_report().key(), vec![content]).await.map(drop)
+    }
+
+    /// Reads the reported packs, because an operator may have put intact copies back.
+    async fn check_reported(&self, audit: &mut Audit, base: &Catalog) -> Result<(), BucketError> {
+        let new = &audit.reported - &audit.lost_packs();
+        for (id, locations) in by_pack(base.locations().filter(|it| new.contains(&it.pack))) {
+            match self.read_locations(locations).await {
+                Ok(_) => {}
+                Err(error) if error.is_damage() => {
+                    tracing::warn!(%error, "replacing an object that a restore has skipped");
+                    audit.unreadable.insert(id);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        audit.reported.clear();
+        Ok(())
     }
 
     /// Checks the commits after `checkpoint`, and some of the packs that were unreadable.

@@ -42,6 +42,13 @@ impl PackId {
         format!("{}-{:016x}", prefix(PACKS, self.sequence), self.nonce)
     }
 
+    /// The id of an object whose existence says that a reader has found this pack damaged. It is
+    /// listed just before the pack, and collected like any pack that is not in use.
+    #[must_use]
+    pub fn damage_report(&self) -> Self {
+        Self { nonce: self.nonce.wrapping_sub(1), ..*self }
+    }
+
     /// The inverse of [`Self::key`].
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {

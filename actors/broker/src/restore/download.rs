@@ -2,14 +2,14 @@
 //! syncing overlap, each within a fixed limit.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, RemoteHandle};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ottla_bucket::Extent;
+use ottla_bucket::{Extent, PackId};
 use ottla_log::storage::LogDir;
 use ottla_remote::{Bucket, BucketError};
 use ottla_runtime::{blocking, spawn};
@@ -28,14 +28,22 @@ const MAX_SYNCS: usize = 8;
 /// With at least this many logs, each file system is synced once instead of each file.
 const SYNCFS_THRESHOLD: usize = 1_000;
 
-/// Writes `logs` durably, and returns their gaps in order.
+/// What a download has left out.
+pub(super) struct Skipped {
+    /// In the order of the partitions.
+    pub(super) gaps: Vec<Gap>,
+    /// The packs that exist, but are damaged.
+    pub(super) damaged_packs: BTreeSet<PackId>,
+}
+
+/// Writes `logs` durably.
 pub(super) async fn download(
     bucket: &Bucket,
     mut logs: Vec<PlannedLog>,
     dirs: &[Arc<LogDir>],
     skips_damage: bool,
     progress: &mut dyn FnMut(u64),
-) -> Result<Vec<Gap>, RestoreError> {
+) -> Result<Skipped, RestoreError> {
     logs.sort_by_cached_key(|log| Reverse(log.bytes()));
     let places = place(&logs, dirs)?;
     let syncs_at_once =
@@ -44,6 +52,7 @@ pub(super) async fn download(
     let mut reader = Reader { bucket, waiting, reads: VecDeque::new(), bytes: 0 };
     let mut syncs = Syncs::default();
     let mut gaps = Vec::new();
+    let mut damaged_packs = BTreeSet::new();
     let copy = async {
         for (log, dir) in logs.into_iter().zip(places) {
             let extents = log.extents().to_vec();
@@ -63,6 +72,9 @@ pub(super) async fn download(
                     }
                     Err(error) if !error.is_damage() => return Err(error.into()),
                     Err(cause) if skips_damage => {
+                        if !matches!(cause, BucketError::Missing { .. }) {
+                            damaged_packs.insert(extent.batches.pack);
+                        }
                         let lost = LostExtent::examine(bucket, &saved, &extent, cause).await?;
                         writer = blocking(move || writer.skip(lost).map(|()| writer)).await??;
                     }
@@ -89,7 +101,7 @@ pub(super) async fn download(
         blocking(move || dirs.iter().try_for_each(|dir| dir.sync_file_system())).await??;
     }
     gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
-    Ok(gaps)
+    Ok(Skipped { gaps, damaged_packs })
 }
 
 /// Gives each log, largest first, the directory that has the fewest bytes so far. A log that is

@@ -196,8 +196,15 @@ impl Restore {
                 progress(reused);
                 checked.push(log);
             }
-            summary.gaps =
+            let skipped =
                 download::download(&bucket, checked, &dirs, skips_damage, progress).await?;
+            summary.gaps = skipped.gaps;
+            // A drill never writes to the bucket.
+            if !summary.is_drill {
+                for pack in skipped.damaged_packs {
+                    bucket.report_damage(pack).await?;
+                }
+            }
             let finish = move || {
                 let path = target.metadata_dir.join(METADATA_LOG_DIR);
                 let records = image.to_records();

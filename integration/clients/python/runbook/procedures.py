@@ -135,7 +135,6 @@ def restore_from_a_damaged_object(shop: Shop) -> None:
     result = shop.host.attempt(f"restore {shop.url} {replacement.nodes[0].file}")
     assert result.returncode != 0 and "--skip-damaged" in result.stderr, result
     resume_on(shop, replacement, options="--skip-damaged")
-    shop.cluster.run("backup now --full")
     assert {gap.topic for gap in shop.ledger.gaps} == {"archive"}, shop.ledger.gaps
 
 

@@ -81,6 +81,27 @@ fn an_earlier_point_replaces_one_with_damaged_metadata_only_on_request() {
     assert_records(&restored, "0=a");
 }
 
+#[test]
+#[ignore = "gate"]
+fn the_first_point_after_skipped_damage_is_intact() {
+    let site = Site::new();
+    let options = || site.options(true).set("ottla.backup.interval.ms", 86_400_000);
+    let mut original = options().start();
+    for line in ["a\n", "needle\n", "c\n"] {
+        site.produce(&original, line);
+        site.take_point(&original);
+    }
+    original.stop();
+    damage(&site, b"needle");
+    let options = options().data_dir(site.path("first"));
+    succeeds(site.restore(&options, &site.path("first"), "--skip-damaged"));
+    site.take_point(&options.start());
+
+    let (report, restored) = skip_damage(&site, "second");
+    assert_eq!(report["gaps"], json!([]));
+    assert_records(&restored, "0=a 2=c");
+}
+
 /// The batches, aborted transactions and leader epochs of each log.
 fn logs_on(disk: &CrashDisk) -> BTreeMap<String, Vec<u8>> {
     let root = Path::new("/data");

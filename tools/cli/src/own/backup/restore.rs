@@ -168,9 +168,9 @@ fn access(RestoredAccess { users, acls, changes }: &RestoredAccess) -> String {
 fn damage(summary: &RestoreSummary) -> String {
     let mut text = section("Later points cannot be read", &texts(&summary.later_damage));
     text += &section("These records are missing", &texts(summary.gaps.iter().map(gap_line)));
-    if !summary.gaps.is_empty() && !summary.is_drill {
-        text += "After the start, run `ottla backup now --full`, so that new points do not need \
-                 the damaged objects.\n";
+    if !summary.gaps.is_empty() && summary.is_drill {
+        text += "Run `ottla backup now --full` on the cluster that owns the bucket, so that its \
+                 new points do not need the damaged objects.\n";
     }
     text
 }
