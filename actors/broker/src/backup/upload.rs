@@ -84,6 +84,10 @@ impl Upload {
     pub(super) async fn run(self, mut logs: Vec<LedLog>) -> Result<Uploaded, Failure> {
         let mut led = Leaderships::new();
         logs.iter().for_each(|log| note_leadership(&mut led, key_of(log), log.view.epoch));
+        // A log that has never had a record needs no task.
+        logs.retain(|log| {
+            log.view.bounds.log_end > Offset::ZERO || self.base.log(key_of(log)).is_some()
+        });
         // With a lasting backlog, every log must get its turn.
         logs.sort_by_key(key_of);
         let first = (random() as usize).checked_rem(logs.len()).unwrap_or(0);
@@ -112,7 +116,8 @@ impl Upload {
         if self.must_stop() {
             return Ok(None);
         }
-        let copy = self.copy(log, &change).await?;
+        // The copy's future is large, and most logs have not changed.
+        let copy = Box::pin(self.copy(log, &change)).await?;
         // A transaction in the copy may be aborted by a marker behind it.
         let rest = copy.next..log.view.bounds.log_end;
         let mut aborted = Vec::new();
@@ -140,8 +145,7 @@ impl Upload {
             self.images.iter().filter_map(|it| it.tiered_range(key.topic_id, key.partition));
         let keep_from = ranges.map(|range| range.start).min();
         let bounds = log.view.bounds;
-        let is_unused = bounds.log_end == Offset::ZERO && self.base.log(key).is_none();
-        if is_unused || keep_from.is_none() && !host.is_backup_enabled() {
+        if keep_from.is_none() && !host.is_backup_enabled() {
             return Ok(None);
         }
         self.check_offloaded(key, bounds.log_start)?;
