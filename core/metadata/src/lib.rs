@@ -30,6 +30,7 @@ mod lineage;
 mod log_bound;
 mod log_extent;
 mod loss;
+mod loss_rules;
 mod merge;
 pub mod mirror;
 mod names;

@@ -2,7 +2,8 @@
 //!
 //! A replica counts as complete only while nothing casts doubt on its log. A starting broker
 //! reports the condition of its logs, and the entry that registers it also demotes those replicas,
-//! so that no follower ever truncates to a log that lacks committed records.
+//! so that no follower ever truncates to a log that lacks committed records. The decisions are
+//! the tables of [`super::loss_rules`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use super::brokers::register_broker;
 use super::decision::Draft;
 use super::image::MetadataImage;
 use super::leaders::remove_from_isr;
+use super::loss_rules::{Demotion, Fallback, Peers, ProducerEvidence, Reliance};
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
-use super::producer_ids::PossibleLoss;
 use super::record::{MetadataRecord, RegisterBrokerRecord, Suspect};
 
 /// The registered feature of a broker that may have lost writes under Kafka or version 0.1.0.
@@ -165,26 +166,17 @@ pub fn register_with_losses(
             draft.push(record);
         }
     }
-    // Under Kafka and 0.1.0 any partition can lose an abort marker, which no commit may then cover.
     let is_new_legacy_loss = names_legacy_loss(&registration.features)
         && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
-    let has_no_complete_peer = |partition: PartitionRef<'_>| {
-        partition.replicas.contains(&broker) && partition.complete_replicas().all(|id| id == broker)
-    };
-    let possible_loss = |partition: PartitionRef<'_>| {
-        // An only replica leads again, whatever it has lost. Other logs are judged at their
-        // election, unless an earlier release may have written them: by then the level may rise.
-        let is_judged_now = *partition.topic.name == *TRANSACTION_STATE
-            && (partition.replicas == [broker]
-                || !image.rotates_producer_ids() && has_no_complete_peer(partition));
-        match is_judged_now.then(|| losses.condition_of(partition)) {
-            _ if is_new_legacy_loss && has_no_complete_peer(partition) => PossibleLoss::Anything,
-            Some(LogCondition::Restored | LogCondition::Lost) => PossibleLoss::Anything,
-            Some(LogCondition::Incomplete) => PossibleLoss::Unsynced,
-            Some(LogCondition::Intact | LogCondition::Crashed) | None => PossibleLoss::Nothing,
-        }
-    };
-    if unclean && let Some(loss) = image.partition_refs().map(possible_loss).max() {
+    let hosted = image.partition_refs().filter(|it| it.replicas.contains(&broker));
+    let evidence = hosted.map(|partition| ProducerEvidence {
+        condition: losses.condition_of(partition),
+        peers: peers_of(partition, broker),
+        is_transaction_log: *partition.topic.name == *TRANSACTION_STATE,
+        is_new_legacy_loss,
+        rotates_ids: image.rotates_producer_ids(),
+    });
+    if unclean && let Some(loss) = evidence.map(ProducerEvidence::possible_loss).max() {
         draft.records.extend(loss.replace_ids(image));
     }
     let registered = register_broker(&draft.image, registration, unclean, min_insync_replicas);
@@ -208,6 +200,16 @@ fn name_of(partition: PartitionRef<'_>) -> TopicPartition {
     TopicPartition::new(Arc::clone(&partition.topic.name), partition.index)
 }
 
+fn peers_of(partition: PartitionRef<'_>, broker: BrokerId) -> Peers {
+    if partition.replicas == [broker] {
+        Peers::Absent
+    } else if partition.complete_replicas().all(|id| id == broker) {
+        Peers::Behind
+    } else {
+        Peers::Complete
+    }
+}
+
 fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
     partition.replicas.len() > 1 && partition.replicas.contains(&broker)
 }
@@ -225,7 +227,14 @@ impl Loss<'_> {
     /// Removes the replica from the ISR and the ELR. Its time in the ISR says nothing about a log
     /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        let removal = self.remove(partition);
+        let demotion =
+            Demotion::of(self.condition, self.reliance(partition), self.fallback(partition));
+        let removal = match demotion {
+            Demotion::Keep => None,
+            Demotion::Remove => self.remove(partition),
+            Demotion::Recover => Some(self.require_recovery(partition)),
+            Demotion::Replace => self.replace(partition),
+        };
         if self.condition < LogCondition::Incomplete || !partition.image.compares_logs() {
             return removal;
         }
@@ -239,21 +248,32 @@ impl Loss<'_> {
         Some(MetadataRecord::PartitionChange(record))
     }
 
-    fn remove(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        if self.condition == LogCondition::Intact {
-            return None;
-        }
-        let lost = [self.broker];
-        let can_recover = partition.image.compares_logs();
-        let is_last = partition.complete_replicas().any(|id| id == self.broker)
-            && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
+    fn reliance(&self, partition: PartitionRef<'_>) -> Reliance {
+        let is_complete = partition.complete_replicas().any(|id| id == self.broker);
         let is_recovering = partition.needs_recovery() || partition.is_merging();
-        if can_recover && (is_last || partition.isr == lost || is_recovering) {
-            return Some(self.require_recovery(partition));
+        if is_complete && !partition.complete_replicas().any(|id| self.yields_to(partition, id)) {
+            Reliance::LastComplete
+        } else if partition.isr == [self.broker] || is_recovering {
+            Reliance::Involved
+        } else {
+            Reliance::Dispensable
         }
-        if is_last {
-            return self.remove_without_reports(partition);
+    }
+
+    fn fallback(&self, partition: PartitionRef<'_>) -> Fallback {
+        if partition.image.compares_logs() {
+            Fallback::Comparison
+        } else if partition.unclean_election_enabled()
+            && partition.best_live_replica(&[self.broker]).is_some()
+        {
+            Fallback::UncleanElection
+        } else {
+            Fallback::Upgrade
         }
+    }
+
+    fn remove(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        let lost = [self.broker];
         // The broker's earlier report may describe records that it no longer has.
         let mut recovery = partition.recovery();
         let stale = recovery.reports.iter().position(|report| report.replica == self.broker);
@@ -301,16 +321,9 @@ impl Loss<'_> {
         MetadataRecord::PartitionChange(record)
     }
 
-    /// Handles the last complete replica while some node cannot read log reports. After a mere
-    /// crash it keeps its place. Otherwise the partition waits for the level that compares the
-    /// logs, unless an unclean election can replace a log that is gone.
-    fn remove_without_reports(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        let is_replaced =
-            self.condition == LogCondition::Lost && partition.unclean_election_enabled();
-        let Some(next) = partition.best_live_replica(&[self.broker]).filter(|_| is_replaced) else {
-            return (self.condition > LogCondition::Crashed)
-                .then(|| self.require_recovery(partition));
-        };
+    /// Elects another replica uncleanly.
+    fn replace(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        let next = partition.best_live_replica(&[self.broker])?;
         let mut record = partition.change();
         record.leader = Some(next);
         partition.set_isr(&mut record, &[next], &[self.broker]);
