@@ -1,6 +1,6 @@
 //! The time limits between nodes. They allow for a round trip of 300 ms and for 10 Mbit/s.
 
-use ottla_metadata::MetadataImage;
+use ottla_metadata::{BrokerImage, MetadataImage, MetadataLevel};
 use ottla_wire::base::BrokerId;
 
 /// The lowest session timeout. A node that is silent for longer counts as unresponsive, although it
@@ -29,6 +29,15 @@ const MAX_ROUND_TRIP_MS: u64 = 500;
 #[must_use]
 pub fn session_feature(session_ms: u64) -> (String, i16, i16) {
     (format!("{SESSION_FEATURE_PREFIX}{session_ms}"), 1, 1)
+}
+
+/// Whether `node` registered as a single broker, which has no session. Releases below level 6 do
+/// not tell, and a registration without directories stands for a node that has yet to start.
+#[must_use]
+pub fn ran_standalone(node: &BrokerImage) -> bool {
+    node.supported_level() >= MetadataLevel::ID_ROTATION
+        && !node.log_dirs.is_empty()
+        && !node.features.iter().any(|(name, ..)| name.starts_with(SESSION_FEATURE_PREFIX))
 }
 
 /// The session timeout that `node` has registered, or else the lowest that it can have.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use ottla_cluster::timing::ran_standalone;
 use ottla_log::storage::{Incarnation, LogDir, ReplicaEvidence, ReplicaHistory, RunState};
 use ottla_metadata::{
     BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel, PartitionImage,
@@ -39,6 +40,11 @@ impl DirEvidence {
         if registered.supported_level() == MetadataLevel::INITIAL {
             // That release records no incarnation, so only the local metadata dates the directory.
             return has_registered_since(registered, remembered);
+        }
+        if ran_standalone(registered) {
+            // A single broker records none either. Its logs were the only copies, so they are
+            // trusted as at any of its restarts, if the local metadata is from that run.
+            return remembered.is_none_or(|it| it.incarnation_id != registered.incarnation_id);
         }
         self.incarnation.is_none_or(|last| {
             let has_stopped = last.state == RunState::Stopped || self.was_clean;
@@ -252,6 +258,18 @@ mod tests {
         let stopped = registration(2, MetadataLevel::LATEST, true);
         assert!(!dir(2, true).is_outdated(&stopped, None));
         assert!(dir(2, false).is_outdated(&stopped, None), "a backup taken while it ran");
+    }
+
+    #[test]
+    fn the_directory_of_a_single_broker_is_current_when_it_joins_a_cluster() {
+        let [first, mut second] = [1, 2].map(|run| registration(run, MetadataLevel::BUCKET, false));
+        second.log_dirs.push(Uuid::from_u128(9));
+        let dir = DirEvidence { incarnation: None, was_clean: true };
+        assert!(!dir.is_outdated(&second, Some(&second)));
+        assert!(dir.is_outdated(&second, Some(&first)), "a backup of an earlier run");
+        assert!(dir.is_outdated(&second, None), "a new disk");
+        second.features.push(ottla_cluster::timing::session_feature(9_000));
+        assert!(dir.is_outdated(&second, Some(&second)), "a node of a cluster");
     }
 
     #[test]
