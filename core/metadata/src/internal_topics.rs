@@ -6,9 +6,11 @@
 use ottla_wire::base::BrokerId;
 
 use super::assignment::target_replicas;
-use super::image::MetadataImage;
+use super::elr::MIN_ISR;
+use super::image::{MetadataImage, ResourceType};
+use super::names::{SCHEMAS, is_own_registry};
 use super::reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
-use super::record::MetadataRecord;
+use super::record::{ConfigRecord, MetadataRecord};
 
 /// Returns the reassignments that add `broker`, which has just registered, to each partition of
 /// `topic` that has fewer than `replication_factor` replicas. They remove no replica.
@@ -35,7 +37,28 @@ pub fn grow_internal_topic(
             });
         }
     }
-    alter_partitions(image, &alterations).records
+    let mut records = alter_partitions(image, &alterations).records;
+    if *topic.name == *SCHEMAS && !records.is_empty() {
+        records.extend(raise_min_isr_of_schemas(image));
+    }
+    records
+}
+
+/// Returns the record that makes the registry's topic require two replicas, if it is getting its
+/// third. The registry would have created it so on three brokers.
+fn raise_min_isr_of_schemas(image: &MetadataImage) -> Option<MetadataRecord> {
+    let settings = image.topic_config(SCHEMAS);
+    let is_due = image.target_replication_factor(SCHEMAS) == Some(2)
+        && is_own_registry(&settings)
+        && settings.get(MIN_ISR).is_some_and(|it| it == "1");
+    is_due.then(|| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: SCHEMAS.to_owned(),
+            name: MIN_ISR.to_owned(),
+            value: Some("2".to_owned()),
+        })
+    })
 }
 
 impl MetadataImage {
