@@ -170,6 +170,7 @@ fn groups_top_and_doctor_show_a_queue_and_its_dead_letters() {
     assert!(row["queue"]["oldestSeconds"].as_f64().unwrap() > 0.0, "{row}");
     assert_eq!([&row["queue"]["inFlight"], &row["queue"]["delayed"]], [0, 0]);
     assert!(doctor().contains("dlq.jobs holds 1 dead letter"));
+    wait_for("the note", LIMIT, || doctor().contains("1 share group without").then_some(()));
     for command in ["groups", "top --once"] {
         let shown = fixture.out(command, "");
         let line = shown.lines().rfind(|line| line.starts_with("workers")).unwrap();

@@ -1,4 +1,4 @@
-//! Reports share groups that have stalled or dropped records, and checks their dead letters.
+//! Reports share groups that are unused, have stalled or dropped records, and checks dead letters.
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
@@ -8,6 +8,7 @@ use ottla_coordinator::share_partition::Reason;
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
+use crate::groups::GroupType;
 use crate::lag::GroupSample;
 use crate::queues::setting;
 use crate::sample::Sample;
@@ -16,12 +17,14 @@ use crate::{Error, counted, now_ms};
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// How long dropped records are a warning, as in the alert `OttlaQueueDroppedRecords`.
 const RECENT_MS: i64 = 3_600_000;
+const MAX_LISTED: usize = 10;
 
 pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section) {
     for (id, group) in &sample.groups {
         report_stalls(id, group, section);
         report_drops(id, group, section);
     }
+    report_unused(sample, section);
     for (id, queue) in &sample.queues {
         let Some(topic) = &queue.dead_letter_topic else { continue };
         let fault = fault_of(admin, topic).await;
@@ -38,6 +41,24 @@ pub(super) async fn check(admin: &Admin, sample: &Sample, section: &mut Section)
             section.add(Severity::Note, id, what, advice);
         }
     }
+}
+
+/// Share groups never expire, because that would forget which jobs are done.
+fn report_unused(sample: &Sample, section: &mut Section) {
+    let is_unused = |group: &GroupSample| group.kind == GroupType::Share && group.state == "Empty";
+    let unused = sample.groups.iter().filter(|(_, group)| is_unused(group));
+    let ids: Vec<_> = unused.map(|(id, _)| id.as_str()).collect();
+    if ids.is_empty() {
+        return;
+    }
+    let mut listed = Vec::from_iter(ids.iter().copied().take(MAX_LISTED)).join(", ");
+    if ids.len() > MAX_LISTED {
+        listed.push_str(&format!(" and {} more", ids.len() - MAX_LISTED));
+    }
+    let what = format!("{} without members: {listed}", counted(ids.len(), "share group"));
+    let advice = "share groups never expire: see `ottla share-groups --list --state`, and \
+                  remove an abandoned one with `ottla share-groups --delete --group GROUP`";
+    section.add(Severity::Note, "queues", what, advice);
 }
 
 fn report_stalls(id: &str, group: &GroupSample, section: &mut Section) {
