@@ -4,6 +4,7 @@
 //! [`topic_config`] resolves those of a topic. In rising precedence, the layers are: defaults,
 //! property file, environment, dynamic settings, `--override`.
 
+mod cluster_defaults;
 mod definition;
 mod error;
 mod files;
@@ -25,6 +26,8 @@ mod topic_defaults;
 mod value;
 mod values;
 
+#[doc(hidden)]
+pub use cluster_defaults::{ClusterDefaults, declared_defaults};
 pub use definition::{
     Definition, Importance, Kind, MayBeEmpty, Rule, Scope, Standing, Synonym, Update,
 };

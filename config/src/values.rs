@@ -239,6 +239,15 @@ impl Values {
         self
     }
 
+    /// Replaces the static value of `key` by one from the static settings of other nodes.
+    pub(crate) fn with_cluster_default(&self, key: &str, text: &str) -> Self {
+        let mut values = self.clone();
+        let imposed = Source::new(Layer::File, None, [(key, text)]);
+        values.start = Source::merge([values.start, imposed]);
+        values.resolved.remove(key);
+        values.unpin(key)
+    }
+
     /// Replaces the dynamic settings.
     pub(crate) fn with_dynamic(
         &self,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, TopicId, TopicName};
 
+use super::cluster_defaults;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, PartitionKey, ResourceType,
     TopicImage, collision_key,
@@ -26,7 +27,7 @@ pub struct ImageDelta {
     pub changed_partitions: BTreeMap<TopicName, BTreeSet<i32>>,
     /// The newly created topics.
     pub created_topics: BTreeSet<TopicName>,
-    /// Resources whose dynamic settings changed.
+    /// Resources whose dynamic settings changed. The nodes' topic defaults count as a broker's.
     pub changed_configs: BTreeSet<ConfigResource>,
     /// Brokers that registered or changed.
     pub changed_brokers: BTreeSet<BrokerId>,
@@ -105,10 +106,12 @@ impl MetadataImage {
     ) -> Result<(), ApplyError> {
         match record {
             MetadataRecord::RegisterBroker(r) => {
+                self.compare_defaults(r.broker_id, &r.features, delta);
                 self.register_broker(r);
                 delta.changed_brokers.insert(r.broker_id);
             }
             MetadataRecord::UnregisterBroker { broker_id, .. } => {
+                self.compare_defaults(*broker_id, &[], delta);
                 Arc::make_mut(&mut self.brokers).remove(broker_id);
                 delta.changed_brokers.insert(*broker_id);
             }
@@ -160,6 +163,19 @@ impl MetadataImage {
             MetadataRecord::NoOp => {}
         }
         Ok(())
+    }
+
+    /// Notes in `delta` if `features` change the topic defaults that `node` declares.
+    fn compare_defaults(
+        &self,
+        node: BrokerId,
+        features: &[(String, i16, i16)],
+        delta: &mut ImageDelta,
+    ) {
+        let before = self.broker(node).and_then(|it| cluster_defaults::declared_in(&it.features));
+        if before != cluster_defaults::declared_in(features) {
+            delta.changed_configs.insert(cluster_defaults::resource());
+        }
     }
 
     fn register_broker(&mut self, r: &RegisterBrokerRecord) {

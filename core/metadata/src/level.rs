@@ -48,6 +48,8 @@ impl MetadataLevel {
     pub const MIRRORS: Self = Self(7);
     /// Adds backups and tiering to a bucket, in which every broker must take part.
     pub const BUCKET: Self = Self(7);
+    /// Adds the agreed topic defaults, which an older node would not keep up to date.
+    pub const CLUSTER_DEFAULTS: Self = Self(8);
     /// Adds the record of who writes to the bucket, and the recovery of topics from it.
     pub const BUCKET_OWNER: Self = Self(8);
     /// Adds topics that are left out of the backup, which an older coordinator would wait for.

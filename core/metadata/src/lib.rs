@@ -12,6 +12,7 @@ mod assignment;
 mod brokers;
 mod bucket_writer;
 mod candidates;
+mod cluster_defaults;
 mod codec;
 mod cordon;
 mod create_partitions;

@@ -29,7 +29,7 @@ pub fn mark_controller_only_nodes(
 pub struct NodeDirectory {
     /// The voters of the metadata quorum.
     pub voters: Vec<BrokerId>,
-    /// An image that holds the registrations and nothing else.
+    /// An image that holds only the registrations and the agreed topic defaults.
     pub registrations: MetadataImage,
 }
 
@@ -45,7 +45,8 @@ impl NodeDirectory {
         let mut writer = Writer::default();
         writer.list(voters, |writer, id| writer.i32(id.0));
         let registrations = image.brokers().map(|node| node.registration());
-        let records: Vec<_> = registrations.map(MetadataRecord::RegisterBroker).collect();
+        let mut records: Vec<_> = registrations.map(MetadataRecord::RegisterBroker).collect();
+        records.extend(MetadataImage::default().store_agreed_defaults(&image.agreed_defaults()));
         [writer.into_bytes(), encode_records(&records)].concat()
     }
 

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::image::{MetadataImage, ResourceType};
 use super::mirror::{Mirror, MirrorRecord, MirrorState};
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord};
-use super::{CORDONED_LOG_DIRS, Timeline, skip_producer_ids};
+use super::{CORDONED_LOG_DIRS, Timeline, cluster_defaults, skip_producer_ids};
 
 /// More leader epochs than a partition uses between a restore point and the end of its timeline.
 const EPOCHS_PER_TIMELINE: i32 = 100_000;
@@ -108,11 +108,14 @@ impl MetadataRestore {
             |node: BrokerId| setting.resource_name.parse().is_ok_and(|id: i32| id != node.0);
         setting.resource_type == ResourceType::Broker.code()
             && (MACHINE_SETTINGS.contains(&setting.name.as_str())
+                || setting.resource_name == cluster_defaults::RESOURCE_NAME
                 || self.single_node.is_some_and(is_of_other_node))
     }
 
     /// The registration has no address, because the former node may still be running there.
-    fn registration(&self, saved: RegisterBrokerRecord) -> MetadataRecord {
+    fn registration(&self, mut saved: RegisterBrokerRecord) -> MetadataRecord {
+        // The new machines have their own files. Topics keep the saved defaults as overrides.
+        saved.clear_defaults();
         MetadataRecord::RegisterBroker(RegisterBrokerRecord {
             incarnation_id: self.timeline.restore_id(),
             endpoints: Vec::new(),

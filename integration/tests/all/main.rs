@@ -23,6 +23,8 @@ mod clients_java;
 mod clients_node;
 mod clients_python;
 mod cluster;
+#[cfg(test)]
+mod cluster_defaults;
 mod cluster_events;
 mod cluster_faults;
 mod cluster_status;

@@ -14,6 +14,7 @@ use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
 
 use super::ControllerActor;
+use super::cluster_defaults::update_agreement;
 use super::outputs::Waiter;
 
 /// How often the active controller checks whether a change is due.
@@ -83,6 +84,7 @@ impl ControllerActor {
         let upgrade = self.level_upgrade(&image);
         if let Ok((upgraded, _)) = image.apply(&upgrade) {
             records.extend(upgrade);
+            records.extend(update_agreement(self.pipeline.tip(), &upgraded, registered));
             records.extend(bootstrap_scram(&upgraded, &self.context.bootstrap_users));
         }
     }

@@ -9,6 +9,7 @@
 
 mod broker_request;
 pub(crate) mod cluster;
+mod cluster_defaults;
 mod commands;
 pub(crate) mod config_entries;
 mod event_counts;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 pub(crate) use broker_request::BrokerRequest;
 pub(crate) use cluster::{Cluster, is_responsive};
+pub(crate) use cluster_defaults::imposed_defaults;
 pub use config_entries::topic_settings;
 pub(crate) use event_counts::EventTotals;
 pub use handle::{ControllerError, ControllerHandle};

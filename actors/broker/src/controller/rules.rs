@@ -16,7 +16,7 @@ use ottla_metadata::{
 use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
-use super::{AutoTopic, ControllerRules};
+use super::{AutoTopic, ControllerRules, imposed_defaults};
 use crate::access::DEAD_LETTER_OWNER;
 use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
 use crate::validation::{UNSUPPORTED, Validation};
@@ -43,6 +43,7 @@ pub(crate) fn settings_under(
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));
+    let settings = settings.with_cluster_defaults(&imposed_defaults(settings, image, broker));
     settings.with_valid_dynamic(&cluster, &own, |error| {
         tracing::error!(%error, "dynamic settings are invalid for this broker and are ignored");
     })

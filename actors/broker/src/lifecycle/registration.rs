@@ -111,6 +111,7 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         log_dirs: usable(node),
         ..RegisterBrokerRecord::default()
     };
+    record.declare_defaults(&ottla_config::declared_defaults(&node.settings));
     if node.settings.cordoned_log_dirs == node.settings.log_dirs {
         record.cordon();
     }

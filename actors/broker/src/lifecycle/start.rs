@@ -17,7 +17,8 @@ use super::log_dirs::{self, LogDirHandles};
 use super::{legacy_loss, registration, take_in};
 use crate::controller::cluster::{Cluster, ClusterParts, StartupProgress};
 use crate::controller::{
-    BrokerRequest, CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
+    BrokerRequest, CONTROL_CORE, ControllerActor, ControllerContext, ControllerError,
+    SettingsRules, imposed_defaults,
 };
 use crate::node::Node;
 use crate::protocol::Listener;
@@ -125,6 +126,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     crate::repair::start(node.repair_handles(), supervisor);
     node.backup.start(supervisor);
     compare_min_in_sync(node);
+    log_imposed_defaults(node);
     crate::access::warn_of_gaps(node.access.as_ref(), &node.dynamic.load(), &node.image.load());
     Ok(())
 }
@@ -193,6 +195,25 @@ fn compare_min_in_sync(node: &Node) {
             "{KEY}={given} (set {place}) has no effect: the cluster's value is {in_force}; change \
              it with `ottla configs --alter --broker-defaults --add-config {KEY}={given}`"
         );
+    }
+}
+
+/// Logs the topic defaults that this broker takes from the cluster instead of its own settings.
+fn log_imposed_defaults(node: &Node) {
+    if node.settings.listeners.is_empty() {
+        return;
+    }
+    let declared = ottla_config::declared_defaults(&node.settings);
+    let mut imposed = imposed_defaults(&node.settings, &node.image.load(), node.broker_id);
+    imposed.retain(|key, value| node.dynamic.load().get(key) == Some(value));
+    for (key, value) in imposed {
+        match declared.get(&key) {
+            Some(own) => tracing::warn!(
+                "{key}={own} has no effect while other brokers keep more: using {key}={value}; \
+                 `ottla doctor` names them"
+            ),
+            None => tracing::info!("using the cluster's default {key}={value}"),
+        }
     }
 }
 

@@ -93,9 +93,12 @@ impl Planner<'_> {
             let ours = partitions.filter(|(p, _)| p.replicas.contains(&self.broker));
             plan.delete.extend(ours.map(|(_, index)| partition(topic, index)));
         }
+        let reconfigured = self.reconfigured(delta);
         for (name, partitions) in &delta.changed_partitions {
             if let Some(topic) = self.image.topic(name) {
-                self.topic(topic, Some(partitions), &mut plan.host);
+                if !reconfigured.contains(name) {
+                    self.topic(topic, Some(partitions), &mut plan.host);
+                }
                 let is_ours = |index: &&i32| {
                     let partition = topic.partitions.get(usize::try_from(**index).unwrap_or(0));
                     partition.is_some_and(|it| it.replicas.contains(&self.broker))
@@ -104,7 +107,7 @@ impl Planner<'_> {
                 plan.delete.extend(others.map(|index| partition(topic, *index)));
             }
         }
-        for name in self.reconfigured(delta) {
+        for name in reconfigured {
             if let Some(topic) = self.image.topic(&name) {
                 self.topic(topic, None, &mut plan.host);
             }
@@ -113,7 +116,7 @@ impl Planner<'_> {
     }
 
     /// The topics whose effective settings may have changed: all, if a broker's settings did.
-    fn reconfigured(&self, delta: &ImageDelta) -> Vec<TopicName> {
+    fn reconfigured(&self, delta: &ImageDelta) -> BTreeSet<TopicName> {
         let changed = &delta.changed_configs;
         if changed.iter().any(|resource| resource.kind == ResourceType::Broker) {
             return self.image.topics().map(|topic| Arc::clone(&topic.name)).collect();

@@ -127,6 +127,8 @@ pub async fn check_cluster(
         super::cleaner::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         super::damage::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         if first_settings.is_none() {
+            super::defaults::check(admin, BrokerId(broker.broker_id.0), &settings, &mut section)
+                .await;
             check_settings(&broker.host, &settings, &mut section).await;
         }
         first_settings.get_or_insert(settings);

@@ -5,6 +5,7 @@ mod bucket;
 mod cleaner;
 mod connectors;
 mod damage;
+mod defaults;
 mod groups;
 mod min_isr;
 mod mirrors;

@@ -1,0 +1,62 @@
+//! Applies the rules of [`ClusterDefaults`] to the metadata.
+
+use std::collections::BTreeMap;
+
+use ottla_config::{ClusterDefaults, Settings, declared_defaults};
+use ottla_metadata::{InternalTopic, MetadataImage, MetadataRecord, SERVICE_TOPICS};
+use ottla_wire::base::BrokerId;
+
+fn defaults_in(image: &MetadataImage) -> ClusterDefaults {
+    let brokers = image.defaults_of_brokers();
+    ClusterDefaults::new(brokers, image.defaults_of_controllers(), image.agreed_defaults())
+}
+
+/// The topic defaults that `node` takes from the cluster, given its static `settings`. It opens its
+/// logs before it registers, so these count as declared already.
+pub(crate) fn imposed_defaults(
+    settings: &Settings,
+    image: &MetadataImage,
+    node: BrokerId,
+) -> BTreeMap<String, String> {
+    let declared = declared_defaults(settings);
+    let mut defaults = defaults_in(image);
+    defaults.register(node.0, !settings.listeners.is_empty(), &declared);
+    if !image.can_agree_on_defaults() {
+        // The brokers that happened to be upgraded first have not agreed on behalf of this one.
+        let stored = image.agreed_defaults();
+        defaults = ClusterDefaults::new(defaults.brokers, defaults.controllers, stored);
+    }
+    defaults.imposed_on(&declared)
+}
+
+/// Returns the records that update the agreed defaults when a node has `registered` or has been
+/// removed, which turned the image `before` into `after`.
+pub(super) fn update_agreement(
+    before: &MetadataImage,
+    after: &MetadataImage,
+    registered: Option<BrokerId>,
+) -> Vec<MetadataRecord> {
+    // The agreement of a single broker is its own declaration.
+    let is_alone = after.brokers().count() == 1 && after.agreed_defaults().is_empty();
+    if !after.can_agree_on_defaults() || is_alone && registered.is_some() {
+        return Vec::new();
+    }
+    let mut defaults = defaults_in(after);
+    if before.can_agree_on_defaults() {
+        let ClusterDefaults { brokers, controllers, .. } = defaults;
+        let mut previous = defaults_in(before);
+        if let Some(BrokerId(node)) = registered
+            && let Some(declared) = brokers.get(&node).or(controllers.get(&node))
+        {
+            previous.register(node, brokers.contains_key(&node), declared);
+        }
+        defaults = ClusterDefaults::new(brokers, controllers, previous.agreed);
+    } else {
+        defaults.agree_on_effective_retention();
+    }
+    let is_own = |name: &str| InternalTopic::find(name).is_some() || SERVICE_TOPICS.contains(&name);
+    if after.topics().all(|topic| is_own(&topic.name)) {
+        defaults.agree_without_records();
+    }
+    after.store_agreed_defaults(&defaults.agreed)
+}

@@ -1,0 +1,98 @@
+//! What a growing cluster keeps: its topic defaults, its producers and its schemas' durability.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest, TransactionalId};
+use ottla_integration::cluster::free_ports;
+use ottla_integration::raw::RawClient;
+use ottla_integration::{OttlaCluster, OttlaOptions, wait_for};
+
+use crate::cluster_faults::{command_output, wait_for_line};
+use crate::upgrade::previous_release;
+
+#[test]
+fn an_added_broker_takes_the_defaults_of_the_cluster_and_cannot_lower_its_retention() {
+    let original = OttlaOptions::default().set("log.retention.hours", 2).set("num.partitions", 3);
+    let mut cluster = OttlaCluster::start_single(&original);
+    cluster.join(&OttlaOptions::default(), false);
+    let added = cluster.node(2).bootstrap();
+    let settings = || command_output("configs --describe --all --broker 2", &added);
+    let doctor = || command_output("doctor", &added);
+    wait_for_line("  log.retention.ms=7200000 ", settings);
+    wait_for_line("  num.partitions=3 ", settings);
+    wait_for_line("is 7200000 on broker 1; not set on broker 2", doctor);
+
+    cluster.node(2).set("log.retention.ms", 1);
+    cluster.node(2).restart();
+    wait_for_line("  log.retention.ms=7200000 ", settings);
+    wait_for_line("; 1 on broker 2: all use 7200000", doctor);
+    wait_for_line("log.retention.ms=1 has no effect", || cluster.node(2).log());
+
+    cluster.node(1).set("log.retention.ms", 1);
+    cluster.node(1).restart();
+    wait_for_line("  log.retention.ms=1 ", settings);
+}
+
+#[test]
+fn the_schemas_require_two_replicas_once_they_get_three() {
+    let options = OttlaOptions::default();
+    let mut cluster = OttlaCluster::start_single(&options);
+    let bootstrap = cluster.bootstrap();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("name.avsc");
+    std::fs::write(&file, r#"{"type": "string"}"#).unwrap();
+    command_output(&format!("schemas register name --file {}", file.display()), &bootstrap);
+    for expected in ["min.insync.replicas=1", "min.insync.replicas=2"] {
+        cluster.join(&options, false);
+        wait_for_line(expected, || {
+            command_output("topics --describe --topic _schemas", &bootstrap)
+        });
+    }
+}
+
+/// The producer id of a transactional id, which changes if the cluster replaces its ids.
+fn producer_id(port: u16) -> i64 {
+    let find = FindCoordinatorRequest::default().with_key("till".into()).with_key_type(1);
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(Some(TransactionalId("till".into())))
+        .with_transaction_timeout_ms(60_000);
+    wait_for("a producer id", Duration::from_secs(90), || {
+        let mut client = RawClient::connect(port).ok()?;
+        client.call(2, &find).ok()?;
+        let response = client.call(4, &init).ok()?;
+        (response.error_code == 0).then_some(response.producer_id.0)
+    })
+}
+
+fn assert_growth_keeps_producer_ids(options: &OttlaOptions) {
+    for is_killed in [false, true] {
+        let mut broker = options.clone().set("transaction.state.log.num.partitions", 1).start();
+        let before = producer_id(broker.port());
+        match is_killed {
+            true => broker.kill(),
+            false => broker.stop(),
+        }
+        let controller = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}");
+        let first_node = OttlaOptions::default()
+            .data_dir(broker.data_dir())
+            .set("node.id", 1)
+            .set("process.roles", "broker,controller")
+            .set("controller.listener.names", "CONTROLLER")
+            .set("controller.quorum.bootstrap.servers", controller)
+            .set("listeners", listeners)
+            .start();
+        assert_eq!(producer_id(first_node.port()), before, "killed: {is_killed}");
+    }
+}
+
+#[test]
+fn a_single_broker_that_becomes_a_cluster_keeps_its_producer_ids() {
+    assert_growth_keeps_producer_ids(&OttlaOptions::default());
+}
+
+#[test]
+#[ignore = "full: previous release"]
+fn a_single_broker_that_is_upgraded_as_it_becomes_a_cluster_keeps_its_producer_ids() {
+    assert_growth_keeps_producer_ids(&OttlaOptions::default().binary(previous_release()));
+}
