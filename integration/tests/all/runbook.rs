@@ -41,6 +41,12 @@ fn a_short_sequence_loses_only_what_was_announced() {
 
 #[test]
 #[ignore = "full"]
+fn a_cluster_grows_and_heals_unattended() {
+    run(2, "unattended_growth");
+}
+
+#[test]
+#[ignore = "full"]
 fn seeded_sequences_lose_only_what_was_announced() {
     let procedures = std::env::var("OTTLA_TEST_PROCEDURES").unwrap_or_default();
     match std::env::var("OTTLA_TEST_SEED") {

@@ -106,10 +106,13 @@ class Node:
         lines = [f"{key}={value}\n" for key, value in {**own, **settings}.items()]
         (self.host.home / self.file).write_text("".join(lines))
 
+    def command(self) -> list[str]:
+        return [self.host.program, "start", self.file]
+
     def launch(self) -> None:
         port_file = self.data.with_suffix(".port")
         port_file.unlink(missing_ok=True)
-        command = [self.host.program, "start", self.file, "--port-file", str(port_file)]
+        command = [*self.command(), "--port-file", str(port_file)]
         self.process = self.host.spawn(command, self.log)
 
     def expect_started(self) -> None:

@@ -10,6 +10,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import growth  # noqa: F401 (registers its procedure)
 from audit import Audit
 from cluster import Host
 from procedures import PROCEDURES
@@ -48,10 +49,11 @@ def main() -> None:
     possible = [name for name, it in PROCEDURES.items() if size in it.sizes]
     if not set(options.names) <= set(possible):
         parser.error(f"the procedures for this seed are {', '.join(possible)}")
+    seeded = [name for name in possible if PROCEDURES[name].is_seeded]
     ports = [int(port) for port in options.ports.split(",")]
     with closing(Host(os.path.abspath(options.ottla), options.home, ports)) as host:
         shop = Shop(host, Database(options.psql, options.database_port), size, options.seed)
-        run(shop, options.names or shop.random.sample(possible, PROCEDURES_PER_SEED))
+        run(shop, options.names or shop.random.sample(seeded, PROCEDURES_PER_SEED))
     print(f"{sum(os.times()[:4]):.0f} CPU seconds")
 
 

@@ -27,14 +27,16 @@ class Procedure:
     run: Steps
     # The numbers of nodes to which it applies.
     sizes: tuple[int, ...]
+    # Whether a seed may choose it. Otherwise it runs only by name, and last.
+    is_seeded: bool
 
 
 PROCEDURES: dict[str, Procedure] = {}
 
 
-def procedure(sizes: tuple[int, ...] = (1, 3)) -> Callable[[Steps], Steps]:
+def procedure(sizes: tuple[int, ...] = (1, 3), is_seeded: bool = True) -> Callable[[Steps], Steps]:
     def register(steps: Steps) -> Steps:
-        PROCEDURES[steps.__name__] = Procedure(steps, sizes)
+        PROCEDURES[steps.__name__] = Procedure(steps, sizes, is_seeded)
         return steps
 
     return register
