@@ -17,6 +17,7 @@ const CRATES: &[&str] = &[
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",
+    "ottla-placement",
     "ottla-bucket",
     "ottla-coordinator",
     "ottla-schema",
@@ -54,7 +55,7 @@ const FOLDERS: [&str; 9] =
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 10] = [
+const PURE: [&str; 11] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -62,6 +63,7 @@ const PURE: [&str; 10] = [
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",
+    "ottla-placement",
     "ottla-bucket",
     "ottla-coordinator",
     "ottla-streams-core",

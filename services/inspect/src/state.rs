@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::Admin;
-use ottla_client::admin::ResourceKind;
 use ottla_client::messages::DescribeQuorumResponse;
 use ottla_client::messages::describe_quorum_response::ReplicaState;
-use ottla_metadata::{CORDONED_LOG_DIRS, cordons_all};
+use ottla_placement::{LogDir, Placement};
 use ottla_wire::base::TopicPartition;
 
 use crate::probe::{NO_QUORUM, is_without_quorum};
-use crate::spread::{Placement, Planner};
 use crate::{Error, counted};
 
 /// A quorum member that the active controller has not heard from for this long counts as down.
@@ -42,6 +40,8 @@ pub struct Broker {
     pub is_fenced: bool,
     /// Whether it receives no new replicas.
     pub is_cordoned: bool,
+    /// Its online log directories, if it was asked for them.
+    pub dirs: Option<Vec<LogDir>>,
 }
 
 /// The replicas of a partition.
@@ -100,7 +100,7 @@ impl ClusterState {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
             state.brokers.insert(
                 broker.broker_id.0,
-                Broker { rack, is_fenced: broker.is_fenced, is_cordoned: false },
+                Broker { rack, is_fenced: broker.is_fenced, ..Broker::default() },
             );
         }
         state.read_quorum(&quorum);
@@ -126,21 +126,6 @@ impl ClusterState {
                 partition.adding = it.adding;
                 partition.removing = it.removing;
             }
-        }
-        Ok(state)
-    }
-
-    /// Like [`fetch`](Self::fetch), but also asks each running broker whether it is cordoned.
-    pub async fn fetch_for_planning(admin: &Admin) -> Result<Self, Error> {
-        let mut state = Self::fetch(admin).await?;
-        for (id, broker) in state.brokers.iter_mut().filter(|(_, it)| !it.is_fenced) {
-            let all =
-                admin.describe_configs(ResourceKind::Broker, &[id.to_string()], false).await?;
-            let all: Vec<_> = all.into_iter().flatten().flatten().collect();
-            let of = |key: &str| all.iter().find(|it| it.name == key)?.value.as_deref();
-            let count = |dirs: &str| dirs.split(',').filter(|it| !it.trim().is_empty()).count();
-            let cordoned = of(CORDONED_LOG_DIRS).unwrap_or_default();
-            broker.is_cordoned = cordons_all(cordoned, of("log.dirs").map_or(0, count));
         }
         Ok(state)
     }
@@ -176,18 +161,6 @@ impl ClusterState {
     /// The assignment once all reassignments in progress have completed.
     pub fn targets(&self) -> Placement {
         self.partitions.iter().map(|(at, it)| (at.clone(), it.target())).collect()
-    }
-
-    /// A planner that moves replicas off the `excluded` and the unregistered brokers, to those that
-    /// are neither fenced nor cordoned.
-    pub fn planner(&self, excluded: &[i32]) -> Planner {
-        let racks = |unavailable: bool| {
-            let all = self.brokers.iter().filter(|(id, _)| !excluded.contains(id));
-            let all =
-                all.filter(|(_, broker)| (broker.is_fenced || broker.is_cordoned) == unavailable);
-            all.map(|(id, broker)| (*id, broker.rack.clone())).collect()
-        };
-        Planner { brokers: racks(false), unavailable: racks(true), ..Planner::default() }
     }
 
     /// Describes the partitions that satisfy `test`, as in `3 partitions (such as t-0)`. `None` if

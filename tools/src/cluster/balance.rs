@@ -1,24 +1,30 @@
 //! `cluster balance`: plans, explains and runs the reassignments and elections that even out the
 //! brokers' load.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
-use ottla_inspect::spread::{self, Placement, Planner};
-use ottla_inspect::state::{ClusterState, Partition};
+use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::InternalTopic;
+use ottla_placement::{
+    Amounts, Goal, LOW_DISK_PERCENT, Move, Obstacle, Placement, Plan, Planner, Reason,
+};
 use ottla_wire::base::TopicPartition;
 
-use super::load::{Amounts, Load, megabytes};
+use super::load::{Load, megabytes, report_wait};
 use super::moves::{self, Waiter};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, left, widest};
 use crate::reassignment::log_dir_moves::Dirs;
 use crate::reassignment::placement_file::{PlacementFile, print_plan};
 use crate::reassignment::temporary_throttle::TemporaryThrottle;
 use crate::reassignment::throttles;
+
+/// How often the state is read again before a move counts as failed, because the broker that
+/// responds may not know yet that it has started.
+const RECHECKS: u32 = 6;
 
 /// Adds the options of `balance` to the connection options.
 pub(super) fn spec(connection: Spec) -> Spec {
@@ -54,30 +60,34 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     given.exclude("no-wait", &["throttle"])?;
     let (rate, mut waiter) = (moves::throttle(given)?, Waiter::new(given)?);
     let window = Duration::from_secs(given.number::<u32>("sample")?.unwrap_or(0).into());
-    let state = ClusterState::fetch_for_planning(admin).await?;
+    let mut state = ClusterState::fetch_for_planning(admin, report_wait).await?;
     let excluded = excluded(given, &state)?;
+    let window = if state.brokers.len() > 1 { window } else { Duration::ZERO };
+    let load = Load::measure(admin, &mut state, window).await?;
     let mut planner = state.planner(&excluded);
     check_brokers(&planner, &state)?;
     let mut throttle = TemporaryThrottle::new(admin);
     planner.replicas = replication_factors(admin, given, &planner, &state).await?;
-    let window = if state.brokers.len() > 1 { window } else { Duration::ZERO };
-    let load = Load::measure(admin, &state, window).await?;
     planner.weights = load.weights();
-    let targets = plan(&state, planner, &excluded).map_err(Stop::error)?;
-    warn_of_skipped(&state, &targets);
+    let plan = plan(&state, planner, &excluded).map_err(Stop::error)?;
+    // What the options ask for must fit. Other repairs go as far as there is room.
+    let is_required = |reason| match reason {
+        Reason::Drain | Reason::DeadBroker => !excluded.is_empty(),
+        Reason::MissingReplica => given.has("replication-factor"),
+        Reason::SharedRack | Reason::FullDisk | Reason::Spread => false,
+    };
+    moves::check_room(&plan, is_required).map_err(Stop::error)?;
+    warn_of_skipped(&state, &plan);
 
-    let mut before = state.targets();
-    before.retain(|at, _| targets.contains_key(at));
-    let [current, proposed] =
-        [before, targets].map(|brokers| PlacementFile { brokers, dirs: Dirs::new() });
-    let (before, targets) = (&current.brokers, &proposed.brokers);
+    let [current, proposed] = placement_files(&state, &plan);
+    let targets = &plan.targets;
     let is_displaced = |it: &Partition| {
         let preferred = it.replicas.first().filter(|id| it.isr.contains(id));
         !it.is_moving() && preferred.is_some_and(|id| it.leader.is_some_and(|now| now != *id))
     };
     let displaced = state.describe(is_displaced);
-    let is_resuming = given.has("execute") && state.partitions.values().any(Partition::is_moving);
-    let is_balanced = targets.is_empty() && displaced.is_none() && !is_resuming;
+    let is_resuming = given.has("execute") && has_moves(&state);
+    let is_balanced = proposed.brokers.is_empty() && displaced.is_none() && !is_resuming;
     if is_balanced || !given.has("execute") {
         print_plan(given, [&current, &proposed], false, out)?;
     }
@@ -85,14 +95,13 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         if given.has("execute") {
             throttle.undo(&state.moving_topics(), out).await?;
         }
-        let is_complete = state.partitions.values().all(|it| !is_skipped(&state, it));
-        return out.line(match is_complete {
+        return out.line(match is_complete(&state, &plan) {
             true => "Replicas and leaders are spread evenly: no reassignment is needed.",
             false => "No further reassignment is possible now.",
         });
     }
     print_brokers(&state, &load, targets, out)?;
-    print_moves(before, targets, &load.sizes, out)?;
+    print_moves(&plan, &proposed.brokers, &load.sizes, out)?;
     if let Some(displaced) = displaced {
         out.line(format!("The preferred leader does not lead {displaced}"))?;
     }
@@ -100,7 +109,8 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         return out.line("\nNothing was moved: add --execute");
     }
     out.flush()?;
-    let what = format!("Reassign {} and elect leaders", counted(targets.len(), "partition"));
+    let what =
+        format!("Reassign {} and elect leaders", counted(proposed.brokers.len(), "partition"));
     given.confirm_change(admin, &what).await?;
     out.line("")?;
     if let Some(rate) = rate {
@@ -112,17 +122,14 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         let reassignment = throttles::Reassignment { before: &before, after: &after.collect() };
         throttle.set(reassignment, rate, out).await?;
     }
-    let begun = moves::start(admin, &state, targets, out).await;
+    let mut begun = moves::start(admin, &state, &plan, out).await;
     print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
     if given.has("no-wait") {
         out.line("`ottla reassign-partitions --list` shows the reassignments in progress")?;
     } else {
         // Wait even if `begun` is an error: some reassignments may have started.
-        let mut state = waiter.fetch(admin, out).await?;
-        while state.partitions.values().any(Partition::is_moving) {
-            waiter.pause_for_moves(admin, &state, Partition::is_moving, out).await?;
-            state = waiter.fetch(admin, out).await?;
-        }
+        let (state, outcome) = await_moves(admin, &plan, &mut waiter, out).await?;
+        begun = begun.and(outcome);
         throttle.undo(&state.moving_topics(), out).await?;
     }
     moves::elect_preferred_leaders(admin, out).await?;
@@ -156,8 +163,8 @@ fn check_brokers(planner: &Planner, state: &ClusterState) -> Result<(), Stop> {
     }
 }
 
-/// The new replicas of the partitions that are to change.
-fn plan(state: &ClusterState, mut planner: Planner, excluded: &[i32]) -> Result<Placement, String> {
+/// The moves that the controller will accept.
+fn plan(state: &ClusterState, mut planner: Planner, excluded: &[i32]) -> Result<Plan, String> {
     // A new replica is copied from the leader, so a partition without one cannot move.
     let fixed = state.partitions.iter().filter(|(_, it)| it.is_moving() || it.leader.is_none());
     planner.pinned = fixed.map(|(at, _)| at.clone()).collect();
@@ -169,13 +176,80 @@ fn plan(state: &ClusterState, mut planner: Planner, excluded: &[i32]) -> Result<
         let brokers = counted(brokers, "broker");
         return Err(format!("--exclude leaves {brokers}, too few for the replicas of {stuck}"));
     }
-    let before = state.targets();
-    let mut targets = planner.spread(&before);
+    let mut plan = planner.plan(&state.targets(), Goal::Balance);
     // The controller rejects a target that still has an unregistered broker.
-    targets.retain(|at, ids| {
-        before.get(at) != Some(ids) && ids.iter().all(|id| state.brokers.contains_key(id))
-    });
-    Ok(targets)
+    plan.targets.retain(|_, ids| ids.iter().all(|id| state.brokers.contains_key(id)));
+    plan.moves.retain(|it| it.is_within_broker() || plan.targets.contains_key(&it.partition));
+    // A small cluster has fewer replicas of the internal topics than their settings ask for, and
+    // `warn_of_skipped` reports the unregistered brokers.
+    plan.obstacles.retain(|it| !matches!(it, Obstacle::NoBroker { .. }));
+    Ok(plan)
+}
+
+/// The current and the proposed placement of the partitions that a plan changes.
+fn placement_files(state: &ClusterState, plan: &Plan) -> [PlacementFile; 2] {
+    let changed = plan.targets.keys().chain(plan.moves.iter().map(|it| &it.partition));
+    let brokers = changed.map(|at| (at.clone(), state.partitions[at].target())).collect();
+    let mut current = PlacementFile { brokers, dirs: Dirs::new() };
+    let mut proposed = PlacementFile { brokers: current.brokers.clone(), dirs: Dirs::new() };
+    proposed.brokers.extend(plan.targets.clone());
+    for Move { partition, to, dir, .. } in &plan.moves {
+        let entry = |path: &String| ((*to, partition.clone()), path.clone());
+        current.dirs.extend(state.replica(*to, partition).map(|(dir, _)| entry(&dir.path)));
+        proposed.dirs.extend(dir.as_ref().map(entry));
+    }
+    [current, proposed]
+}
+
+/// Whether a replica is moving to another broker or log directory.
+fn has_moves(state: &ClusterState) -> bool {
+    state.partitions.values().any(Partition::is_moving)
+        || state.dirs().any(|(_, dir)| !dir.future_replicas.is_empty())
+}
+
+/// Waits until nothing moves. Returns the state then, and an error if a move of `plan` has failed.
+async fn await_moves(
+    admin: &Admin,
+    plan: &Plan,
+    waiter: &mut Waiter,
+    out: &mut Out,
+) -> Result<(ClusterState, Result<(), Stop>), Stop> {
+    let needs_disks = |state: &ClusterState| !has_moves(state);
+    let mut rechecks = RECHECKS;
+    loop {
+        let state = waiter.fetch(admin, needs_disks, out).await?;
+        if has_moves(&state) {
+            waiter.pause_for_moves(admin, &state, Partition::is_moving, out).await?;
+            continue;
+        }
+        let has_failed = |it: &&Move| match state.partitions.get(&it.partition) {
+            None => false,
+            Some(_) if it.is_within_broker() => {
+                state.replica(it.to, &it.partition).map(|(dir, _)| &dir.path) != it.dir.as_ref()
+            }
+            Some(partition) => !partition.replicas.contains(&it.to),
+        };
+        let failed: BTreeSet<_> =
+            plan.moves.iter().filter(has_failed).map(|it| &it.partition).collect();
+        let Some(failed) = some_of(failed.into_iter()) else { return Ok((state, Ok(()))) };
+        if rechecks == 0 {
+            let text =
+                format!("the move of {failed} was cancelled or has failed: see `ottla logs`");
+            return Ok((state, Err(Stop::error(text))));
+        }
+        rechecks -= 1;
+        tokio::time::sleep(moves::POLL_INTERVAL).await;
+    }
+}
+
+/// Whether an empty plan means that nothing is left to do.
+fn is_complete(state: &ClusterState, plan: &Plan) -> bool {
+    // Disks that are all nearly full are no sign of an uneven spread.
+    let has_emptier_disk = state.dirs().any(|(_, dir)| dir.used_percent() < LOW_DISK_PERCENT);
+    let is_harmless = |it: &Obstacle| matches!(it, Obstacle::FullDisk { .. }) && !has_emptier_disk;
+    !has_moves(state)
+        && plan.obstacles.iter().all(is_harmless)
+        && state.partitions.values().all(|it| !is_skipped(state, it))
 }
 
 /// Whether a partition that the plan leaves alone is not in a settled, healthy state.
@@ -186,7 +260,14 @@ fn is_skipped(state: &ClusterState, partition: &Partition) -> bool {
         || partition.replicas.iter().any(is_unregistered)
 }
 
-fn warn_of_skipped(state: &ClusterState, targets: &Placement) {
+fn warn_of_skipped(state: &ClusterState, plan: &Plan) {
+    let Plan { targets, obstacles, .. } = plan;
+    for obstacle in obstacles.iter().take(moves::MAX_LISTED) {
+        eprintln!("WARN {obstacle}");
+    }
+    if let more @ 1.. = obstacles.len().saturating_sub(moves::MAX_LISTED) {
+        eprintln!("WARN and {more} more like these");
+    }
     if let Some(offline) = state.describe(|it| it.leader.is_none()) {
         eprintln!("WARN skipping {offline} without a leader to copy from");
     }
@@ -230,28 +311,35 @@ async fn replication_factors(
     Ok(state.partitions.keys().filter_map(|at| Some((at.clone(), wanted(at)?))).collect())
 }
 
+/// Prints the changes to the partitions in `targets`, with their reasons.
 fn print_moves(
-    before: &Placement,
+    plan: &Plan,
     targets: &Placement,
     sizes: &Amounts,
     out: &mut Out,
 ) -> Result<(), Stop> {
     out.line("")?;
     if targets.len() > moves::MAX_LISTED {
-        return moves::print_by_topic(targets, sizes, out);
+        moves::print_by_topic(targets, sizes, out)?;
+        for group in plan.moves.chunk_by(|one, other| one.reason == other.reason) {
+            let size = megabytes(group.iter().map(|it| it.bytes).sum());
+            let replicas = counted(group.len(), "replica");
+            out.line(format!("{replicas} to copy, {size} ({})", group[0].reason))?;
+        }
+        return Ok(());
     }
     for (at, replicas) in targets {
-        let size = megabytes(sizes.get(at).copied().unwrap_or(0));
-        let moved = spread::moves(before.get(at).map_or(&[][..], Vec::as_slice), replicas);
+        let moved: Vec<_> = plan.moves.iter().filter(|it| it.partition == *at).collect();
         if moved.is_empty() {
             out.line(format!("{at}: broker {} leads", replicas.first().copied().unwrap_or(-1)))?;
         }
-        for (from, to) in moved {
-            let how = from.map_or_else(
-                || "one more replica, on".to_owned(),
-                |id| format!("from broker {id} to"),
-            );
-            out.line(format!("{at}: {how} broker {to}, {size}"))?;
+        for Move { from, to, dir, bytes, reason, .. } in moved {
+            let how = match (from, dir) {
+                (Some(from), Some(dir)) if from == to => format!("to {dir} on"),
+                (Some(from), _) => format!("from broker {from} to"),
+                (None, _) => "one more replica, on".to_owned(),
+            };
+            out.line(format!("{at}: {how} broker {to}, {} ({reason})", megabytes(*bytes)))?;
         }
     }
     Ok(())
@@ -313,7 +401,7 @@ mod tests {
     use super::*;
 
     fn planned(state: &ClusterState, excluded: &[i32]) -> Result<Vec<Vec<i32>>, String> {
-        plan(state, state.planner(excluded), excluded).map(|it| it.into_values().collect())
+        plan(state, state.planner(excluded), excluded).map(|it| it.targets.into_values().collect())
     }
 
     #[test]

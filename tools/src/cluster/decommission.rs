@@ -5,19 +5,19 @@
 //! that are created while it runs.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{Admin, ClientError};
-use ottla_inspect::spread::Placement;
+use ottla_inspect::planning::unless_fenced;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::CORDONED_LOG_DIRS;
+use ottla_placement::{Goal, Obstacle, Placement, Plan};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::load::Load;
+use super::load::{Load, report_wait};
 use super::moves::{self, Waiter};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, counted};
 use crate::reassignment::temporary_throttle::TemporaryThrottle;
@@ -39,7 +39,7 @@ pub(super) fn spec(connection: Spec) -> Spec {
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     /// Start these reassignments.
-    Reassign(Placement),
+    Reassign(Plan),
     /// Wait for the reassignments that take the last replicas away.
     AwaitMoves,
     /// Remove the node from the voters, before its stop can cost the quorum its majority.
@@ -51,17 +51,17 @@ enum Step {
 
 /// Decides the next step, or explains why node `id` cannot be removed. All conditions are checked
 /// before the first step, so that a refusal changes nothing.
-fn next_step(state: &ClusterState, id: i32, load: &Load) -> Result<Step, String> {
+fn next_step(state: &ClusterState, id: i32) -> Result<Step, String> {
     check_quorum(state, id)?;
     check_leaders(state, id)?;
-    let targets = plan(state, id, load)?;
-    check_racks(state, id, &targets)?;
+    let plan = plan(state, id)?;
+    check_racks(state, id, &plan.targets)?;
     let is_running = match state.brokers.get(&id) {
         Some(broker) => !broker.is_fenced,
         None => state.observers.get(&id) == Some(&true),
     };
-    Ok(if !targets.is_empty() {
-        Step::Reassign(targets)
+    Ok(if !plan.targets.is_empty() {
+        Step::Reassign(plan)
     } else if state.partitions.values().any(|it| it.replicas.contains(&id)) {
         Step::AwaitMoves
     } else if state.voters.contains_key(&id) {
@@ -150,7 +150,10 @@ fn check_racks(state: &ClusterState, id: i32, targets: &Placement) -> Result<(),
 /// Keeps new partitions off a running broker. Unregistering it removes the setting.
 async fn cordon(admin: &Admin, id: i32, out: &mut Out) -> Result<(), Stop> {
     let change = [ConfigChange::Set(CORDONED_LOG_DIRS.into(), "*".into())];
-    admin.alter_configs(ResourceKind::Broker, &id.to_string(), &change).await??;
+    let name = id.to_string();
+    let request = admin.alter_configs(ResourceKind::Broker, &name, &change);
+    let Some(result) = unless_fenced(admin, id, report_wait, request).await? else { return Ok(()) };
+    result?;
     out.line(format!(
         "Cordoned broker {id}. To keep it after all, run `ottla configs --alter --broker {id} \
          --delete-config {CORDONED_LOG_DIRS}`"
@@ -158,22 +161,27 @@ async fn cordon(admin: &Admin, id: i32, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// The reassignments that have yet to be started in order to drain the broker.
-fn plan(state: &ClusterState, id: i32, load: &Load) -> Result<Placement, String> {
+fn plan(state: &ClusterState, id: i32) -> Result<Plan, String> {
     let before = state.targets();
     let mut planner = state.planner(&[id]);
-    planner.weights = load.weights();
+    planner.weights = Load::of(state).weights();
     let unaffected = before.iter().filter(|(_, replicas)| !replicas.contains(&id));
     planner.pinned = unaffected.map(|(at, _)| at.clone()).collect();
-    let mut targets = planner.repair(&before);
-    targets.retain(|at, _| !planner.pinned.contains(at));
-    let is_gone = |other: &i32| *other == id || !state.brokers.contains_key(other);
-    let stranded = || targets.iter().filter(|(_, replicas)| replicas.iter().any(is_gone));
-    let Some(partitions) = some_of(stranded().map(|(at, _)| at)) else { return Ok(targets) };
+    let plan = planner.plan(&before, Goal::Replace);
+    let stranded = || {
+        plan.obstacles.iter().filter_map(|it| match it {
+            Obstacle::NoBroker { partition, .. } => Some(partition),
+            _ => None,
+        })
+    };
+    let Some(partitions) = some_of(stranded()) else {
+        return moves::check_room(&plan, |_| true).map(|()| plan);
+    };
     Err(format!(
         "too few brokers would remain: {} running, but up to {} needed for {partitions}. First \
          add or start a broker, or lower the replication factor with `ottla reassign-partitions`",
         planner.brokers.len(),
-        stranded().map(|(_, replicas)| replicas.len()).max().unwrap_or(0),
+        stranded().map(|at| before[at].len()).max().unwrap_or(0),
     ))
 }
 
@@ -182,21 +190,20 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let id = given.positional().first().and_then(|word| word.parse::<i32>().ok());
     let id = id.ok_or_else(|| given.usage("give the id of the broker to decommission"))?;
     let (mut rate, mut waiter) = (moves::throttle(given)?, Waiter::new(given)?);
-    let mut state = ClusterState::fetch_for_planning(admin).await?;
-    let load = Load::measure(admin, &state, Duration::ZERO).await?;
+    let mut state = ClusterState::fetch_for_planning(admin, report_wait).await?;
     let refusal = |why| Stop::error(format!("cannot decommission broker {id}: {why}"));
-    let mut step = next_step(&state, id, &load).map_err(refusal)?;
+    let mut step = next_step(&state, id).map_err(refusal)?;
     if state.voters.contains_key(&id) && state.voters.len() <= 3 {
         let voters = counted(state.voters.len() - 1, "voter");
         eprintln!("WARN {voters} will remain, so any failure stops the quorum: add a controller");
     }
-    if let Step::Reassign(targets) = &step
+    if let Step::Reassign(Plan { targets, .. }) = &step
         && let Some(partitions) = some_of(losing_a_rack(&state, targets).map(|(at, _)| at))
     {
-        eprintln!("WARN {partitions} will span fewer racks: no other rack has a broker available");
+        eprintln!("WARN {partitions} will span fewer racks: no other rack has a broker with room");
     }
     if given.has("dry-run") {
-        return print_dry_run(given, id, &step, &load, out);
+        return print_dry_run(given, id, &step, &Load::of(&state), out);
     }
     given.confirm_change(admin, &format!("Decommission broker {id}")).await?;
     if state.brokers.get(&id).is_some_and(|it| !it.is_fenced && !it.is_cordoned) {
@@ -211,10 +218,11 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             throttle.undo(&state.moving_topics(), out).await?;
         }
         match step {
-            Step::Reassign(targets) => {
+            Step::Reassign(plan) => {
                 rate = None;
-                set_throttles(&mut throttle, &state, id, &targets, requested_rate, out).await?;
-                moves::start(admin, &state, &targets, out).await?;
+                set_throttles(&mut throttle, &state, id, &plan.targets, requested_rate, out)
+                    .await?;
+                moves::start(admin, &state, &plan, out).await?;
                 waiter.pause(format!("Draining broker {id}"), out).await?;
             }
             Step::AwaitMoves => {
@@ -253,11 +261,11 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         }
         // From here on an obstacle may be brief, such as a leader election, so wait it out.
         step = loop {
-            let before = std::mem::replace(&mut state, waiter.fetch(admin, out).await?);
-            for (id, broker) in &mut state.brokers {
-                broker.is_cordoned = before.brokers.get(id).is_some_and(|it| it.is_cordoned);
-            }
-            match next_step(&state, id, &load) {
+            let needs_plan = |state: &ClusterState| {
+                state.partitions.values().any(|it| it.target().contains(&id))
+            };
+            state = waiter.fetch(admin, needs_plan, out).await?;
+            match next_step(&state, id) {
                 Ok(step) => break step,
                 Err(why) => waiter.pause(format!("Broker {id} must wait: {why}"), out).await?,
             }
@@ -273,7 +281,7 @@ fn print_dry_run(
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut rows = Vec::new();
-    if let Step::Reassign(targets) = step {
+    if let Step::Reassign(Plan { targets, .. }) = step {
         let is_summarised = targets.len() > moves::MAX_LISTED;
         if is_summarised {
             moves::print_by_topic(targets, &load.sizes, out)?;
@@ -370,7 +378,10 @@ mod tests {
     use super::*;
 
     fn step(state: &ClusterState, id: i32) -> Result<Step, String> {
-        next_step(state, id, &Load::default())
+        next_step(state, id).map(|step| match step {
+            Step::Reassign(plan) => Step::Reassign(Plan { moves: Vec::new(), ..plan }),
+            other => other,
+        })
     }
 
     fn first(state: &mut ClusterState) -> &mut Partition {
@@ -378,7 +389,8 @@ mod tests {
     }
 
     fn reassign(replicas: &[i32]) -> Step {
-        Step::Reassign([(TopicPartition::new("t", 0), replicas.to_vec())].into())
+        let targets = [(TopicPartition::new("t", 0), replicas.to_vec())].into();
+        Step::Reassign(Plan { targets, ..Plan::default() })
     }
 
     #[test]

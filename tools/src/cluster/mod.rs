@@ -2,6 +2,7 @@
 //! a whole cluster.
 
 mod balance;
+mod cancel_moves;
 mod decommission;
 mod dev;
 mod hosts;
@@ -49,6 +50,7 @@ fn spec() -> Spec {
             "Move all replicas off a broker and unregister it",
             decommission::spec(connection()),
         )
+        .command("cancel-moves", "Cancel all moves of replicas", connection().yes())
         .command("start", "Start brokers on remote hosts over ssh", hosts::start_spec())
         .command("restart", "Restart or upgrade remote hosts, one at a time", hosts::restart_spec())
         .command("stop", "Stop the brokers on remote hosts", hosts::spec())
@@ -91,6 +93,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
                 given.report(&json!({"clusterId": id.as_str()}), &format!("Cluster ID: {id}"), out)
             }
             "balance" => balance::run(&admin, given, out).await,
+            "cancel-moves" => cancel_moves::run(&admin, given, out).await,
             "decommission" => decommission::run(&admin, given, out).await,
             "unregister" => decommission::unregister(&admin, given, out).await,
             _ => list_endpoints(&admin, given, out).await,

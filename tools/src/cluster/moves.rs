@@ -1,21 +1,23 @@
 //! Runs reassignments for `balance` and `decommission`: starts them, reports their progress, and
 //! elects preferred leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
-use ottla_inspect::spread::Placement;
+use ottla_inspect::planning::unless_fenced;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::is_internal_topic;
+use ottla_placement::{Amounts, Obstacle, Placement, Plan, Reason};
 
-use super::load::{Amounts, megabytes, replica_sizes};
+use super::load::{megabytes, report_wait};
 use crate::kafka::reassign_partitions::start_reassignments;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, exception};
 
 /// How often to read the cluster's state while waiting.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two reports of copy progress. Each asks every broker for its sizes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -67,17 +69,62 @@ pub(super) fn print_by_topic(
     Ok(())
 }
 
-/// Starts reassignments to `targets`.
+/// Fails if a replica that has to move for a reason that `is_required` has found no room.
+pub(super) fn check_room(plan: &Plan, is_required: impl Fn(Reason) -> bool) -> Result<(), String> {
+    let unplaced = || {
+        plan.obstacles.iter().filter_map(|it| match it {
+            Obstacle::NoRoom { partition, bytes, reason } if is_required(*reason) => {
+                Some((partition, *bytes))
+            }
+            _ => None,
+        })
+    };
+    let Some(partitions) = some_of(unplaced().map(|(at, _)| at)) else { return Ok(()) };
+    Err(format!(
+        "the plan does not fit: no broker has enough disk space for {} of {partitions}. First add \
+         a broker or a disk, or free some space",
+        megabytes(unplaced().map(|(_, bytes)| bytes).sum())
+    ))
+}
+
+/// Starts the moves between log directories, and tells the brokers where to put new replicas.
+async fn assign_dirs(admin: &Admin, plan: &Plan) -> Result<(), Stop> {
+    let mut by_broker = BTreeMap::<i32, BTreeMap<_, _>>::new();
+    for planned in &plan.moves {
+        if let Some(dir) = &planned.dir {
+            by_broker.entry(planned.to).or_default().insert(planned.partition.clone(), dir.clone());
+        }
+    }
+    for (id, dirs) in by_broker {
+        let request = admin.alter_replica_log_dirs(id, &dirs);
+        let results = unless_fenced(admin, id, report_wait, request).await?;
+        let fenced = || Stop::error(format!("broker {id} was fenced: repeat the command"));
+        for (at, result) in results.ok_or_else(fenced)? {
+            match result {
+                // A broker remembers the directory of a replica that it does not have yet.
+                Ok(()) | Err(ResponseError::ReplicaNotAvailable) => {}
+                Err(error) => {
+                    let why = exception::explained(error);
+                    return Err(Stop::error(format!("broker {id} cannot move {at}: {why}")));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Starts the moves of a plan.
 pub(super) async fn start(
     admin: &Admin,
     state: &ClusterState,
-    targets: &Placement,
+    plan: &Plan,
     out: &mut Out,
 ) -> Result<(), Stop> {
+    assign_dirs(admin, plan).await?;
     // Where the replication factor is meant to stay, let the controller enforce that: `state` may
     // be out of date.
     let (same, resized): (Placement, Placement) =
-        targets.clone().into_iter().partition(|(at, ids)| {
+        plan.targets.clone().into_iter().partition(|(at, ids)| {
             state.partitions.get(at).is_some_and(|it| it.original().len() == ids.len())
         });
     let mut result = Ok(());
@@ -144,7 +191,8 @@ impl Waiter {
             return Err(Stop::error(format!(
                 "no progress for {} s: {}\nReassignments that have started continue, with their \
                  throttle; under a low one they advance in bursts. Run the command again to \
-                 resume, if need be with a longer --timeout.",
+                 resume, if need be with a longer --timeout, or stop them with `ottla cluster \
+                 cancel-moves`.",
                 self.timeout.as_secs(),
                 self.status
             )));
@@ -153,7 +201,8 @@ impl Waiter {
         Ok(())
     }
 
-    /// Like [`pause`](Self::pause), with the progress of the reassignments that `test` selects.
+    /// Like [`pause`](Self::pause), with the progress of the reassignments that `test` selects,
+    /// and of the moves between log directories in `state`.
     pub(super) async fn pause_for_moves(
         &mut self,
         admin: &Admin,
@@ -166,22 +215,26 @@ impl Waiter {
         }
         self.measured = Some(Instant::now());
         // Sizes only illustrate the progress, so a broker that does not report them is no error.
-        let sizes = replica_sizes(admin, state).await.unwrap_or_default();
-        let (mut copied, mut total) = (0, 0);
-        for (at, partition) in state.partitions.iter().filter(|(_, it)| test(it)) {
-            let size = |id: &i32| sizes.get(id).and_then(|it| it.get(at)).copied().unwrap_or(0);
-            let whole = partition.leader.as_ref().map_or(0, size);
-            for id in &partition.adding {
-                copied += size(id).min(whole);
-                total += whole;
-            }
+        let measured =
+            ClusterState::fetch_for_planning(admin, report_wait).await.unwrap_or_default();
+        let selected = state.partitions.iter().filter(|(_, it)| test(it)).map(|(at, _)| at);
+        let between_dirs = state.dirs().flat_map(|(_, dir)| dir.future_replicas.keys());
+        let moving: BTreeSet<_> = selected.chain(between_dirs).collect();
+        let mut copies = measured.copies();
+        copies.retain(|it| moving.contains(it.partition));
+        let copied: u64 = copies.iter().map(|it| it.copied).sum();
+        let mut status = format!("Moving {}", some_of(moving.iter().copied()).unwrap_or_default());
+        if !copies.is_empty() {
+            let total = megabytes(copies.iter().map(|it| it.total).sum());
+            status += &format!(": {} kB of {total} copied", copied / 1_000);
         }
-        let mut status = format!(
-            "Moving {}: {} kB of {} copied",
-            state.describe(&test).unwrap_or_default(),
-            copied / 1_000,
-            megabytes(total)
-        );
+        if let Some(copy) = copies.iter().find(|it| it.lacks_room()) {
+            status += &format!("; broker {} has no room for {}", copy.broker, copy.partition);
+        }
+        let is_copied = |it: &Partition| it.adding.iter().all(|id| it.isr.contains(id));
+        if let Some(held) = state.describe(|it| test(it) && is_copied(it)) {
+            status += &format!("; a replica of {held} must first catch up or be repaired");
+        }
         let is_stuck = |it: &Partition| {
             it.leader.is_none() || it.adding.iter().any(|id| !state.is_live_broker(*id))
         };
@@ -189,21 +242,27 @@ impl Waiter {
             status += &format!("; a broker is down for {stuck}");
         }
         // The status is no measure of progress: it also changes while producers grow the leaders.
-        let moving = state.partitions.values().filter(|it| test(it)).count();
+        let moving = moving.len();
         if moving != self.furthest.0 || copied > self.furthest.1 {
             (self.furthest, self.changed) = ((moving, copied), Instant::now());
         }
         self.report_and_sleep(status, out).await
     }
 
-    /// Reads the cluster's state, waiting out errors such as a controller failover.
+    /// Reads the cluster's state, waiting out errors such as a controller failover. The brokers
+    /// are asked for their cordons and disks only if `needs_disks` says so of the state without.
     pub(super) async fn fetch(
         &mut self,
         admin: &Admin,
+        needs_disks: impl Fn(&ClusterState) -> bool,
         out: &mut Out,
     ) -> Result<ClusterState, Stop> {
         loop {
-            match ClusterState::fetch(admin).await {
+            let mut fetched = ClusterState::fetch(admin).await;
+            if fetched.as_ref().is_ok_and(&needs_disks) {
+                fetched = ClusterState::fetch_for_planning(admin, report_wait).await;
+            }
+            match fetched {
                 Ok(state) => return Ok(state),
                 Err(error) => {
                     self.pause(format!("Waiting for the cluster: {error}"), out).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::{Reassignment, TopicDescription};
-use ottla_inspect::spread::{Placement, Planner};
+use ottla_placement::{Goal, Placement, Planner};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
@@ -176,7 +176,8 @@ async fn generate(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<()
             "{at} has {count} replicas, but only {brokers} brokers are listed"
         )));
     }
-    let then = PlacementFile { brokers: planner.spread(&before), dirs: Dirs::new() };
+    let mut then = PlacementFile { brokers: before.clone(), dirs: Dirs::new() };
+    then.brokers.extend(planner.plan(&before, Goal::Balance).targets);
     let now = with_dirs(admin, before).await?;
     if print_plan(given, [&now, &then], false, out)? {
         return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ottla_inspect::spread::Placement;
+use ottla_placement::Placement;
 use ottla_wire::base::TopicPartition;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Admin;
 use ottla_client::admin::{ConfigChange, ResourceKind};
-use ottla_inspect::spread::Placement;
+use ottla_placement::Placement;
 
 use crate::kit::{Out, Stop, exception};
 

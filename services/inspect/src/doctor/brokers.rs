@@ -104,9 +104,11 @@ pub async fn check_cluster(
     let has_quorum = quorum(admin, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
+    let mut have_all_responded = true;
     for broker in found.brokers.iter().filter(|it| !shared.contains(&it.broker_id.0)) {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
         if !check_broker(admin, transport, broker, &place, &mut section).await {
+            have_all_responded = false;
             continue;
         }
         let Some(settings) = settings_of(admin, broker, &place, &mut section).await else {
@@ -150,6 +152,9 @@ pub async fn check_cluster(
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0);
     sections.extend(super::bucket::check(admin, brokers).await);
     if has_quorum {
+        if have_all_responded {
+            sections.extend(super::placement::check(admin).await);
+        }
         sections.extend(super::mirrors::check(admin).await);
         sections.extend(super::recoveries::check(admin).await);
         sections.extend(super::transactions::check(admin).await);

@@ -11,6 +11,7 @@ mod min_isr;
 mod mirrors;
 mod offline;
 mod overridden;
+mod placement;
 mod queues;
 mod recoveries;
 mod replay;

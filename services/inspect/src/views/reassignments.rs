@@ -1,5 +1,6 @@
 //! Plans, starts and follows reassignments, which also change a replication factor.
 
+use ottla_placement::{Goal, Obstacle, Reason};
 use ottla_wire::base::TopicPartition;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -77,7 +78,7 @@ impl Viewer {
     /// Plans the moves for one topic. Changes nothing.
     pub async fn plan_moves(&self, request: &PlanRequest) -> Result<Moves, Error> {
         self.metadata(&request.topic).await?;
-        plan(&ClusterState::fetch_for_planning(&self.admin).await?, request)
+        plan(&ClusterState::fetch_for_planning(&self.admin, drop).await?, request)
     }
 
     /// Starts or cancels reassignments.
@@ -104,10 +105,14 @@ fn plan(state: &ClusterState, request: &PlanRequest) -> Result<Moves, Error> {
             before.insert(at.clone(), shrink(state, partition, count, &request.exclude));
         }
     }
-    let mut after = match request.replication_factor {
-        Some(_) => planner.repair(&before),
-        None => planner.spread(&before),
-    };
+    let goal = if request.replication_factor.is_some() { Goal::Replace } else { Goal::Balance };
+    let plan = planner.plan(&before, goal);
+    let is_refusal = |it: &&Obstacle| matches!(it, Obstacle::NoRoom { reason, .. } if *reason != Reason::SharedRack);
+    if let Some(obstacle) = plan.obstacles.iter().find(is_refusal) {
+        return Err(Error::Invalid(obstacle.to_string()));
+    }
+    let mut after = before;
+    after.extend(plan.targets);
     let mut moves = Vec::new();
     for (at, count) in planner.replicas {
         let replicas = after.remove(&at).unwrap_or_default();

@@ -6,16 +6,38 @@ use proptest::sample::subsequence;
 
 use super::*;
 
-fn planner(brokers: i32) -> Planner {
+impl Planner {
+    fn after(&self, before: &Placement, goal: Goal) -> Placement {
+        before.clone().into_iter().chain(self.plan(before, goal).targets).collect()
+    }
+
+    fn repair(&self, before: &Placement) -> Placement {
+        self.after(before, Goal::Replace)
+    }
+
+    fn spread(&self, before: &Placement) -> Placement {
+        self.after(before, Goal::Balance)
+    }
+
+    fn rack(&self, broker: i32) -> Option<&str> {
+        self.brokers.get(&broker)?.as_deref()
+    }
+
+    fn must_leave(&self, broker: i32) -> bool {
+        !self.brokers.contains_key(&broker)
+    }
+}
+
+pub(crate) fn planner(brokers: i32) -> Planner {
     Planner { brokers: (1..=brokers).map(|id| (id, None)).collect(), ..Planner::default() }
 }
 
-fn placed(topic: &str, count: i32, brokers: impl Fn(i32) -> Vec<i32>) -> Placement {
+pub(crate) fn placed(topic: &str, count: i32, brokers: impl Fn(i32) -> Vec<i32>) -> Placement {
     (0..count).map(|index| (TopicPartition::new(topic, index), brokers(index))).collect()
 }
 
 fn moved(before: &Placement, after: &Placement) -> usize {
-    before.iter().map(|(at, old)| moves(old, &after[at]).len()).sum()
+    before.iter().map(|(at, old)| after[at].iter().filter(|id| !old.contains(id)).count()).sum()
 }
 
 /// For each broker, how many partitions have it among their first `depth` replicas. Only topics
@@ -92,9 +114,22 @@ fn a_replacement_avoids_the_rack_of_a_broker_that_is_down() {
     assert_eq!(planner.repair(&placed("t", 2, |_| vec![4, 3])), placed("t", 2, |_| vec![2, 3]));
 }
 
+#[test]
+fn shared_racks_are_found_and_repaired_with_one_move_each() {
+    let before = placed("t", 6, |index| (index..index + 3).map(|it| it % 6 + 1).collect());
+    let mut planner = planner(6);
+    planner.brokers.extend([1, 2].map(|id| (id, Some("0".to_owned()))));
+    assert_eq!(planner.check(&before), [], "no other rack is known yet");
+    planner.brokers = (1..=6).map(|id| (id, Some(((id - 1) / 2).to_string()))).collect();
+    assert_eq!(planner.check(&before).len(), 6);
+    let moves = planner.plan(&before, Goal::Heal).moves;
+    assert_eq!(moves.iter().map(|it| it.reason).collect::<Vec<_>>(), [Reason::SharedRack; 6]);
+    assert_eq!(planner.check(&planner.after(&before, Goal::Heal)), []);
+}
+
 /// Up to four topics with one to three replicas on the brokers 1 to 6, and a planner for the first
 /// three to seven brokers.
-fn cluster() -> impl Strategy<Value = (Planner, Placement)> {
+pub(crate) fn cluster() -> impl Strategy<Value = (Planner, Placement)> {
     let topic = (1..=3usize).prop_flat_map(|factor| {
         let replicas = subsequence((1..=6).collect::<Vec<i32>>(), factor).prop_shuffle();
         vec((replicas, prop_oneof![Just(1u32), 1..1000u32]), 1..14)
@@ -146,6 +181,8 @@ proptest! {
             prop_assert_eq!(new.iter().collect::<BTreeSet<_>>().len(), old.len());
             prop_assert!(new.iter().all(|id| planner.brokers.contains_key(id)));
             prop_assert!(racks(new) >= racks(old), "{at}: {old:?} to {new:?}");
+            let all: Vec<i32> = planner.brokers.keys().copied().collect();
+            prop_assert_eq!(racks(new), racks(&all).min(new.len()));
         }
         prop_assert_eq!(planner.spread(&after), after);
     }
