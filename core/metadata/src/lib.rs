@@ -19,6 +19,7 @@ mod create_partitions;
 mod create_topics;
 mod decision;
 mod delete_topics;
+mod disk_pressure;
 mod elr;
 mod entry;
 mod image;
@@ -79,6 +80,7 @@ pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};
 pub use decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
 pub use delete_topics::{delete_topics, deletion_disabled};
+pub use disk_pressure::{DiskPressure, cancel_copies, report_disk_pressure};
 pub use entry::{
     EntryError, LogEntry, Membership, SnapshotContent, decode_entry, decode_snapshot, encode_entry,
     encode_snapshot,

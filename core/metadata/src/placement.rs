@@ -3,6 +3,8 @@
 //! Racks, and the brokers within each rack, are used round-robin from a random start. After as many
 //! partitions as there are usable brokers, both orders are shuffled so that the same replica sets
 //! do not keep recurring. A fenced broker may be a follower, but never the leader.
+//!
+//! Unlike in Kafka, a broker that is fenced or short of disk space then gives way to a better one.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +12,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;
 
 use super::ApiError;
+use super::disk_pressure::DiskPressure;
 use super::image::MetadataImage;
 
 /// A source of randomness, injected so that tests are reproducible.
@@ -59,9 +62,19 @@ struct Rack {
     unfenced: Ring,
 }
 
+/// How well a broker can take a new replica.
+struct Candidate {
+    rack: Option<String>,
+    is_fenced: bool,
+    pressure: DiskPressure,
+    /// How often it has taken the place of another broker.
+    substitutions: usize,
+}
+
 /// Generates the replica sets for the partitions of one request.
 pub(super) struct Placer {
     racks: Vec<Rack>,
+    candidates: BTreeMap<BrokerId, Candidate>,
     total: usize,
     unfenced: usize,
     cordoned: usize,
@@ -80,11 +93,19 @@ impl Placer {
     pub(super) fn new(image: &MetadataImage, rng: &mut dyn RandomSource) -> Self {
         let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced, mut cordoned) = (0, 0, 0);
+        let mut candidates = BTreeMap::new();
         for broker in image.brokers().filter(|b| b.has_broker_role()) {
             if image.is_cordoned(broker.id) {
                 cordoned += 1;
                 continue;
             }
+            let candidate = Candidate {
+                rack: broker.rack.clone(),
+                is_fenced: broker.fenced,
+                pressure: broker.disk_pressure(),
+                substitutions: 0,
+            };
+            candidates.insert(broker.id, candidate);
             let rack = by_name.entry(broker.rack.clone()).or_default();
             total += 1;
             if broker.fenced {
@@ -100,7 +121,7 @@ impl Placer {
             rack.unfenced.start(rng);
         }
         let offset = rng.below(racks.len());
-        Self { racks, total, unfenced, cordoned, epoch: 0, offset }
+        Self { racks, candidates, total, unfenced, cordoned, epoch: 0, offset }
     }
 
     fn check(&self, replicas: usize) -> Result<(), String> {
@@ -136,10 +157,46 @@ impl Placer {
             self.epoch = 0;
         }
         self.offset %= self.racks.len();
-        let out = self.collect(replicas);
+        let mut out = self.collect(replicas);
+        for index in 0..out.len() {
+            if let Some(better) = self.substitute(out[index], &out, rng) {
+                self.candidates.entry(better).and_modify(|it| it.substitutions += 1);
+                out[index] = better;
+            }
+        }
         self.epoch += 1;
         self.offset += 1;
         Ok(out)
+    }
+
+    /// A better broker than `id`, which is one of `replicas`, if that is fenced or short of space.
+    ///
+    /// Only a full disk is worth giving up a rack for. A fenced broker may just be restarting.
+    fn substitute(
+        &self,
+        id: BrokerId,
+        replicas: &[BrokerId],
+        rng: &mut dyn RandomSource,
+    ) -> Option<BrokerId> {
+        let current = &self.candidates[&id];
+        let pressure = if current.is_fenced { DiskPressure::Full } else { current.pressure };
+        if pressure == DiskPressure::None {
+            return None;
+        }
+        let in_rack = |of: &Candidate| {
+            let others = replicas.iter().filter(|other| **other != id);
+            others.filter(|other| self.candidates[*other].rack == of.rack).count()
+        };
+        let mut better: Vec<_> = self.candidates.iter().collect();
+        better.retain(|(other, it)| {
+            !it.is_fenced
+                && it.pressure < pressure
+                && !replicas.contains(other)
+                && (current.pressure == DiskPressure::Full || in_rack(it) <= in_rack(current))
+        });
+        shuffle(&mut better, rng);
+        let best = better.iter().min_by_key(|(_, it)| (in_rack(it), it.pressure, it.substitutions));
+        best.map(|(id, _)| **id)
     }
 
     /// Picks the replicas. Requires that `check` passed: there are enough brokers, one unfenced.

@@ -2,13 +2,13 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    BoundReport, DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage,
+    BoundReport, DirectoryAssignment, DiskPressure, Handover, IsrChange, LogReport, MetadataImage,
     MetadataRecord, PendingMerge, TieredChange, Timeline, WriterChange, alter_isr,
-    assign_directories, change_tiered_ranges, controlled_shutdown, elect_preferred_leaders,
-    end_merges, hand_over, record_log_bounds, recover_replicas, resign_in_dirs,
-    resign_user_topics_in_dirs,
+    assign_directories, cancel_copies, change_tiered_ranges, controlled_shutdown,
+    elect_preferred_leaders, end_merges, hand_over, record_log_bounds, recover_replicas,
+    report_disk_pressure, resign_in_dirs, resign_user_topics_in_dirs,
 };
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
 
 /// A request of this broker to the controller. Each is safe to repeat.
@@ -38,6 +38,15 @@ pub(crate) enum BrokerRequest {
         /// The directories that reject only client writes.
         low: Vec<Uuid>,
     },
+    /// Records how short of disk space this broker is, for the placement of new partitions.
+    ReportDiskPressure {
+        /// The incarnation id of the reporting process.
+        incarnation: Uuid,
+        /// The pressure in its best log directory.
+        pressure: DiskPressure,
+    },
+    /// Cancels the reassignments that are copying these partitions to a full disk of this broker.
+    CancelCopies(Vec<TopicPartition>),
     /// Gives up leadership of a partition whose log is damaged.
     HandOver(Handover),
     /// Removes the mark of a loss under Kafka or version 0.1.0 from this broker's registration.
@@ -84,6 +93,10 @@ impl BrokerRequest {
                 records.extend(resign_user_topics_in_dirs(image, broker, low));
                 records
             }
+            Self::ReportDiskPressure { incarnation, pressure } => {
+                Vec::from_iter(report_disk_pressure(image, broker, *incarnation, *pressure))
+            }
+            Self::CancelCopies(partitions) => cancel_copies(image, broker, partitions),
             Self::HandOver(handover) => hand_over(image, handover).into_iter().collect(),
             Self::ClearLegacyLoss { incarnation } => {
                 let own = image.broker(broker).filter(|it| it.incarnation_id == *incarnation);

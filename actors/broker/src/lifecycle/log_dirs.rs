@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_cluster::lifecycle::Fault;
+use ottla_config::Settings;
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Child, ExitNotice, FatalError, LastResort, Route, Supervisor, blocking, run_later, tell,
 };
 use ottla_wire::base::BrokerId;
+use uuid::Uuid;
 
 use crate::controller::cluster::NodeStatus;
 use crate::controller::{BrokerRequest, CONTROL_CORE, ControllerHandle};
@@ -18,10 +21,16 @@ use crate::storage::{OfflineWatch, Storage, StorageDir};
 
 /// How often a broker in a cluster checks for full directories, and a failed report is repeated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a broker in a cluster measures its free space.
+const PRESSURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the [`LogDirActor`] uses.
 pub(super) struct LogDirHandles {
     pub(super) broker_id: BrokerId,
+    pub(super) incarnation: Uuid,
+    pub(super) image: Arc<ArcSwap<MetadataImage>>,
+    /// The settings in effect.
+    pub(super) dynamic: Arc<ArcSwap<Settings>>,
     /// `log.dirs`, including those that could not be opened.
     pub(super) configured: Vec<PathBuf>,
     pub(super) metadata_dir: PathBuf,
@@ -117,9 +126,58 @@ impl LogDirActor {
             run_later(ctx, CHECK_INTERVAL, Self::check_space);
         }));
     }
+
+    /// Runs apart from `check_space`, which must go on while these requests wait for a quorum.
+    fn check_pressure(&mut self, ctx: &mut Context<Self>) {
+        let handles = Arc::clone(&self.handles);
+        let check = async move {
+            handles.cancel_copies().await;
+            handles.report_pressure().await;
+        };
+        ctx.spawn(check.into_actor(self).map(|(), _, ctx| {
+            run_later(ctx, PRESSURE_INTERVAL, Self::check_pressure);
+        }));
+    }
 }
 
 impl LogDirHandles {
+    /// Tells the controller if the room for new partitions on this broker has changed.
+    async fn report_pressure(&self) {
+        let own = self.image.load().broker(self.broker_id).cloned();
+        let Some(own) = own.filter(|it| it.is_active() && it.has_broker_role()) else { return };
+        let reported = own.disk_pressure();
+        let settings = self.dynamic.load_full();
+        let mut dirs = self.storage.dirs().to_vec();
+        dirs.retain(|dir| {
+            dir.is_online()
+                && settings.cordoned_log_dirs.iter().all(|it| it != dir.log_dir().path())
+        });
+        let lowest = blocking(move || dirs.iter().map(|dir| dir.pressure(reported)).min()).await;
+        if let Some(pressure) = lowest.ok().flatten().filter(|it| *it != reported) {
+            let request =
+                BrokerRequest::ReportDiskPressure { incarnation: self.incarnation, pressure };
+            self.controller.try_request(request).await;
+        }
+    }
+
+    /// Cancels the reassignments whose unfinished copies hold space that producers need.
+    async fn cancel_copies(&self) {
+        let dirs = self.storage.dirs().iter();
+        let copies: Vec<_> = dirs.flat_map(|dir| dir.take_copies_to_cancel()).collect();
+        if copies.is_empty()
+            || !self.controller.try_request(BrokerRequest::CancelCopies(copies.clone())).await
+        {
+            return;
+        }
+        let image = self.image.load();
+        for partition in copies {
+            let state = image.partition(&partition.topic, partition.partition);
+            if state.is_some_and(|it| !it.replicas.contains(&self.broker_id)) {
+                tracing::warn!(%partition, "disk full: cancelled the reassignment to this broker");
+            }
+        }
+    }
+
     /// The log directory that holds the metadata log, if one does.
     fn metadata_home(&self) -> Option<&Arc<StorageDir>> {
         self.storage.dirs().iter().find(|dir| dir.log_dir().path() == self.metadata_dir.as_path())
@@ -172,6 +230,9 @@ impl Actor for LogDirActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.report_failures(ctx);
         self.check_space(ctx);
+        if self.handles.status.is_some() {
+            self.check_pressure(ctx);
+        }
     }
 }
 

@@ -174,6 +174,9 @@ fn activate(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
 fn watch_log_dirs(node: &Node) {
     let handles = LogDirHandles {
         broker_id: node.broker_id,
+        incarnation: node.incarnation_id,
+        image: Arc::clone(&node.image),
+        dynamic: Arc::clone(&node.dynamic),
         configured: node.settings.log_dirs.clone(),
         metadata_dir: node.metadata_dir.clone(),
         storage: Arc::clone(&node.storage),

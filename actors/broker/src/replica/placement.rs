@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_metadata::DiskPressure;
 use ottla_wire::base::{HashMap, TopicPartition};
 use uuid::Uuid;
 
@@ -41,6 +42,7 @@ pub(super) struct Placement<'a> {
     relocations: &'a Relocations,
     cordoned: &'a [PathBuf],
     logs: HashMap<Uuid, usize>,
+    pressures: HashMap<Uuid, DiskPressure>,
 }
 
 impl<'a> Placement<'a> {
@@ -51,12 +53,12 @@ impl<'a> Placement<'a> {
         cordoned: &'a [PathBuf],
     ) -> Self {
         let logs = storage.dirs().iter().map(|dir| (dir.id(), dir.log_count())).collect();
-        Self { storage, lost, relocations, cordoned, logs }
+        Self { storage, lost, relocations, cordoned, logs, pressures: HashMap::default() }
     }
 
     /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
     /// holds its log or held it at startup, else the assigned one, else the one with the fewest
-    /// logs (`LogManager.nextLogDirs`). `None` if that directory is offline.
+    /// logs (`LogManager.nextLogDirs`) among those with room. `None` if that directory is offline.
     pub(super) fn choose(
         &mut self,
         partition: &TopicPartition,
@@ -83,7 +85,9 @@ impl<'a> Placement<'a> {
                 // The replica is already assigned to this broker, so a cordon is only a preference.
                 online.min_by_key(|dir| {
                     let is_cordoned = self.cordoned.iter().any(|it| it == dir.log_dir().path());
-                    (is_cordoned, self.logs.get(&dir.id()).copied().unwrap_or(0))
+                    let measure = || dir.pressure(DiskPressure::None);
+                    let pressure = *self.pressures.entry(dir.id()).or_insert_with(measure);
+                    (is_cordoned, pressure, self.logs.get(&dir.id()).copied().unwrap_or(0))
                 })?
             }
         };

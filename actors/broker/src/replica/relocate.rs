@@ -153,7 +153,15 @@ fn start_move(
     let pause = CleaningPause::new(&handles.storage, &partition);
     let (cores, handles) = (Arc::clone(&handles.cores), handles.clone());
     cores.run_on(core, move || {
-        let mover = Mover { handles, partition, relocation, found, copy: None, failed_swaps: 0 };
+        let mover = Mover {
+            handles,
+            partition,
+            relocation,
+            found,
+            copy: None,
+            failed_swaps: 0,
+            awaited_room: 0,
+        };
         ottla_runtime::spawn(async move {
             mover.run().await;
             drop(pause);
@@ -171,6 +179,8 @@ struct Mover {
     copy: Option<Copying>,
     /// The number of unsuccessful swaps.
     failed_swaps: u32,
+    /// The bytes for which the target has had no room; 0 unless the move is paused.
+    awaited_room: u64,
 }
 
 /// An open future replica and its progress.
@@ -236,6 +246,7 @@ impl Mover {
         if copied_to.is_some_and(|dir| dir.id() != target.id()) {
             self.discard_future().await;
         }
+        self.check_room(target).await?;
         let Some(copying) = self.copy.take() else { return self.open(target).await };
         match copying.progress.next() {
             Next::Read => self.read(copying).await,
@@ -252,6 +263,23 @@ impl Mover {
             }
             Next::Swap => self.swap(copying).await,
         }
+    }
+
+    /// Keeps a paused move waiting for room. If the disk fills meanwhile, the future replica gives
+    /// its space back to the producers, and starts again when there is room for more than it had.
+    async fn check_room(&mut self, target: &StorageDir) -> Result<(), Interruption> {
+        let copied = self.copy.as_ref().map_or(0, |it| it.copy.bytes());
+        if self.awaited_room == 0 || target.has_room_for_copy(self.awaited_room, copied) {
+            self.awaited_room = 0;
+            return Ok(());
+        }
+        if copied > 0 && target.log_dir().health().is_rejecting() {
+            self.awaited_room += copied;
+            self.discard_future().await;
+            let end = self.handles.partitions.high_watermark(&self.partition).unwrap_or_default();
+            self.relocation.set_progress(0, Offset::ZERO, end);
+        }
+        Err(Interruption::Retry)
     }
 
     async fn open(&mut self, target: &Arc<StorageDir>) -> Result<(), Interruption> {
@@ -301,6 +329,17 @@ impl Mover {
             }
         };
         let bytes = records.as_ref().map_or(0, |slice| slice.length);
+        if bytes > 0 && !to.has_room_for_copy(bytes.into(), copy.bytes()) {
+            tracing::warn!(
+                partition = %self.partition,
+                to = %to.log_dir().path().display(),
+                "log dir reassignment paused: the rest of the disk is kept for producers. Free \
+                 some space, or run `ottla cluster cancel-moves`"
+            );
+            self.awaited_room = bytes.into();
+            self.copy = Some(Copying { copy, to, progress });
+            return Err(Interruption::Retry);
+        }
         let change = progress.on_found(found);
         let (copy, changed) = on_worker(move || {
             let changed = apply_change(&mut copy, change, records, expired);

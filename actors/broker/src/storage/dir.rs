@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::disk_latency::SlowDiskDetector;
 use super::events::{LogLost, LogOwner};
 use super::offload::OffloadedLogs;
+use super::room::Room;
 use super::write_back::Dirty;
 use super::{DamagedLogs, StorageActor};
 
@@ -44,6 +45,7 @@ pub(crate) struct StorageDir {
     displaced: Mutex<Vec<DisplacedLog>>,
     slow_disk_detector: SlowDiskDetector,
     dirty: Arc<Dirty>,
+    pub(super) room: Room,
     offloaded: OffloadedLogs,
     damaged: Arc<DamagedLogs>,
     offline_notified: AtomicBool,
@@ -70,6 +72,7 @@ impl StorageDir {
             cleaning_paused: Mutex::default(),
             displaced: Mutex::default(),
             dirty: Dirty::new(dirty),
+            room: Room::new(cores),
             offloaded: OffloadedLogs::default(),
             damaged,
             offline_notified: AtomicBool::new(false),

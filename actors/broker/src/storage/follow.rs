@@ -154,9 +154,12 @@ impl StorageActor {
         let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         slot.was_mirrored |= msg.is_mirrored;
+        let is_paused = msg.is_adding
+            && !slot.is_copied
+            && !slot.admit_copy(&self.dir, self.core, msg.records().len() as u64);
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
-        if !msg.is_merge() && slot.log.check_free_space().is_err() {
+        if !msg.is_merge() && (is_paused || slot.log.check_free_space().is_err()) {
             let log = slot.log.log();
             if msg.leader_start.min(log.log_end_offset()) <= log.log_start_offset() {
                 return msg.reply.send(Err(NOT_OPEN));

@@ -42,6 +42,7 @@ mod read_ahead;
 mod repair;
 mod replace;
 pub mod replies;
+mod room;
 mod saving;
 mod set;
 mod slot;

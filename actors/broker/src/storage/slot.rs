@@ -56,6 +56,8 @@ pub(super) struct Slot {
     pub(super) was_mirrored: bool,
     /// Whether the log has caught up as a replica that a reassignment is adding.
     pub(super) is_copied: bool,
+    /// The bytes for which such a replica has found no room; 0 unless it is paused.
+    pub(super) awaited_room: u64,
 }
 
 /// The reply to a partition after a write.
@@ -109,6 +111,7 @@ impl Slot {
             awaits_repair: false,
             was_mirrored: false,
             is_copied: false,
+            awaited_room: 0,
         }
     }
 

@@ -26,6 +26,8 @@ const SLICE: usize = 256;
 pub(super) struct Sweep {
     retention_at: u64,
     checkpoint_at: u64,
+    /// The ticks until the size of the logs is measured again.
+    measure_in: usize,
     /// The logs that retention still has to check in this round.
     pending: VecDeque<LogId>,
     /// The logs whose checkpoint entries may be stale.
@@ -48,6 +50,7 @@ impl Sweep {
         Self {
             retention_at: 0,
             checkpoint_at: 0,
+            measure_in: 0,
             pending: VecDeque::new(),
             touched: Vec::new(),
             unsynced: Vec::new(),
@@ -100,7 +103,19 @@ impl StorageActor {
         self.flush_overdue(now);
         self.retain(now);
         self.sweep_files(now);
+        self.measure_logs();
         self.check_health();
+    }
+
+    /// Publishes the total size of the logs. The more there are, the less often it is measured.
+    fn measure_logs(&mut self) {
+        if self.sweep.measure_in > 0 {
+            self.sweep.measure_in -= 1;
+            return;
+        }
+        let sizes = self.slots.sizes();
+        self.dir.room.set_log_bytes(self.core, sizes.iter().map(|it| it.bytes).sum());
+        self.sweep.measure_in = sizes.len() / SLICE;
     }
 
     fn flush_overdue(&mut self, now: Tick) {

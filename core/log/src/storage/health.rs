@@ -173,7 +173,8 @@ impl DirHealth {
     }
 
     /// Whether `bytes` can be written without reaching the free space limit.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+    #[must_use]
+    pub fn has_room_for(&self, bytes: u64) -> bool {
         self.space_guard.get().is_none_or(|guard| guard.has_room_for(bytes))
     }
 
