@@ -115,7 +115,8 @@ impl<'a> Layout<'a> {
         let mut layout = Self { receivers: planner.brokers.len(), ..Self::default() };
         layout.add_brokers(planner, placement);
         let indexes: BTreeMap<_, _> = layout.brokers.iter().map(|it| it.id).zip(0..).collect();
-        let logs = layout.reported_logs();
+        let logs = layout.reported_logs(placement.len());
+        let mut weights = planner.weights.iter().peekable();
         for (index, (name, ids)) in placement.iter().enumerate() {
             let continues = layout.partitions.last().is_some_and(|it| it.name.topic == name.topic);
             match layout.topics.last_mut().filter(|_| continues) {
@@ -130,6 +131,9 @@ impl<'a> Layout<'a> {
             for log in logs.iter().filter(|log| replicas.iter().all(|it| it.dir != Some(log.dir))) {
                 layout.dirs[log.dir].outgoing += log.bytes;
             }
+            // Both maps are sorted, so one pass over the weights replaces a lookup for each.
+            while weights.next_if(|(other, _)| *other < name).is_some() {}
+            let weight = weights.next_if(|(other, _)| *other == name);
             layout.partitions.push(Partition {
                 name,
                 topic: layout.topics.len() - 1,
@@ -138,7 +142,7 @@ impl<'a> Layout<'a> {
                 departures: Vec::new(),
                 wanted_replicas: planner.replicas.get(name).copied().unwrap_or(0),
                 bytes,
-                weight: planner.weights.get(name).map_or(1, |weight| (*weight).max(1)),
+                weight: weight.map_or(1, |(_, weight)| (*weight).max(1)),
                 is_pinned: planner.pinned.contains(name),
                 has_future_replica: logs.iter().any(|log| log.is_future),
             });
@@ -173,8 +177,9 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn reported_logs(&self) -> HashMap<&'a TopicPartition, Vec<ReportedLog>> {
+    fn reported_logs(&self, partitions: usize) -> HashMap<&'a TopicPartition, Vec<ReportedLog>> {
         let mut logs: HashMap<_, Vec<_>> = HashMap::default();
+        logs.reserve(partitions);
         for broker in 0..self.brokers.len() {
             for dir in self.dirs_of(broker) {
                 let report = self.dirs[dir].report;
@@ -243,7 +248,8 @@ impl<'a> Layout<'a> {
 
     /// Whether a move leaves a partition spread over the racks at least as well as it is.
     pub(crate) fn keeps_racks(&self, index: usize, from: usize, to: usize) -> bool {
-        self.in_rack_of(to, index, Some(from)) <= self.in_rack_of(from, index, Some(from))
+        self.brokers[to].rack == self.brokers[from].rack
+            || self.in_rack_of(to, index, Some(from)) <= self.in_rack_of(from, index, Some(from))
     }
 
     /// Orders directories for a new replica: by replica count while space is ample, then by space.

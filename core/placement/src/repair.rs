@@ -69,9 +69,15 @@ impl Layout<'_> {
     ) -> Option<Location> {
         let partition = &self.partitions[index];
         let mut best = None;
-        for broker in (0..self.receivers).filter(|it| partition.on(*it).is_none()) {
-            let in_rack = self.in_rack_of(broker, index, from);
+        for broker in 0..self.receivers {
             let load = (self.totals.counts[broker][partition.topic], self.totals.loads[broker]);
+            // The load alone rules out most brokers, and is the cheapest to compare.
+            if best.is_some_and(|(rank, _)| (0, false, load) >= rank)
+                || partition.on(broker).is_some()
+            {
+                continue;
+            }
+            let in_rack = self.in_rack_of(broker, index, from);
             let is_better =
                 |is_tight| best.is_none_or(|(rank, _)| (in_rack, is_tight, load) < rank);
             if is_better(false)
