@@ -81,6 +81,8 @@ mod operations;
 mod own_words;
 mod performance_limits;
 #[cfg(test)]
+mod placement;
+#[cfg(test)]
 mod postgres;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::cluster_faults::{TOPIC, cluster_with_records, command_output, wait_fo
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[track_caller]
-fn assert_says(bootstrap: &str, words: &str, expected: &str) {
+pub(crate) fn assert_says(bootstrap: &str, words: &str, expected: &str) {
     let output = command_output(words, bootstrap);
     assert!(output.contains(expected), "{words}: no {expected:?} in:\n{output}");
 }
