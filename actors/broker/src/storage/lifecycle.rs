@@ -55,6 +55,7 @@ impl StorageActor {
                 self.publish_damage(id);
                 if let Some(slot) = self.slots.get_mut(id) {
                     self.sweep.touched(id, slot);
+                    self.sweep.note_deletions(id, slot);
                 }
                 self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds, unstable }));
             }

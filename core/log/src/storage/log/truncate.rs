@@ -48,9 +48,8 @@ impl Log {
             let removed = self.remove_segment(now, &mut last, &mut kept);
             self.fail_dir_on_io_error(removed)?;
         }
-        let (location, _, active) = self.parts();
-        let truncated = active.truncate_to(location, offset);
-        let end = self.fail_dir_on_io_error(truncated)?.unwrap_or(offset).min(offset);
+        let truncated = self.truncate_active(offset);
+        let end = self.fail_dir_on_io_error(truncated)?;
         // Compaction may have left this segment empty, and then nothing has loaded its indexes.
         self.active.load_indexes_if_empty();
         self.ended_at(end);
@@ -60,6 +59,19 @@ impl Log {
         }
         self.log_truncation(cause, old_end, kept);
         Ok(true)
+    }
+
+    /// Truncates the active segment at `offset`, and returns its new end offset.
+    fn truncate_active(&mut self, offset: Offset) -> Result<Offset, StorageError> {
+        let is_replicated = self.config.replicated;
+        let (location, _, active) = self.parts();
+        let was_corrupt = !active.corruptions().is_empty();
+        let end = active.truncate_to(location, offset)?.unwrap_or(offset).min(offset);
+        active.end_corruption_at(location, end, is_replicated)?;
+        if was_corrupt && active.corruptions().is_empty() {
+            self.unmark_damaged(self.active.base_offset())?;
+        }
+        Ok(end)
     }
 
     /// Raises the generation, which makes all work in flight stale.

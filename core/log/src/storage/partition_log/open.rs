@@ -173,6 +173,11 @@ impl PartitionLog {
         {
             this.flushed(job.run()?);
         }
+        if let Err(error) = this.remove_stray_bytes(open.now) {
+            // Reads skip those bytes, and the next start tries again.
+            tracing::warn!(partition = %open.partition, %error, "cannot remove stray bytes");
+            open.env.health.check()?;
+        }
         if scanned_from.is_some() && Bug::RecoveryTruncatesTooMuch.is_planted() {
             this.truncate_to(open.now, this.log.log_end_offset().plus(-1))?;
         }

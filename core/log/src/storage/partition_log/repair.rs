@@ -162,6 +162,27 @@ impl PartitionLog {
         self.derive_again(now, &marked).map(drop)
     }
 
+    /// Removes corrupt bytes that hide no offset from a replicated log. No repair would, because
+    /// nothing is to be fetched. Earlier releases left them when they fetched a lost tail again.
+    pub(super) fn remove_stray_bytes(&mut self, now: Tick) -> Result<(), ReplaceError> {
+        if !self.log.config().replicated {
+            return Ok(());
+        }
+        for base in self.log.segments_with_stray_bytes() {
+            if let Some(job) = self.take_flush_job(now)? {
+                self.flushed(job.run()?);
+            }
+            let plan = self.log.repair_plan(&self.epochs, Expired::default());
+            let Some(rewritten) = plan.map_or(Ok(None), |it| it.rewrite_locally(base))? else {
+                continue;
+            };
+            self.install_repair(None, now, rewritten)?;
+            let partition = self.log.partition();
+            tracing::info!(%partition, base_offset = %base, "removed stray bytes from a segment");
+        }
+        Ok(())
+    }
+
     /// Derives the state again from each of the `marked` segments that is whole, and unmarks it.
     /// Returns whether that reached the log end offset.
     fn derive_again(&mut self, now: Tick, marked: &BTreeSet<Offset>) -> Result<bool, StorageError> {

@@ -12,7 +12,7 @@ use crate::storage::{Problem, StorageError, names};
 
 impl Segment {
     /// Truncates the batch that contains `offset` and all later ones. Returns the segment's new end
-    /// offset, or `None` if it has nothing at or after `offset`.
+    /// offset, or `None` if it has no batch at or after `offset`.
     pub(crate) fn truncate_to(
         &mut self,
         location: LogLocation<'_>,
@@ -36,6 +36,24 @@ impl Segment {
             self.first_timestamp = None;
         }
         Ok(Some(found.base_offset))
+    }
+
+    /// Prepares a segment that now ends at `end`, possibly in corrupt bytes, for appends. Their range
+    /// must not cover the batches that follow. With `is_replicated`, bytes that held only later
+    /// offsets are removed, because those are fetched again.
+    pub(crate) fn end_corruption_at(
+        &mut self,
+        location: LogLocation<'_>,
+        end: Offset,
+        is_replicated: bool,
+    ) -> Result<(), StorageError> {
+        while let Some(last) = self.corruptions.pop_if(|it| is_replicated && it.from >= end) {
+            self.truncate_file(location, last.position)?;
+        }
+        for corruption in &mut self.corruptions {
+            corruption.next = Some(corruption.next.map_or(end, |next| next.min(end)));
+        }
+        Ok(())
     }
 
     /// Makes the indexes of an empty segment ready for appends without reading their files.

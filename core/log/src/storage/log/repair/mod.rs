@@ -110,6 +110,16 @@ impl Log {
         all
     }
 
+    /// The base offsets of the closed segments whose only corruption is stray bytes: those between
+    /// two consecutive offsets.
+    pub(crate) fn segments_with_stray_bytes(&self) -> Vec<Offset> {
+        let stray = self.closed.iter().enumerate().filter(|(at, segment)| {
+            let (all, end) = (segment.corruptions(), self.end_of(*at));
+            !all.is_empty() && all.iter().all(|it| it.from >= it.next.unwrap_or(end))
+        });
+        stray.map(|(_, segment)| segment.base_offset()).collect()
+    }
+
     /// Whether any offset from `start` on may await a repair.
     pub(crate) fn awaits_repair_from(&self, start: Offset) -> bool {
         let damage = self.damage();

@@ -109,6 +109,25 @@ impl RepairPlan {
         self.rewrite_range(&damage.offsets, false)
     }
 
+    /// Rewrites the segment at `base` from its own batches; `None` if they are not enough.
+    pub(crate) fn rewrite_locally(&self, base: Offset) -> Result<Option<Rewritten>, StorageError> {
+        let mut rewrite = self.rewrite_range(&(base..base.plus(1)), false);
+        let start = self.snapshot.log_start_offset();
+        if rewrite.old.iter().all(|it| it.end_offset <= start) {
+            return Ok(None);
+        }
+        rewrite.output.fetched_bytes = Some(0);
+        loop {
+            match rewrite.step(None)? {
+                RewriteStep::Continue => {}
+                RewriteStep::Done(rewritten) => return Ok(Some(*rewritten)),
+                RewriteStep::Fetch(_) | RewriteStep::Unchanged | RewriteStep::Misfit(_) => {
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
     /// Starts to copy the log from its start, for as far as the local batches may not fit. With
     /// `is_unclean`, the copy is completed even if deleted or aborted records may return.
     #[must_use]
