@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition, LogCommand};
-use ottla_log::partition::{IsrProposal, LongPoll, PartitionError, ReadRequest, ReplicaProgress};
+use ottla_log::partition::{
+    IsrProposal, LongPoll, PartitionError, ReadPlan, ReadRequest, ReplicaProgress,
+};
 use ottla_metadata::IsrChange;
 use ottla_runtime::{ReplyPort, monotonic_ms, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
@@ -147,12 +149,23 @@ impl Handler<FollowerRead> for PartitionActor {
         // count the follower's progress only after the read has replied.
         let me = ctx.address();
         let reply = ReplyPort::new(move |response: ReadReply| {
-            if response.as_ref().is_ok_and(|read| read.diverging.is_none()) {
+            let is_prefix = match &response {
+                Ok(read) => read.diverging.is_none(),
+                // A read meets damage only after it has compared the leader epochs.
+                Err(error) => matches!(error, PartitionError::Damaged { .. }),
+            };
+            if is_prefix {
                 tell(&me, fetched);
             }
             reply.send(response);
         });
-        self.handle(Read { request, max_bytes, allows_follower: false, reply }, ctx);
+        match self.machine.plan_read(&request) {
+            Ok(plan) if plan.lookup => {
+                let plan = ReadPlan { is_follower: true, ..plan };
+                self.read_log(end, request.last_fetched_epoch, max_bytes, plan, reply);
+            }
+            _ => self.handle(Read { request, max_bytes, allows_follower: false, reply }, ctx),
+        }
     }
 }
 

@@ -94,6 +94,7 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
         let bounds = self.machine.bounds();
         // Uncommitted records are copied too: the future replica needs the whole log.
         let plan = ReadPlan {
+            is_follower: false,
             limit: bounds.log_end,
             high_watermark: bounds.high_watermark,
             last_stable_offset: bounds.high_watermark,

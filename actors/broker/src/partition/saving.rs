@@ -146,6 +146,7 @@ impl Partitions {
     ) -> ReadReply {
         let start = offsets.start;
         let plan = ReadPlan {
+            is_follower: false,
             limit: offsets.end,
             high_watermark: log.view.bounds.high_watermark,
             last_stable_offset: log.last_stable_offset(),

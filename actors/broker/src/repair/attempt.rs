@@ -63,7 +63,15 @@ pub(super) async fn attempt(
         }
         let is_corrupt = matches!(damage.cause, DamageCause::Corrupt(_));
         match repair.sources.fetch(&plan.wanted(damage)).await {
-            Answer::Supplied(_) => {
+            // A follower that has passed the lost range must not make it look repaired.
+            Answer::Supplied(supply) if !damage.awaits_repair && !supply.has_records() => {}
+            Answer::Supplied(supply) => {
+                if supply.gap > 0 {
+                    tracing::warn!(
+                        %partition, from_offset = %damage.offsets.start, count = supply.gap,
+                        "no other replica has records at these offsets: the repair leaves a gap"
+                    );
+                }
                 if let Some(outcome) = repair.try_sources(damage, || plan.rewrite(damage)).await {
                     return outcome;
                 }

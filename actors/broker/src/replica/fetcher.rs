@@ -325,8 +325,8 @@ fn log(leader: BrokerId, event: FollowerEvent) {
         }
         FollowerEvent::Corrupt { partition, offset } => tracing::warn!(
             %partition, %leader, %offset,
-            "the leader's records are corrupt: this replica needs another in-sync replica that has \
-             them; run ottla doctor on the leader"
+            "the leader's records are corrupt: this replica waits until another one supplies them, \
+             or the leader finds that none has them; run ottla doctor on the leader"
         ),
         FollowerEvent::Repaired { partition, follower } => {
             tracing::info!(%partition, %follower, "fetched the records from another replica");

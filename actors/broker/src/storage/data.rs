@@ -135,8 +135,16 @@ impl StorageActor {
                 let diverging = Some((epoch, end_offset));
                 reply.send(Ok(ReadOutcome { diverging, ..ReadOutcome::of(&plan) }));
             }
-            Err(error @ StorageError::Damaged { .. }) => {
+            Err(error @ StorageError::Damaged { next, .. }) => {
                 self.publish_damage(log);
+                let slot = self.slots.get_mut(log).filter(|_| plan.is_follower);
+                if let records @ Some(_) = slot.and_then(|slot| slot.log.filler_for_lost(next)) {
+                    return reply.send(Ok(ReadOutcome {
+                        records,
+                        expired,
+                        ..ReadOutcome::of(&plan)
+                    }));
+                }
                 // Consumers retry after a storage error, but give up after CORRUPT_MESSAGE.
                 let awaits_repair = self.slots.get_mut(log).is_some_and(|slot| slot.awaits_repair);
                 reply.send(Err(match awaits_repair && plan.is_consumer {

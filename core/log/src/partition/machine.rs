@@ -212,6 +212,7 @@ impl LogBounds {
         let is_consumer = request.isolation != Isolation::LogEnd;
         let limit = self.limit(last_stable_offset, request.isolation);
         ReadPlan {
+            is_follower: false,
             limit,
             high_watermark: self.high_watermark,
             last_stable_offset,
@@ -304,6 +305,8 @@ pub struct ReadPlan {
     pub lists_aborted: bool,
     /// Whether the reader is a consumer, as opposed to a replica or a coordinator.
     pub is_consumer: bool,
+    /// Whether the reader is a follower, which must get past records that no replica has.
+    pub is_follower: bool,
     /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,
     /// the response is empty.
     pub lookup: bool,

@@ -178,15 +178,17 @@ impl PartitionLog {
         now: Tick,
         epoch: LeaderEpoch,
     ) -> Result<Option<AppendInfo>, StorageError> {
-        if self.log.lost_tail_start().is_none() {
-            return Ok(None);
-        }
+        let Some(lost_from) = self.log.lost_tail_start() else { return Ok(None) };
         let at = self.log.log_end_offset();
         let bytes = BatchBuilder::new().build(at, epoch, Compression::None);
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let meta =
             BatchMeta { size, base_offset: at, last_offset: at, max_timestamp: NO_TIMESTAMP };
         let written = self.write_batches(now, &[IoSlice::new(&bytes)], &[meta], epoch, at)?;
+        // The lost offsets now belong to this epoch, so no other replica's records fit there.
+        for damage in self.log.damage().iter().filter(|it| it.offsets.start >= lost_from) {
+            self.log.abandon(damage);
+        }
         Ok(Some(AppendInfo {
             first_offset: at,
             last_offset: at,

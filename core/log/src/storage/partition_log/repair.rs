@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_wire::base::{Offset, Tick};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::replay::Replay;
 use super::{PartitionLog, StorageError};
@@ -61,6 +62,16 @@ impl PartitionLog {
     /// See `Log::abandon`.
     pub fn abandon(&mut self, damage: &Damage) {
         self.log.abandon(damage);
+    }
+
+    /// What a follower gets for the damaged range that ends at `end`, if no replica has it: an empty
+    /// batch at its last offset. Without one the follower would never reach the later records.
+    #[must_use]
+    pub fn filler_for_lost(&self, end: Offset) -> Option<LogSlice> {
+        self.log.damage().iter().find(|it| it.offsets.end == end && !it.awaits_repair)?;
+        let last = end.plus(-1);
+        let epoch = self.epochs.epoch_for_offset(last).unwrap_or(LeaderEpoch::NONE);
+        Some(LogSlice::in_memory(BatchBuilder::new().build(last, epoch, Compression::None), last))
     }
 
     /// Plans the repair of the known damage, and rolls a damaged active segment. Returns `None` if

@@ -51,6 +51,14 @@ pub struct Supply {
     pub source: BrokerId,
 }
 
+impl Supply {
+    /// Whether the replica has records there, and not only a gap or empty batches.
+    #[must_use]
+    pub fn has_records(&self) -> bool {
+        self.headers.iter().any(|it| it.records_count > 0)
+    }
+}
+
 impl Wanted {
     /// The offset at which to fetch.
     #[must_use]
