@@ -1,13 +1,14 @@
 //! One attempt to repair a log: finds a damaged range that another replica has, and rewrites its
 //! segment. If no replica is compacted alike, it copies the log from its start.
 
+use std::fmt;
 use std::sync::Arc;
 
 use ottla_log::storage::{
     Damage, DamageCause, RepairPlan, ReplaceError, Rewrite, RewriteStep, Rewritten,
 };
 use ottla_runtime::{ReplyPort, blocking, monotonic_ms};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
 use super::sources::{Answer, Sources};
 use super::{LogAddress, RepairHandles};
@@ -27,9 +28,31 @@ pub(super) enum Outcome {
     /// Some damage was repaired.
     Repaired,
     /// The log or the other replicas are not ready, or none has the records.
-    Waiting,
+    Waiting(Wait),
     /// The repaired segments could not be written, or would not be safe.
     Failed(String),
+}
+
+/// What a repair waits for.
+#[derive(Clone, Copy)]
+pub(super) enum Wait {
+    Log,
+    Replica(BrokerId),
+    Records,
+    Cleaner,
+    Changed,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log => f.write_str("the log is not open, or its segments are not fsynced yet"),
+            Self::Replica(id) => write!(f, "broker {id} may have the records, and does not answer"),
+            Self::Records => f.write_str("no other replica has supplied the records"),
+            Self::Cleaner => f.write_str("the log cleaner is still working on the log"),
+            Self::Changed => f.write_str("the log has changed during the last attempt"),
+        }
+    }
 }
 
 /// A rewrite and its claim on the log. The fields drop in this order, so nothing else writes
@@ -48,15 +71,16 @@ pub(super) async fn attempt(
     let storage = dir.and_then(|dir| dir.storage(damaged.core));
     let Some((storage, sources)) = storage.zip(Sources::of(&handles, &partition)) else {
         handles.storage.damaged().remove(&partition, damaged.dir);
-        return Outcome::Waiting;
+        return Outcome::Waiting(Wait::Log);
     };
     let log = LogAddress { partition: partition.clone(), storage };
     let Some(plan) = log.ask(|reply| RepairStep::Plan(sources.topic_id(), reply)).await else {
-        return Outcome::Waiting;
+        return Outcome::Waiting(Wait::Log);
     };
     let is_overdue = damaged.found_ms + ABANDON_AFTER_MS <= monotonic_ms();
     let mut repair =
         Repair { handles: &handles, log: &log, plan: &plan, sources, misfit_end: None };
+    let mut wait = Wait::Records;
     for damage in plan.damage() {
         if Some(damage.offsets.start) < repair.misfit_end {
             continue;
@@ -76,9 +100,9 @@ pub(super) async fn attempt(
                     return outcome;
                 }
             }
-            Answer::Unknown if is_corrupt => {}
+            Answer::Unknown(broker) if is_corrupt => wait = Wait::Replica(broker),
             _ if !is_overdue || !damage.awaits_repair || !damaged.damage.contains(damage) => {}
-            Answer::Lacking | Answer::Unknown => {
+            Answer::Lacking | Answer::Unknown(_) => {
                 let Damage { offsets, cause, .. } = damage;
                 tracing::error!(
                     %partition, from_offset = %offsets.start, next_offset = %offsets.end, %cause,
@@ -90,7 +114,7 @@ pub(super) async fn attempt(
     }
     match plan.damage().first().filter(|_| repair.misfit_end.is_some()) {
         Some(first) => repair.copy(first).await,
-        None => Outcome::Waiting,
+        None => Outcome::Waiting(wait),
     }
 }
 
@@ -135,7 +159,7 @@ impl Repair<'_> {
 
     async fn run(&mut self, damage: &Damage, rewrite: Rewrite) -> Result<Option<Outcome>, String> {
         let Some(claim) = self.handles.cleaner.claim(&self.log.partition) else {
-            return Ok(Some(Outcome::Waiting));
+            return Ok(Some(Outcome::Waiting(Wait::Cleaner)));
         };
         let (mut work, mut supply, started_ms) = (Work { rewrite, claim }, None, monotonic_ms());
         loop {
@@ -146,7 +170,9 @@ impl Repair<'_> {
             let step;
             (step, work) = match stepped.map_err(|error| error.to_string())? {
                 Ok(stepped) => stepped,
-                Err(_) if !self.plan.is_current() => return Ok(Some(Outcome::Waiting)),
+                Err(_) if !self.plan.is_current() => {
+                    return Ok(Some(Outcome::Waiting(Wait::Changed)));
+                }
                 Err(error) => return Err(error.to_string()),
             };
             match step {
@@ -159,7 +185,7 @@ impl Repair<'_> {
                 RewriteStep::Done(done) => {
                     return Ok(Some(self.install(damage, done, work.claim, started_ms).await));
                 }
-                RewriteStep::Unchanged => return Ok(Some(Outcome::Waiting)),
+                RewriteStep::Unchanged => return Ok(Some(Outcome::Waiting(Wait::Records))),
                 RewriteStep::Misfit(end) => {
                     self.misfit_end = Some(end);
                     return Ok(None);
@@ -186,7 +212,7 @@ impl Repair<'_> {
         log.tell(RepairStep::Install(Install { rewritten, reply }));
         match installed.await {
             Ok(()) => {}
-            Err(ReplaceError::Stale) => return Outcome::Waiting,
+            Err(ReplaceError::Stale) => return Outcome::Waiting(Wait::Changed),
             Err(error) => return Outcome::Failed(error.to_string()),
         }
         handles.cleaner.note_repaired(&log.partition);

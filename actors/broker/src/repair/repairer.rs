@@ -22,6 +22,8 @@ const MAX_BACKOFF_MS: u64 = 2_000;
 const ABANDONED_BACKOFF_MS: u64 = 30_000;
 /// How long a damaged log keeps its leader. Most repairs are over sooner, unnoticed by clients.
 const HANDOVER_AFTER_MS: u64 = 1_000;
+/// The number of attempts, a few seconds' worth, after which a wait is logged.
+const QUIET_ATTEMPTS: u32 = 6;
 /// The most logs that are repaired at once.
 const MAX_RUNNING: usize = 4;
 
@@ -52,6 +54,8 @@ struct Schedule {
     attempted_ms: u64,
     /// The attempts in a row that have repaired nothing.
     failures: u32,
+    /// What the repair was last logged to wait for.
+    logged_wait: String,
 }
 
 impl Actor for RepairerActor {
@@ -66,6 +70,7 @@ impl RepairerActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let (now_ms, damaged) = (monotonic_ms(), self.handles.storage.damaged().list());
         self.logs.retain(|name, it| damaged.contains_key(name) || it.attempt_at.is_none());
+        self.handles.status.waits.lock().retain(|name, _| damaged.contains_key(name));
         let mut due = Vec::new();
         for (partition, log) in damaged {
             let schedule = self.logs.entry(partition.clone()).or_insert(Schedule {
@@ -73,6 +78,7 @@ impl RepairerActor {
                 handover_at: Some(now_ms),
                 attempted_ms: 0,
                 failures: 0,
+                logged_wait: String::new(),
             });
             let is_new = log.found_ms > schedule.attempted_ms;
             schedule.failures = if is_new { 0 } else { schedule.failures };
@@ -104,9 +110,22 @@ impl RepairerActor {
         ctx.spawn(work.into_actor(self).map(move |outcome, actor, _| {
             let Some(schedule) = actor.logs.get_mut(&partition) else { return };
             schedule.failures = schedule.failures.saturating_add(1);
-            match outcome {
-                Outcome::Repaired => schedule.failures = 0,
-                Outcome::Waiting => {}
+            let reason = match outcome {
+                Outcome::Repaired => {
+                    schedule.failures = 0;
+                    String::new()
+                }
+                Outcome::Waiting(wait) => {
+                    let reason = wait.to_string();
+                    if schedule.failures > QUIET_ATTEMPTS
+                        && schedule.logged_wait != reason
+                        && actor.handles.storage.damaged().awaits_repair(&partition)
+                    {
+                        tracing::warn!(%partition, reason, "the repair of the log is waiting");
+                        schedule.logged_wait.clone_from(&reason);
+                    }
+                    reason
+                }
                 Outcome::Failed(reason) => {
                     // Each attempt may rewrite a whole segment before it fails again.
                     max_ms = ABANDONED_BACKOFF_MS;
@@ -114,8 +133,10 @@ impl RepairerActor {
                     if attempts.is_power_of_two() {
                         tracing::error!(%partition, reason, attempts, "cannot repair the log yet");
                     }
+                    reason
                 }
-            }
+            };
+            actor.handles.status.waits.lock().insert(partition, reason);
             let backoff_ms = TICK_MS.saturating_mul(2_u64.saturating_pow(schedule.failures) - 1);
             schedule.attempt_at = Some(monotonic_ms() + backoff_ms.min(max_ms));
         }));

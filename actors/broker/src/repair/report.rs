@@ -1,5 +1,7 @@
 //! What a broker has found and repaired.
 
+use std::collections::BTreeMap;
+
 use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_wire::base::TopicPartition;
 use parking_lot::Mutex;
@@ -15,6 +17,8 @@ const MAX_LISTED: usize = 100;
 pub(crate) struct RepairStatus {
     /// The report, without what the storage actors publish.
     pub(super) counts: Mutex<DamageReport>,
+    /// Why the last attempt has not repaired each damaged log.
+    pub(super) waits: Mutex<BTreeMap<TopicPartition, String>>,
     pub(super) scrub_requested: Notify,
 }
 
@@ -35,7 +39,7 @@ impl RepairStatus {
         let counts = self.counts.lock().clone();
         let logs = damaged.list();
         let listed = logs.iter().filter(|(name, _)| wanted(name)).filter_map(|(name, log)| {
-            let first = log.damage.first()?;
+            let first = log.damage.iter().find(|it| it.awaits_repair).or(log.damage.first())?;
             // Adjacent segments count as one range, so that the advice covers them all.
             let alike = log
                 .damage
@@ -50,6 +54,7 @@ impl RepairStatus {
                 next: end.0,
                 cause: first.cause.to_string(),
                 awaits_repair: first.awaits_repair,
+                waits_for: self.waits.lock().get(name).cloned().unwrap_or_default(),
             })
         });
         DamageReport {

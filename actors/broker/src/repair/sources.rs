@@ -28,8 +28,8 @@ pub(super) enum Answer {
     Supplied(Supply),
     /// None has it intact.
     Lacking,
-    /// One that may have it has not answered.
-    Unknown,
+    /// This one may have it, and has not answered.
+    Unknown(BrokerId),
 }
 
 /// The other replicas of one partition.
@@ -93,12 +93,12 @@ impl<'a> Sources<'a> {
         while lacking + 1 < limit {
             let count = match best {
                 Answer::Supplied(_) => lacking.midpoint(limit),
-                Answer::Lacking | Answer::Unknown => (2 * lacking + 1).min(limit - 1),
+                Answer::Lacking | Answer::Unknown(_) => (2 * lacking + 1).min(limit - 1),
             };
             match self.fetch_start(&wanted.skip(count)).await {
                 Answer::Supplied(supply) => (best, limit) = (Answer::Supplied(supply), count),
                 Answer::Lacking => lacking = count,
-                Answer::Unknown => return Answer::Unknown,
+                unknown @ Answer::Unknown(_) => return unknown,
             }
         }
         best
@@ -106,23 +106,25 @@ impl<'a> Sources<'a> {
 
     /// Asks the replicas in turn for the start of `wanted`.
     async fn fetch_start(&mut self, wanted: &Wanted) -> Answer {
-        let (mut with_gaps, mut is_unknown) = (Vec::new(), false);
+        let mut with_gaps = Vec::new();
+        let mut silent = None;
         for at in 0..self.brokers.len() {
-            match self.fetch_from(self.brokers[at], wanted).await.unwrap_or(Answer::Unknown) {
+            let broker = self.brokers[at];
+            match self.fetch_from(broker, wanted).await.unwrap_or(Answer::Unknown(broker)) {
                 Answer::Supplied(supply) if supply.gap > 0 => with_gaps.push(supply),
                 Answer::Supplied(supply) => {
                     self.prefer(supply.source);
                     return Answer::Supplied(supply);
                 }
-                Answer::Unknown => is_unknown = true,
+                Answer::Unknown(_) => silent = silent.or(Some(broker)),
                 Answer::Lacking => {}
             }
         }
         // A gap is genuine only if no replica has records in it.
-        match with_gaps.into_iter().min_by_key(|it| it.gap) {
-            _ if is_unknown => Answer::Unknown,
-            Some(supply) => Answer::Supplied(supply),
-            None => Answer::Lacking,
+        match (silent, with_gaps.into_iter().min_by_key(|it| it.gap)) {
+            (Some(broker), _) => Answer::Unknown(broker),
+            (None, Some(supply)) => Answer::Supplied(supply),
+            (None, None) => Answer::Lacking,
         }
     }
 

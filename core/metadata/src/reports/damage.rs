@@ -39,6 +39,8 @@ pub struct ReportedDamage {
     pub cause: String,
     /// Whether another replica may have the records.
     pub awaits_repair: bool,
+    /// Why the last attempt has not repaired the log; empty if that is unknown.
+    pub waits_for: String,
 }
 
 impl DamageReport {
@@ -78,12 +80,13 @@ impl DamageReport {
             out.string(&it.cause);
             out.bool(it.awaits_repair);
         });
+        out.list(&self.damage, |out, it| out.string(&it.waits_for));
         out.into_bytes().into()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, FieldError> {
         let mut fields: Reader<'_> = Reader::new(bytes);
-        Ok(Self {
+        let mut report = Self {
             is_scrubbing: fields.bool()?,
             passes: fields.i64()?.cast_unsigned(),
             scrubbed_bytes: fields.i64()?.cast_unsigned(),
@@ -94,8 +97,21 @@ impl DamageReport {
             damage: fields.list(|it| {
                 let (partition, from, next) = (it.string()?, it.i64()?, it.i64()?);
                 let (cause, awaits_repair) = (it.string()?, it.bool()?);
-                Ok(ReportedDamage { partition, from, next, cause, awaits_repair })
+                Ok(ReportedDamage {
+                    partition,
+                    from,
+                    next,
+                    cause,
+                    awaits_repair,
+                    waits_for: String::new(),
+                })
             })?,
-        })
+        };
+        // The report of an older broker ends here.
+        let reasons = fields.list(Reader::string).unwrap_or_default();
+        for (damage, reason) in report.damage.iter_mut().zip(reasons) {
+            damage.waits_for = reason;
+        }
+        Ok(report)
     }
 }

@@ -12,9 +12,14 @@ use super::report::Section;
 pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section: &mut Section) {
     let response = admin.ask(Route::Broker(broker), DamageReport::request()).await;
     let Some(report) = response.ok().as_ref().and_then(DamageReport::of_response) else { return };
-    for ReportedDamage { partition, from, next, cause, awaits_repair } in &report.damage {
+    for ReportedDamage { partition, from, next, cause, awaits_repair, waits_for } in &report.damage
+    {
         let what = format!("offsets {from} to {} are damaged: {cause}", next - 1);
         let mut advice = match awaits_repair {
+            true if !waits_for.is_empty() => format!(
+                "the broker fetches them from another replica, and reassignments that rely on \
+                 this copy wait until then; the repair is waiting: {waits_for}"
+            ),
             true => "the broker fetches them from another replica; if this stays, start the \
                      brokers of the other replicas, and see `ottla logs`"
                 .to_owned(),

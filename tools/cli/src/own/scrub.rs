@@ -113,8 +113,12 @@ fn summary(id: i32, before: &DamageReport, after: &DamageReport) -> String {
         after.damaged_logs
     );
     let ranges = after.damage.iter().map(|it| {
-        let ReportedDamage { partition, from, next, cause, awaits_repair } = it;
-        let state = if *awaits_repair { "not repaired yet" } else { "no other replica has them" };
+        let ReportedDamage { partition, from, next, cause, awaits_repair, waits_for } = it;
+        let state = match awaits_repair {
+            true if waits_for.is_empty() => "not repaired yet".to_owned(),
+            true => format!("not repaired yet: {waits_for}"),
+            false => "no other replica has them".to_owned(),
+        };
         format!("  {partition}: offsets {from} to {}: {cause}; {state}\n", next - 1)
     });
     std::iter::once(head).chain(ranges).collect()
