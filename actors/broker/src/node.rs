@@ -307,6 +307,7 @@ impl Node {
             cleaner: self.cleaner.clone(),
             controller: self.controller.clone(),
             brokers: self.brokers.clone(),
+            partitions: Arc::clone(&self.partitions),
             status: Arc::clone(&self.repair),
         }
     }

@@ -119,6 +119,10 @@ impl MetadataImage {
             MetadataRecord::Partition(r) => self.set_partition(r, delta)?,
             MetadataRecord::Config(r) => self.set_config(r, delta)?,
             MetadataRecord::PartitionChange(r) => self.change_partition(r, delta)?,
+            MetadataRecord::DamagedReplicas { topic_id, partition, replicas } => {
+                let key = PartitionKey { topic_id: *topic_id, partition: *partition };
+                self.set_damaged(key, replicas.clone());
+            }
             MetadataRecord::TieredRange { topic_id, partition, range } => {
                 let key = PartitionKey { topic_id: *topic_id, partition: *partition };
                 self.set_tiered_range(key, *range, delta)?;
@@ -272,6 +276,7 @@ impl MetadataImage {
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         self.set_elr(key, &r.elr);
         self.set_recovery(key, recovery.as_ref());
+        self.prune_damaged(key);
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
@@ -302,6 +307,7 @@ impl MetadataImage {
             partition.isr.is_empty().then(|| ReplicaRecovery::awaiting(&partition.replicas));
         let has_leader = partition.has_leader();
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
+        self.prune_damaged(key);
         if r.isr.is_some() {
             self.set_elr(key, &r.elr);
         }
@@ -357,6 +363,7 @@ impl MetadataImage {
             self.set_recovery(PartitionKey { topic_id, partition }, None);
         }
         self.remove_tiered_ranges(topic_id);
+        self.remove_damage_marks(topic_id);
         if let Some(key) = collision_key(&name) {
             let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();
             names.retain(|other| *other != name);

@@ -28,6 +28,7 @@ pub struct MetadataImage {
     pub(super) collisions: SharedMap<Arc<str>, Vec<TopicName>>,
     pub(super) partition_count: usize,
     pub(super) tiered: Arc<BTreeMap<PartitionKey, TieredRange>>,
+    pub(super) damaged: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
     pub(super) scram_users: Arc<BTreeMap<Arc<str>, Arc<ScramUser>>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<BTreeMap<String, String>>>>,
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,

@@ -52,6 +52,8 @@ impl MetadataLevel {
     pub const CLUSTER_DEFAULTS: Self = Self(8);
     /// Adds the record of who writes to the bucket, and the recovery of topics from it.
     pub const BUCKET_OWNER: Self = Self(8);
+    /// Adds the record of the replicas that await a repair.
+    pub const DAMAGE_MARKS: Self = Self(8);
     /// Adds topics that are left out of the backup, which an older coordinator would wait for.
     pub const BACKUP_EXCLUSION: Self = Self(8);
     /// The highest level that this build reads and writes.

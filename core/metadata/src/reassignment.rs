@@ -153,6 +153,9 @@ fn reassign(
         return try_set_replicas(partition, &before, &partition.isr).ok_or_else(|| {
             let text = match partition.is_merging() {
                 true => "cannot cancel the reassignment while the replicas' logs are merged",
+                false if partition.isr.iter().any(|id| before.contains(id)) => {
+                    "cannot cancel the reassignment until an original replica is repaired"
+                }
                 false => "cannot cancel the reassignment: no original replica is in the ISR",
             };
             ApiError::new(ResponseError::InvalidReplicaAssignment, text)
@@ -193,7 +196,7 @@ pub(super) fn maybe_complete_reassignment(
 }
 
 /// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`, and
-/// all of `target` if it lowers the replication factor.
+/// all of `target` if it lowers the replication factor. A damaged replica counts as outside `isr`.
 fn try_set_replicas(
     partition: PartitionRef<'_>,
     target: &[BrokerId],
@@ -202,7 +205,9 @@ fn try_set_replicas(
     let is_new =
         |id: &BrokerId| !partition.replicas.contains(id) || partition.adding_replicas.contains(id);
     let isr: Vec<_> = isr.iter().copied().filter(|id| target.contains(id)).collect();
-    if isr.is_empty() || target.iter().any(|id| is_new(id) && !isr.contains(id)) {
+    let damaged = partition.unreliable_for(target);
+    let intact: Vec<_> = isr.iter().copied().filter(|id| !damaged.contains(id)).collect();
+    if intact.is_empty() || target.iter().any(|id| is_new(id) && !intact.contains(id)) {
         return None;
     }
     // A merge needs the replicas that would leave.
@@ -211,12 +216,13 @@ fn try_set_replicas(
     }
     // Lowering the replication factor must not drop in-sync replicas in favour of lagging ones.
     let original = partition.replicas.iter().filter(|id| !is_new(id)).count();
-    if target.len() < original && isr.len() < target.len() {
+    if target.len() < original && intact.len() < target.len() {
         return None;
     }
     let mut record = partition.change();
     if !target.contains(&partition.leader) {
-        let next = target.iter().find(|id| isr.contains(id) && partition.image.is_alive(**id));
+        let live = target.iter().filter(|id| isr.contains(id) && partition.image.is_alive(**id));
+        let next = live.min_by_key(|id| damaged.contains(id));
         record.leader = Some(next.copied().unwrap_or(BrokerId(-1)));
     } else if partition.replicas.iter().any(|id| !target.contains(id)) {
         // A new leader epoch fences the fetches of a removed replica. If it is added again, they

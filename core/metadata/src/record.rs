@@ -44,6 +44,15 @@ pub enum MetadataRecord {
         /// The new range.
         range: TieredRange,
     },
+    /// The replicas of a partition that await a repair were set (10500, an Ottla extension).
+    DamagedReplicas {
+        /// The topic's id.
+        topic_id: TopicId,
+        /// The partition's index.
+        partition: i32,
+        /// All such replicas.
+        replicas: Vec<BrokerId>,
+    },
     /// A topic and all its partitions were deleted (9).
     RemoveTopic {
         /// The topic's id.

@@ -29,6 +29,9 @@ use super::timeline::Timeline;
 
 const FRAME_VERSION: u32 = 1;
 
+/// The type of the record with a partition's damaged replicas, an Ottla extension.
+const DAMAGED_REPLICAS: u32 = 10_500;
+
 /// The type of the record with a tiered range, an Ottla extension.
 const TIERED_RANGE: u32 = 10_200;
 
@@ -121,6 +124,13 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.i32(*partition);
             w.i64(range.start.0);
             w.i64(range.end.0);
+            w.no_tagged();
+        }
+        MetadataRecord::DamagedReplicas { topic_id, partition, replicas } => {
+            head(w, DAMAGED_REPLICAS, 0);
+            w.uuid(*topic_id);
+            w.i32(*partition);
+            brokers(w, replicas);
             w.no_tagged();
         }
         MetadataRecord::RemoveTopic { topic_id } => {
@@ -230,6 +240,11 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             topic_id: r.uuid()?,
             partition: r.i32()?,
             range: TieredRange { start: Offset(r.i64()?), end: Offset(r.i64()?) },
+        },
+        DAMAGED_REPLICAS => MetadataRecord::DamagedReplicas {
+            topic_id: r.uuid()?,
+            partition: r.i32()?,
+            replicas: read_brokers(r)?,
         },
         9 => MetadataRecord::RemoveTopic { topic_id: r.uuid()? },
         12 => {

@@ -2,11 +2,11 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    BoundReport, DirectoryAssignment, DiskPressure, Handover, IsrChange, LogReport, MetadataImage,
-    MetadataRecord, PendingMerge, TieredChange, Timeline, WriterChange, alter_isr,
+    BoundReport, DamageMark, DirectoryAssignment, DiskPressure, Handover, IsrChange, LogReport,
+    MetadataImage, MetadataRecord, PendingMerge, TieredChange, Timeline, WriterChange, alter_isr,
     assign_directories, cancel_copies, change_tiered_ranges, controlled_shutdown,
-    elect_preferred_leaders, end_merges, hand_over, record_log_bounds, recover_replicas,
-    report_disk_pressure, resign_in_dirs, resign_user_topics_in_dirs,
+    elect_preferred_leaders, end_merges, hand_over, mark_damaged_replicas, record_log_bounds,
+    recover_replicas, report_disk_pressure, resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
@@ -49,6 +49,8 @@ pub(crate) enum BrokerRequest {
     CancelCopies(Vec<TopicPartition>),
     /// Gives up leadership of a partition whose log is damaged.
     HandOver(Handover),
+    /// Records which replicas on this broker await a repair.
+    MarkDamaged(Vec<DamageMark>),
     /// Removes the mark of a loss under Kafka or version 0.1.0 from this broker's registration.
     ClearLegacyLoss {
         /// The incarnation id of the requesting process.
@@ -98,6 +100,7 @@ impl BrokerRequest {
             }
             Self::CancelCopies(partitions) => cancel_copies(image, broker, partitions),
             Self::HandOver(handover) => hand_over(image, handover).into_iter().collect(),
+            Self::MarkDamaged(marks) => mark_damaged_replicas(image, broker, marks),
             Self::ClearLegacyLoss { incarnation } => {
                 let own = image.broker(broker).filter(|it| it.incarnation_id == *incarnation);
                 let Some(mut record) = own.map(|it| it.registration()) else { return Vec::new() };

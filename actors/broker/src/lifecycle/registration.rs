@@ -31,6 +31,7 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     // Until now the image may have lacked ACLs, so the authorizer has used the one from the disk.
     let previous = node.previous_image.swap(None).unwrap_or_default();
     let losses = loss::assess(node, previous).await;
+    node.repair_handles().mark_damaged().await;
     report(node, losses).await?;
     record_incarnation(node).await;
     finish_takeover(node).await;

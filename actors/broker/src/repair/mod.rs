@@ -6,12 +6,14 @@
 //! | `repairer` | `RepairerActor`: schedules repairs and handovers for the damaged logs |
 //! | `attempt` | one attempt to repair one log |
 //! | `sources` | the requests to the other replicas |
+//! | `marks` | tells the controller which logs await a repair |
 //! | `report` | what was found and repaired, for metrics, `ottla doctor` and `ottla scrub` |
 //!
 //! A repair truncates nothing, so a leader can do it too, and replicas that are damaged at
 //! different offsets repair each other. It needs only Fetch, which every release answers.
 
 mod attempt;
+mod marks;
 mod repairer;
 mod report;
 mod scrubber;
@@ -31,6 +33,7 @@ pub(crate) use sources::REPAIR_REPLICA_ID;
 use crate::cleaner::CleanerHandle;
 use crate::controller::ControllerHandle;
 use crate::interbroker::BrokerClient;
+use crate::partition::Partitions;
 use crate::storage::{RepairLog, RepairStep, Storage, StorageActor};
 
 /// What the scrubber and the repairer use.
@@ -39,6 +42,7 @@ pub(crate) struct RepairHandles {
     pub(crate) settings: Arc<ArcSwap<Settings>>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) storage: Arc<Storage>,
+    pub(crate) partitions: Arc<Partitions>,
     pub(crate) cleaner: CleanerHandle,
     pub(crate) controller: ControllerHandle,
     pub(crate) brokers: BrokerClient,

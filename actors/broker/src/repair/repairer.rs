@@ -31,6 +31,7 @@ pub(super) fn start(handles: Arc<RepairHandles>, supervisor: &Supervisor) {
     let factory = move |_: &mut Context<RepairerActor>, exit_notice| RepairerActor {
         handles: Arc::clone(&handles),
         logs: BTreeMap::new(),
+        is_marking: false,
         _exit_notice: exit_notice,
     };
     supervisor.start(Child::new("repairer", CONTROL_CORE, LastResort::KeepTrying, factory));
@@ -43,6 +44,8 @@ pub(super) fn start(handles: Arc<RepairHandles>, supervisor: &Supervisor) {
 struct RepairerActor {
     handles: Arc<RepairHandles>,
     logs: BTreeMap<TopicPartition, Schedule>,
+    /// Whether the marks in the metadata are being updated.
+    is_marking: bool,
     _exit_notice: ExitNotice,
 }
 
@@ -94,12 +97,28 @@ impl RepairerActor {
         for (_, partition, log) in due.into_iter().take(MAX_RUNNING - running) {
             self.attempt(partition, log, ctx);
         }
+        let is_idle = self.logs.is_empty() && !self.is_marking && !self.handles.has_marks();
+        if !is_idle && !self.is_marking {
+            self.update_marks(ctx);
+        }
         let storage = Arc::clone(&self.handles.storage);
         let next = async move {
-            storage.damaged().any().await;
+            if is_idle {
+                storage.damaged().any().await;
+            }
             sleep(Duration::from_millis(TICK_MS)).await;
         };
         ctx.spawn(next.into_actor(self).map(|(), actor, ctx| actor.tick(ctx)));
+    }
+
+    fn update_marks(&mut self, ctx: &mut Context<Self>) {
+        self.is_marking = true;
+        let handles = Arc::clone(&self.handles);
+        let work = async move {
+            handles.mark_damaged().await;
+            handles.clear_marks().await;
+        };
+        ctx.spawn(work.into_actor(self).map(|(), actor, _| actor.is_marking = false));
     }
 
     fn attempt(&mut self, partition: TopicPartition, log: DamagedLog, ctx: &mut Context<Self>) {
