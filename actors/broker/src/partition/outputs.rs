@@ -56,6 +56,7 @@ impl PartitionActor {
         self.wake_tail_watchers();
         self.machine.validate();
         let bounds = self.machine.bounds();
+        self.high_watermark.set_followed(self.machine.followed());
         self.high_watermark.set(bounds.high_watermark);
         self.cell.traffic.set_bounds(LogBounds { log_start: self.machine.earliest(), ..bounds });
         let (stable, open) = (self.machine.last_stable_offset(), self.machine.first_open_offset());

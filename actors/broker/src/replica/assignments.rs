@@ -163,6 +163,7 @@ const FETCHERS_PER_CORE: usize = 4;
 
 fn start_fetcher(handles: &ReplicaHandles, id: FetcherId) -> Arc<Addr<ReplicaFetcher>> {
     let fetcher_handles = FetcherHandles {
+        leader_clocks: Arc::clone(&handles.storage.leader_clocks),
         broker_id: handles.broker_id,
         settings: Arc::clone(&handles.settings),
         image: Arc::clone(&handles.image),

@@ -22,6 +22,7 @@ use crate::controller::ControllerHandle;
 use crate::interbroker::{BrokerConnection, ConnectError, Connector};
 use crate::partition::{Partitions, Replicate};
 use crate::request_time::{RequestTime, received_seconds};
+use crate::storage::LeaderClocks;
 use crate::storage::replies::ReplicateReply;
 use crate::throttle::Throttle;
 
@@ -82,6 +83,7 @@ pub(super) struct FetcherHandles {
     pub(super) throttle: Arc<Throttle>,
     pub(super) request_time: Arc<RequestTime>,
     pub(super) cores: Arc<Cores>,
+    pub(super) leader_clocks: Arc<LeaderClocks>,
 }
 
 /// Sent by the replica manager to a replica fetcher: its partitions have changed.
@@ -167,6 +169,7 @@ impl ReplicaFetcher {
             match output {
                 FollowerOutput::Fetch(request) => self.call(*request, ctx, |fetcher, response| {
                     fetcher.record_time(&response);
+                    fetcher.handles.leader_clocks.observe(fetcher.id.leader, &response, now());
                     fetcher.machine.on_fetched(now(), response, &mut fetcher.out);
                 }),
                 FollowerOutput::ListOffsets(request) => {

@@ -4,12 +4,13 @@
 
 use actix::{Context, Handler, Message};
 use ottla_log::compaction::{Backlog, Candidate, Plan};
-use ottla_log::storage::{LogDir, StorageError};
+use ottla_log::storage::StorageError;
 use ottla_runtime::{ReplyPort, now};
+use ottla_wire::base::Tick;
 
 use super::messages::LogId;
 use super::ops::LogOp;
-use super::{Slot, StorageActor};
+use super::{Slot, StorageActor, StorageDir};
 
 /// Gets the backlog of a log; `None` if it has none.
 pub(super) type BacklogPort = ReplyPort<Option<Candidate<LogId>>>;
@@ -37,14 +38,22 @@ pub(crate) struct PlanCleaning {
 }
 
 impl Slot {
-    fn backlog(&mut self, dir: &LogDir) -> Result<Backlog, StorageError> {
+    /// The time by which the log is compacted: its leader's. `None` while that is unknown.
+    fn cleaning_time(&self, dir: &StorageDir) -> Option<Tick> {
+        let Some(leader) = self.high_watermark.followed() else { return Some(now()) };
+        // A follower with a full disk does not fetch, and may need compaction to free it.
+        let is_disk_full = dir.log_dir().health().is_rejecting();
+        dir.leader_clocks.read(leader, now()).or_else(|| is_disk_full.then(now))
+    }
+
+    fn backlog(&mut self, dir: &StorageDir, now: Tick) -> Result<Backlog, StorageError> {
         let is_compacted = self.log.log().config().compact;
         let Some(high_watermark) = self.high_watermark.get().filter(|_| is_compacted) else {
             return Ok(Backlog::default());
         };
-        let state = dir.cleaner_state(self.log.log());
+        let state = dir.log_dir().cleaner_state(self.log.log());
         let limit = self.high_watermark.holds.limit_compaction(high_watermark);
-        Backlog::assess(&mut self.log, state, limit, now())
+        Backlog::assess(&mut self.log, state, limit, now)
     }
 }
 
@@ -59,10 +68,11 @@ impl StorageActor {
         }
         let must_roll = log.is_active_older(now(), log.config().max_compaction_lag_ms);
         let must_flush = log.recovery_point() < log.active_base_offset();
-        if log.closed_segments().next().is_some() {
+        if log.closed_segments().next().is_some()
+            && let Some(time) = slot.cleaning_time(&self.dir)
+        {
             let (partition, bytes) = (log.partition().clone(), log.size_in_bytes());
-            let backlog =
-                slot.backlog(self.dir.log_dir()).unwrap_or_else(|_| Backlog::unknown(bytes));
+            let backlog = slot.backlog(&self.dir, time).unwrap_or_else(|_| Backlog::unknown(bytes));
             self.handles.used(id, &mut self.slots);
             let has_work = backlog.due.is_some() || backlog.dirty_bytes > 0;
             reply.send(has_work.then_some(Candidate { partition, location: id, backlog }));
@@ -79,8 +89,9 @@ impl StorageActor {
         let slot = self.slots.get_mut(id);
         let slot = slot.filter(|slot| !self.dir.is_cleaning_paused(slot.log.log().partition()));
         let Some(slot) = slot else { return };
-        let backlog = slot.backlog(self.dir.log_dir());
-        let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, now()));
+        let Some(time) = slot.cleaning_time(&self.dir) else { return };
+        let backlog = slot.backlog(&self.dir, time);
+        let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, time));
         let is_planned = matches!(plan, Ok(Some(_)));
         self.handles.used(id, &mut self.slots);
         if is_planned {

@@ -16,7 +16,7 @@ use super::events::{LogLost, LogOwner};
 use super::offload::OffloadedLogs;
 use super::room::Room;
 use super::write_back::Dirty;
-use super::{DamagedLogs, StorageActor};
+use super::{DamagedLogs, LeaderClocks, StorageActor};
 
 /// Called once when a directory goes offline, with its `directory.id`.
 pub(crate) type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
@@ -48,6 +48,7 @@ pub(crate) struct StorageDir {
     pub(super) room: Room,
     offloaded: OffloadedLogs,
     damaged: Arc<DamagedLogs>,
+    pub(super) leader_clocks: Arc<LeaderClocks>,
     offline_notified: AtomicBool,
     resigning: AtomicBool,
     watch: Mutex<Option<OfflineWatch>>,
@@ -61,6 +62,7 @@ impl StorageDir {
         cores: usize,
         dirty: u64,
         damaged: Arc<DamagedLogs>,
+        leader_clocks: Arc<LeaderClocks>,
     ) -> Arc<Self> {
         Arc::new(Self {
             slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),
@@ -75,6 +77,7 @@ impl StorageDir {
             room: Room::new(cores),
             offloaded: OffloadedLogs::default(),
             damaged,
+            leader_clocks,
             offline_notified: AtomicBool::new(false),
             resigning: AtomicBool::new(false),
             watch: Mutex::default(),

@@ -77,6 +77,8 @@ pub(super) struct Followed {
     message: FollowLog,
     result: Result<(), StorageError>,
     rolled: bool,
+    /// Whether the leader's log start offset has made a segment obsolete.
+    is_trimmed: bool,
 }
 
 impl Handler<FollowLog> for StorageActor {
@@ -184,7 +186,10 @@ impl StorageActor {
     /// Replies to the partition after a `FollowerAction` was applied, and starts an fsync or
     /// write-back if one is due.
     pub(super) fn followed(&mut self, id: LogId, followed: Followed) {
-        let Followed { message, result, rolled } = followed;
+        let Followed { message, result, rolled, is_trimmed } = followed;
+        if is_trimmed {
+            self.sweep.trimmed.insert(id);
+        }
         let result = match result {
             Ok(()) => Ok(()),
             Err(error) => {
@@ -319,6 +324,7 @@ impl Slot {
                 Ok(())
             }
         });
+        let mut is_trimmed = false;
         let result = result.and_then(|()| {
             if !is_merge {
                 let is_at_end =
@@ -330,10 +336,11 @@ impl Slot {
             let start = message.leader_start.min(self.log.log().log_end_offset());
             if start > self.log.log().log_start_offset() {
                 self.log.advance_log_start(start)?;
+                is_trimmed = self.log.log().has_segment_below_start();
             }
             Ok(())
         });
-        Followed { message, result, rolled }
+        Followed { message, result, rolled, is_trimmed }
     }
 
     fn start_after_tiered(

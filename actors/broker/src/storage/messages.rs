@@ -2,7 +2,7 @@
 //! threads, and from `Storage`, which owns it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
 
 use actix::Message;
 use ottla_log::partition::{PartitionError, ReadPlan};
@@ -11,7 +11,7 @@ use ottla_log::storage::{
     PartitionLog, PartitionLogRules, ScanJob, ScanResult, StorageError, WriteBackJob,
 };
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::record::Records;
 
 use super::commit_evidence::CommitEvidence;
@@ -35,15 +35,33 @@ pub(crate) struct LogId {
 #[derive(Debug)]
 pub(crate) struct HighWatermark {
     offset: AtomicI64,
+    /// The broker that the replica follows: -1 if there is no leader, or [`Self::LEADING`].
+    leader: AtomicI32,
     /// The lower limits that a backup sets for retention and compaction.
     pub(crate) holds: Holds,
 }
 
 impl HighWatermark {
+    const LEADING: i32 = i32::MIN;
+
     /// Creates a high watermark that is not known yet.
     #[must_use]
     pub(crate) fn unknown() -> Arc<Self> {
-        Arc::new(Self { offset: AtomicI64::new(-1), holds: Holds::none() })
+        Arc::new(Self {
+            offset: AtomicI64::new(-1),
+            leader: AtomicI32::new(-1),
+            holds: Holds::none(),
+        })
+    }
+
+    /// Sets [`Self::followed`].
+    pub(crate) fn set_followed(&self, leader: Option<BrokerId>) {
+        self.leader.store(leader.map_or(Self::LEADING, |id| id.0), Ordering::Release);
+    }
+
+    /// The broker that the replica follows, which is -1 without a leader; `None` if it leads.
+    pub(super) fn followed(&self) -> Option<BrokerId> {
+        Some(self.leader.load(Ordering::Acquire)).filter(|id| *id != Self::LEADING).map(BrokerId)
     }
 
     /// Sets the high watermark.

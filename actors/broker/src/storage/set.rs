@@ -10,7 +10,7 @@ use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
 use super::messages::CloseAll;
-use super::{DamagedLogs, OfflineWatch, StorageActor, StorageDir};
+use super::{DamagedLogs, LeaderClocks, OfflineWatch, StorageActor, StorageDir};
 
 /// A storage actor's mailbox capacity; only its own partitions send to it.
 const MAILBOX: usize = 65_536;
@@ -90,6 +90,7 @@ pub fn free_space_rules(settings: &Settings) -> FreeSpaceConfig {
 pub struct Storage {
     dirs: Vec<Arc<StorageDir>>,
     damaged: Arc<DamagedLogs>,
+    pub(crate) leader_clocks: Arc<LeaderClocks>,
 }
 
 impl Storage {
@@ -105,9 +106,16 @@ impl Storage {
         options.open_files /= (dirs.len() * cores).max(1);
         let count = dirs.len() as u64;
         let damaged = Arc::default();
+        let leader_clocks = Arc::default();
         let start = |dir: LogDir| {
             let dirty = dir.env().disk.dirty_allowance() / count;
-            StorageDir::new(Arc::new(dir), cores, dirty, Arc::clone(&damaged))
+            StorageDir::new(
+                Arc::new(dir),
+                cores,
+                dirty,
+                Arc::clone(&damaged),
+                Arc::clone(&leader_clocks),
+            )
         };
         let dirs: Vec<_> = dirs.into_iter().map(start).collect();
         for dir in &dirs {
@@ -115,7 +123,7 @@ impl Storage {
                 start_actor(supervisor, dir, core, options);
             }
         }
-        Arc::new(Self { dirs, damaged })
+        Arc::new(Self { dirs, damaged, leader_clocks })
     }
 
     /// The logs with known damage.

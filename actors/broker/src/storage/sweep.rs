@@ -1,7 +1,7 @@
 //! Housekeeping, once a second: time-based fsyncs, retention, checkpoints and deletions. Each tick
 //! processes a limited number of logs, so that thousands of them never stall the arbiter.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub(super) struct Sweep {
     measure_in: usize,
     /// The logs that retention still has to check in this round.
     pending: VecDeque<LogId>,
+    /// The followers' logs whose leaders have deleted segments. They do not wait for a round.
+    pub(super) trimmed: BTreeSet<LogId>,
     /// The logs whose checkpoint entries may be stale.
     touched: Vec<LogId>,
     /// The logs with records or index entries that a timed flush will fsync.
@@ -52,6 +54,7 @@ impl Sweep {
             checkpoint_at: 0,
             measure_in: 0,
             pending: VecDeque::new(),
+            trimmed: BTreeSet::new(),
             touched: Vec::new(),
             unsynced: Vec::new(),
             deleting: Vec::new(),
@@ -139,6 +142,10 @@ impl StorageActor {
     }
 
     fn retain(&mut self, now: Tick) {
+        for _ in 0..SLICE {
+            let Some(id) = self.sweep.trimmed.pop_first() else { break };
+            self.submit(id, LogOp::Retain);
+        }
         if self.sweep.pending.is_empty() {
             // When the disk is full, run retention without waiting for the next interval.
             if now.monotonic_ms < self.sweep.retention_at && !self.is_disk_full() {
@@ -271,6 +278,11 @@ impl Slot {
         let is_disk_full = self.log.log().health().is_rejecting();
         let high = if is_disk_full { high } else { high.min(unsaved) };
         let before = self.log.log().log_start_offset();
+        // A follower deletes only what its leader has deleted, or its clock and settings would
+        // decide for all replicas once it leads. What leaves a tiered log stays in the bucket.
+        let follows =
+            self.high_watermark.followed().is_some() && self.log.log().config().tiered.is_none();
+        let high = if follows { high.min(before) } else { high };
         let retained = self.log.apply_retention(now, high);
         let after = self.log.log().log_start_offset();
         if is_disk_full && after > before.max(unsaved) {

@@ -35,6 +35,13 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
+    /// The broker that decides what this replica deletes, which is -1 without a leader; `None` if
+    /// this replica leads or is the only one.
+    #[must_use]
+    pub fn followed(&self) -> Option<BrokerId> {
+        (!self.is_leader() && self.leadership.is_replicated()).then_some(self.leadership.leader)
+    }
+
     /// Whether the bounds follow replicated writes and truncations. These may finish after the
     /// leader has changed, or when there is none.
     #[must_use]

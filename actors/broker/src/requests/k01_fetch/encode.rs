@@ -16,6 +16,8 @@ pub(super) struct FetchResponseData {
     pub(super) session_id: i32,
     pub(super) partitions: Vec<PartitionResponse>,
     pub(super) nodes: Vec<NodeEndpoint>,
+    /// This broker's time, for a follower. Such a response has no `nodes`.
+    pub(super) wall_ms: Option<i64>,
 }
 
 /// One partition of a response.
@@ -73,7 +75,13 @@ impl FetchResponseData {
             out.bytes.put_i32(self.session_id);
         }
         self.topics(&mut out);
-        self.node_endpoints(&mut out);
+        match self.wall_ms.filter(|_| version >= 12) {
+            Some(wall_ms) => {
+                out.varint(1);
+                out.tag(LeaderClocks::TAG.into(), &wall_ms.to_be_bytes());
+            }
+            None => self.node_endpoints(&mut out),
+        }
         out.finish()
     }
 

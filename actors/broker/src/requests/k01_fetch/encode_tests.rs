@@ -38,6 +38,7 @@ fn sample_response(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchResp
         last_stable_offset: Offset(5),
     };
     FetchResponseData {
+        wall_ms: None,
         throttle_time_ms: 0,
         error: 0,
         session_id: 9,

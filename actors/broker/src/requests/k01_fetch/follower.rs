@@ -11,7 +11,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{
     FetchRequestPartition, PartitionError, ReadAction, SessionError, SessionRequest,
 };
-use ottla_runtime::{monotonic_ms, sleep, timeout};
+use ottla_runtime::{monotonic_ms, now, sleep, timeout};
 use ottla_wire::base::{BrokerId, Offset};
 
 use super::super::targets::{self, Target};
@@ -22,6 +22,7 @@ use super::read::{FetchRead, follower_targets};
 use super::{Limits, Request, reject};
 use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
+use crate::storage::LeaderClocks;
 use crate::throttle::Limit;
 
 /// How long a partition's actor keeps the watcher of a follower's fetch session, which may have
@@ -41,6 +42,7 @@ pub(super) async fn serve(
     }
     let sessions = &node.fetch_sessions.followers;
     let fetcher = request.header.client_id.as_deref().unwrap_or_default();
+    let sends_time = LeaderClocks::is_due(requested.epoch);
     let mut open = match sessions.open(replica, fetcher, requested) {
         Ok(open) => open,
         Err(error) => return reject(request, error.code()),
@@ -101,8 +103,13 @@ pub(super) async fn serve(
     let bytes: u64 = records.map(|slice| u64::from(slice.length)).sum();
     open.on_response(bytes, limits.max_bytes);
     request.charge_fetched(bytes as usize);
-    let response =
-        FetchResponseData { session_id: open.id, partitions, ..FetchResponseData::default() };
+    let wall_ms = sends_time.then(|| now().wall_ms);
+    let response = FetchResponseData {
+        session_id: open.id,
+        partitions,
+        wall_ms,
+        ..FetchResponseData::default()
+    };
     let segments = response.encode(version, request.header.correlation_id);
     // Release the fetch session before responding: the follower's next request needs it, and may
     // arrive before `send` returns.

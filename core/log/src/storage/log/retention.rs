@@ -130,6 +130,12 @@ impl Log {
         Ok(retired)
     }
 
+    /// Whether a whole segment lies below the log start offset.
+    #[must_use]
+    pub fn has_segment_below_start(&self) -> bool {
+        self.end_of(0) <= self.log_start
+    }
+
     /// Every segment with the next one's base offset, and whether it is the active one.
     fn spans(&self) -> impl Iterator<Item = (&Segment, Offset, bool)> {
         let all = || self.closed.iter().chain(std::iter::once(&self.active));
