@@ -188,7 +188,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
     let highest = match api_key {
         0 => 4,
         3 | 5 => 2,
-        TIERED_RANGE => 0,
+        TIERED_RANGE | DAMAGED_REPLICAS => 0,
         17 => 3,
         Timeline::API_KEY | BucketWriter::API_KEY => 0,
         12 => 1,

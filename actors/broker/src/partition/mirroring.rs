@@ -62,6 +62,7 @@ impl Handler<WriteMirrored> for PartitionActor {
             leader_start: Offset::NONE,
             expired: None,
             is_stale_from_kafka: false,
+            late_writes_start: None,
             is_adding: false,
             is_mirrored: true,
             reply,

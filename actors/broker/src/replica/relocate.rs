@@ -311,6 +311,7 @@ impl Mover {
         self.handles.partitions.send(&self.partition, read);
         let response: ReadReply = response.await;
         let expired = response.as_ref().ok().and_then(|read| read.expired);
+        copy.set_late_writes_start(response.as_ref().ok().and_then(|it| it.late_writes_start));
         let (found, records, limit) = match response {
             Ok(read) => match read.diverging {
                 Some((epoch, end)) => (Found::Diverging(epoch, end), None, read.limit),

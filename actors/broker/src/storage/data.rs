@@ -86,6 +86,8 @@ impl StorageActor {
         };
         let limit = msg.plan.limit;
         let expired = slot.log.expired().missed_from(msg.start);
+        let late_writes_start = Some(slot.log.late_writes_start())
+            .filter(|it| !msg.plan.is_consumer && *it > msg.start);
         let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
         let next = match (range, &read) {
             (Some(_), Ok(LogRead::Records(slice))) => {
@@ -127,6 +129,7 @@ impl StorageActor {
                     records,
                     aborted,
                     more,
+                    late_writes_start,
                     expired,
                     ..ReadOutcome::of(&plan)
                 }));

@@ -33,6 +33,7 @@ pub(crate) struct FollowLog {
     pub(crate) committed: Offset,
     pub(crate) leader_start: Offset,
     pub(crate) expired: Option<Expired>,
+    pub(crate) late_writes_start: Option<Offset>,
     /// Whether the replica was outside Kafka's ISR at a takeover, and still is.
     pub(crate) is_stale_from_kafka: bool,
     /// Whether a reassignment is adding the replica.
@@ -291,7 +292,8 @@ impl Slot {
                     (None, Some(at)) => self.truncate(dir, at, TruncationReason::Diverged),
                     (None, None) => Ok(()),
                 };
-                begun.and_then(|()| self.log.append_as_follower(now, records)).map(|done| {
+                let late_start = message.late_writes_start.unwrap_or(Offset::ZERO);
+                begun.and_then(|()| self.log.append_copied(now, records, late_start)).map(|done| {
                     rolled = done.rolled;
                     self.commits.replicated(self.log.log().log_end_offset(), message.committed);
                     if let Some(damage) = done.corruption {

@@ -40,6 +40,7 @@ fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<R
         committed: Offset(committed),
         leader_start: Offset::NONE,
         expired: None,
+        late_writes_start: None,
     };
     rig.partitions.send(&name(), Replicate { command, reply });
     response

@@ -25,7 +25,7 @@ use super::replies::{
 use super::saving::Holds;
 
 /// Identifies an open log of one storage actor. An id from before a restart matches no log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LogId {
     pub(super) index: u32,
     pub(super) serial: u64,

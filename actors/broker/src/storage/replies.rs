@@ -92,6 +92,8 @@ pub struct ReadOutcome {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The removed tombstones and markers, if any of them was at or after the fetch offset.
     pub expired: Option<Expired>,
+    /// For a replica, `PartitionLog::late_writes_start` if that is above the fetch offset.
+    pub late_writes_start: Option<Offset>,
     /// Set if the records are yet to come from tiered storage. It signals when to read again.
     pub download: Option<tokio::sync::watch::Receiver<()>>,
 }
@@ -109,6 +111,7 @@ impl ReadOutcome {
             more: false,
             diverging: None,
             expired: None,
+            late_writes_start: None,
             download: None,
         }
     }

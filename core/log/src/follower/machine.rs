@@ -101,6 +101,7 @@ impl Commands {
             committed: Offset::NONE,
             leader_start: Offset::NONE,
             expired: None,
+            late_writes_start: None,
         });
         self.commands.last_mut().expect("a command was just added")
     }

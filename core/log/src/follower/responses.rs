@@ -8,7 +8,8 @@ use ottla_wire::base::{HashMap, LeaderEpoch, Offset, Tick};
 
 use super::machine::{Commands, FollowerMachine, Phase, Purpose, RETRY_MS, State};
 use super::{
-    FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, PartitionId,
+    FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, LogCommand,
+    PartitionId,
 };
 use crate::partition::{Expired, PartitionError, TieredHistory};
 
@@ -104,6 +105,9 @@ impl FollowerMachine {
         command.committed = Offset(data.high_watermark);
         command.leader_start = Offset(data.log_start_offset);
         command.expired = expired;
+        let field = data.unknown_tagged_fields.get(&i32::from(LogCommand::LATE_WRITES_TAG));
+        command.late_writes_start =
+            field.and_then(|it| it.first_chunk()).map(|it| Offset(i64::from_be_bytes(*it)));
     }
 
     /// Handles the response to [`FollowerOutput::ListOffsets`].

@@ -120,6 +120,13 @@ pub struct LogCommand {
     pub leader_start: Offset,
     /// What the source of the appended records has removed, if it concerns them or later ones.
     pub expired: Option<Expired>,
+    /// The source's `PartitionLog::late_writes_start`, if it lies beyond the first record.
+    pub late_writes_start: Option<Offset>,
+}
+
+impl LogCommand {
+    /// The tagged field that carries `late_writes_start` in a partition of a fetch response.
+    pub const LATE_WRITES_TAG: u16 = 1_001;
 }
 
 /// An action for the replica fetcher actor to perform.

@@ -603,6 +603,22 @@ impl ProducerStates {
         }
     }
 
+    /// The lowest offset of a retained batch whose producer may be kept by its write time alone.
+    pub(crate) fn first_late_write(&self, now_ms: i64) -> Option<Offset> {
+        let is_late = |it: &&ProducerState| {
+            it.late_write_ms >= 0 && now_ms.saturating_sub(it.late_write_ms) < self.expiration_ms
+        };
+        let batches = self.producers.values().filter(is_late).flat_map(ProducerState::batches);
+        batches.map(|it| it.last_offset).min()
+    }
+
+    /// Removes one producer, if it has expired.
+    pub(crate) fn remove_if_expired(&mut self, id: ProducerId, now_ms: i64) {
+        if self.producers.get(&id).is_some_and(|state| self.expired(state, now_ms)) {
+            self.producers.remove(&id);
+        }
+    }
+
     /// Records a batch that is about to be written, so that [`Self::roll_back`] can undo it.
     pub(crate) fn apply_pending(&mut self, batch: &ProducerBatch, before: &mut ProducerUndo) {
         self.apply_with_undo(batch, Some(before));

@@ -1,12 +1,14 @@
 //! Encodes a fetch response as segments: encoded fields interleaved with ranges of log files.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_log::follower::LogCommand;
 use ottla_log::partition::{AbortedTxn, TopicRef};
 use ottla_log::storage::{Expired, LogSlice};
 use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::super::Segment;
+use crate::storage::LeaderClocks;
 
 /// A complete fetch response.
 #[derive(Debug, Default)]
@@ -33,6 +35,8 @@ pub(super) struct PartitionResponse {
     pub(super) leader: Option<(BrokerId, LeaderEpoch)>,
     /// Set only for replicas, because not every client skips unknown tagged fields.
     pub(super) expired: Option<Expired>,
+    /// Set only for followers.
+    pub(super) late_writes_start: Option<Offset>,
     /// The preferred read replica, which is closer to the consumer.
     pub(super) preferred: Option<BrokerId>,
     /// The aborted transactions among the records; null unless the fetch is `read_committed`.
@@ -164,7 +168,12 @@ impl PartitionResponse {
         if out.version < 12 {
             return;
         }
-        let present = [self.diverging.is_some(), self.leader.is_some(), self.expired.is_some()];
+        let present = [
+            self.diverging.is_some(),
+            self.leader.is_some(),
+            self.expired.is_some(),
+            self.late_writes_start.is_some(),
+        ];
         out.varint(present.into_iter().map(usize::from).sum());
         if let Some((epoch, end)) = self.diverging {
             let mut tag = Out::new(out.version);
@@ -182,6 +191,9 @@ impl PartitionResponse {
         }
         if let Some(expired) = self.expired {
             out.tag(Expired::TAG.into(), &expired.encode());
+        }
+        if let Some(start) = self.late_writes_start {
+            out.tag(LogCommand::LATE_WRITES_TAG.into(), &start.0.to_be_bytes());
         }
     }
 }

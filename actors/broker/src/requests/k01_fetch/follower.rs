@@ -213,7 +213,9 @@ async fn read(
         numbers.into_iter().zip(&requested).zip(reading.targets()).zip(found)
     {
         let (end, more) = found.as_ref().map_or((Offset::NONE, false), |it| (it.limit, it.more));
+        let late_writes_start = found.as_ref().ok().and_then(|it| it.late_writes_start);
         let mut response = partition_response(found, version, false);
+        response.late_writes_start = late_writes_start;
         response.topic = Some(requested.topic.clone());
         response.index = requested.partition;
         let had_records = response.records.is_some();

@@ -85,6 +85,7 @@ mod tests {
             more: false,
             diverging: None,
             expired: None,
+            late_writes_start: None,
             download: None,
         };
         let mut found = vec![Ok(idle.clone()); requested.len()];

@@ -48,6 +48,20 @@ impl PartitionLog {
         now: Tick,
         records: &[u8],
     ) -> Result<Replicated, StorageError> {
+        self.append_copied(now, records, Offset::ZERO)
+    }
+
+    /// Like [`Self::append_as_follower`], given the source's [`Self::late_writes_start`]. The
+    /// producers that have expired there are not revived here.
+    ///
+    /// # Errors
+    /// As for [`Self::append_as_follower`].
+    pub fn append_copied(
+        &mut self,
+        now: Tick,
+        records: &[u8],
+        late_writes_start: Offset,
+    ) -> Result<Replicated, StorageError> {
         self.check_free_space()?;
         let mut done = Replicated::default();
         let mut run = Run::default();
@@ -67,11 +81,11 @@ impl PartitionLog {
                 continue;
             }
             if !self.continues(now, &run, &batch) {
-                self.write_run(now, records, &mut run, &mut done)?;
+                self.write_run(now, records, late_writes_start, &mut run, &mut done)?;
             }
             run.push(&batch);
         }
-        self.write_run(now, records, &mut run, &mut done)?;
+        self.write_run(now, records, late_writes_start, &mut run, &mut done)?;
         Ok(done)
     }
 
@@ -118,6 +132,7 @@ impl PartitionLog {
         &mut self,
         now: Tick,
         records: &[u8],
+        late_writes_start: Offset,
         run: &mut Run,
         done: &mut Replicated,
     ) -> Result<(), StorageError> {
@@ -141,7 +156,11 @@ impl PartitionLog {
                     Some(marker) => _ = self.apply_marker(batch, marker, &mut aborted),
                     None => {
                         self.producers.apply(batch);
-                        self.producers.note_write_time(batch, now.wall_ms);
+                        if batch.last_offset() < late_writes_start {
+                            self.producers.remove_if_expired(batch.producer_id, now.wall_ms);
+                        } else {
+                            self.producers.note_write_time(batch, now.wall_ms);
+                        }
                     }
                 }
             }

@@ -67,6 +67,8 @@ pub struct PartitionLog {
     unstable: UnstableOffsets,
     /// The offset at which the last replay of the producer state started.
     replayed_from: Offset,
+    /// See [`Self::late_writes_start`].
+    late_writes_start: Offset,
     /// No abort marker is above this offset, so reads that start above it need no index.
     last_abort: Option<Offset>,
     /// The tombstones and markers that this log, or the one that it was copied from, has removed.
@@ -187,7 +189,20 @@ impl PartitionLog {
 
     /// Expires producers that have been idle for too long.
     pub fn expire_producers(&mut self, now: Tick) -> usize {
+        self.find_late_writes(now);
         self.producers.remove_expired(now.wall_ms)
+    }
+
+    fn find_late_writes(&mut self, now: Tick) {
+        let first = self.producers.first_late_write(now.wall_ms);
+        self.late_writes_start = first.unwrap_or(self.log.log_end_offset());
+    }
+
+    /// The offset from which batches may have been written recently despite old timestamps. Below
+    /// it, a copy of this log can tell from the timestamps alone which producers have expired.
+    #[must_use]
+    pub fn late_writes_start(&self) -> Offset {
+        self.late_writes_start
     }
 
     /// Returns the job that makes everything up to the log end offset durable, if needed.
@@ -329,6 +344,7 @@ impl PartitionLog {
     fn on_truncated(&mut self, now: Tick) -> Result<(), StorageError> {
         self.changed = true;
         let end = self.log.log_end_offset();
+        self.late_writes_start = self.late_writes_start.min(end);
         self.log.forget_suspicions(&(Offset::ZERO..Offset(i64::MAX)));
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
             self.log.delete_snapshot(last)?;

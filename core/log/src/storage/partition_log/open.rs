@@ -50,6 +50,7 @@ impl PartitionLog {
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
+            late_writes_start: Offset::ZERO,
             last_abort: None,
             expired: Expired::default(),
             is_expired_stored: false,
@@ -124,6 +125,7 @@ impl PartitionLog {
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
+            late_writes_start: Offset::ZERO,
             last_abort: None,
             expired: Expired::default(),
             is_expired_stored: false,
@@ -173,6 +175,7 @@ impl PartitionLog {
         {
             this.flushed(job.run()?);
         }
+        this.find_late_writes(open.now);
         if let Err(error) = this.remove_stray_bytes(open.now) {
             // Reads skip those bytes, and the next start tries again.
             tracing::warn!(partition = %open.partition, %error, "cannot remove stray bytes");

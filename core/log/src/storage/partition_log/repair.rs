@@ -64,8 +64,8 @@ impl PartitionLog {
         self.log.abandon(damage);
     }
 
-    /// What a follower gets for the damaged range that ends at `end`, if no replica has it: an empty
-    /// batch at its last offset. Without one the follower would never reach the later records.
+    /// What a follower gets for the damaged range that ends at `end`, if no replica has it: an
+    /// empty batch at its last offset. Without one it would never reach the later records.
     #[must_use]
     pub fn filler_for_lost(&self, end: Offset) -> Option<LogSlice> {
         self.log.damage().iter().find(|it| it.offsets.end == end && !it.awaits_repair)?;

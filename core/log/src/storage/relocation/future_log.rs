@@ -21,6 +21,7 @@ const READ_CHUNK: u32 = 1 << 20;
 #[derive(Debug)]
 pub struct FutureLog {
     log: PartitionLog,
+    late_writes_start: Offset,
     path: PathBuf,
     dir: Arc<LogDir>,
 }
@@ -87,7 +88,7 @@ impl FutureLog {
         } else {
             PartitionLog::open(&open, rules)?.0
         };
-        Ok(Self { log, path, dir: Arc::clone(dir) })
+        Ok(Self { log, late_writes_start: Offset::ZERO, path, dir: Arc::clone(dir) })
     }
 
     /// The future replica's log end offset.
@@ -146,13 +147,18 @@ impl FutureLog {
         self.log.switch_source(&self.dir, now, missed, FutureReplica.into())
     }
 
+    /// Takes note of the current log's [`PartitionLog::late_writes_start`], for the next records.
+    pub fn set_late_writes_start(&mut self, start: Option<Offset>) {
+        self.late_writes_start = start.unwrap_or(Offset::ZERO);
+    }
+
     fn append(&mut self, now: Tick, records: &[u8]) -> Result<(), StorageError> {
         if let Some(at) = self.log.begins_inside(records) {
             self.log.truncate_fully_and_start_at(&self.dir, now, at, StartsInsideBatch)?;
         } else if let Some(at) = self.log.ends_inside(records) {
             self.log.truncate_in(&self.dir, now, at, FutureReplica)?;
         }
-        let done = self.log.append_as_follower(now, records)?;
+        let done = self.log.append_copied(now, records, self.late_writes_start)?;
         match done.corruption {
             None => Ok(()),
             Some(damage) => {
@@ -179,7 +185,7 @@ impl FutureLog {
     /// # Errors
     /// Fails if its directory cannot be renamed.
     pub fn discard(self, now: Tick, unique: Uuid) -> Result<(), StorageError> {
-        let Self { log, path, dir } = self;
+        let Self { log, path, dir, .. } = self;
         let partition = log.log().partition().clone();
         drop(log);
         dir.discard_future(&partition, &path, unique, now)

@@ -38,9 +38,9 @@ impl Segment {
         Ok(Some(found.base_offset))
     }
 
-    /// Prepares a segment that now ends at `end`, possibly in corrupt bytes, for appends. Their range
-    /// must not cover the batches that follow. With `is_replicated`, bytes that held only later
-    /// offsets are removed, because those are fetched again.
+    /// Prepares a segment that now ends at `end`, possibly in corrupt bytes, for appends. Their
+    /// range must not cover the batches that follow. With `is_replicated`, bytes that held only
+    /// later offsets are removed, because those are fetched again.
     pub(crate) fn end_corruption_at(
         &mut self,
         location: LogLocation<'_>,
