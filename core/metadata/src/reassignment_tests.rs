@@ -1,10 +1,12 @@
 //! Tests of partition reassignment and manual leader election.
 
+use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
 use super::super::testing::{broker, ids, placed};
 use super::super::{
-    IsrChange, PartitionImage, PartitionRecord, TopicRecord, alter_isr, fence_brokers,
+    DamageMark, IsrChange, MetadataLevel, PartitionImage, PartitionRecord, TopicRecord, alter_isr,
+    decode_records, encode_records, fence_brokers, mark_damaged_replicas,
 };
 use super::*;
 
@@ -69,6 +71,47 @@ fn a_partition_moves_when_its_new_brokers_have_everything() {
     let fewer =
         partition(&after(&image, &reassign(&image, "t", 0, Some(&ids(&[2])), false).expect("ok")));
     assert_eq!((fewer.replicas, fewer.isr, fewer.leader), (ids(&[2]), ids(&[2]), BrokerId(2)));
+}
+
+fn with_damage(image: &MetadataImage, broker: i32, is_damaged: bool) -> MetadataImage {
+    let image = after(image, &MetadataLevel::DAMAGE_MARKS.record());
+    let mark = DamageMark { partition: TopicPartition::new("t", 0), is_damaged };
+    let records = mark_damaged_replicas(&image, BrokerId(broker), &[mark]);
+    let snapshot = encode_records(&image.apply(&records).expect("fits").0.to_records());
+    MetadataImage::default().apply(&decode_records(&snapshot).expect("valid")).expect("fits").0
+}
+
+fn moving_to(image: &MetadataImage, target: &[i32]) -> MetadataImage {
+    after(image, &reassign(image, "t", 0, Some(&ids(target)), false).expect("allowed"))
+}
+
+#[test]
+fn a_reassignment_that_relies_on_a_damaged_replica_completes_with_its_repair() {
+    let waiting = moving_to(&with_damage(&image(), 2, true), &[2]);
+    assert_eq!(partition(&waiting).replicas, ids(&[2, 1]));
+    assert_eq!(partition(&with_damage(&waiting, 2, false)).replicas, ids(&[2]));
+
+    // The intact copy stays while its broker is down, and goes once that is unregistered.
+    let down = waiting.apply(&fence_brokers(&waiting, &ids(&[1]))).expect("fits").0;
+    assert_eq!(partition(&with_damage(&down, 2, true)).replicas, ids(&[2, 1]));
+    let mut records = down.to_records();
+    records.retain(|it| !matches!(it, MetadataRecord::RegisterBroker(it) if it.broker_id.0 == 1));
+    let gone = MetadataImage::default().apply(&records).expect("fits").0;
+    assert_eq!(partition(&with_damage(&gone, 2, true)).replicas, ids(&[2]));
+
+    let new_is_damaged = with_damage(&moving_to(&image(), &[3, 1]), 3, true);
+    assert!(partition(&with_isr(&new_is_damaged, &[1, 2, 3])).is_reassigning());
+}
+
+#[test]
+fn a_damaged_replica_holds_up_no_reassignment_that_does_not_rely_on_it() {
+    let damaged = with_damage(&image(), 2, true);
+    assert!(!partition(&moving_to(&damaged, &[2, 1])).is_reassigning());
+    assert!(moving_to(&damaged, &[1]).damaged_replicas(TOPIC, 0).is_empty());
+    let moved = partition(&with_isr(&moving_to(&damaged, &[2, 3]), &[1, 2, 3]));
+    assert_eq!((moved.replicas, moved.leader), (ids(&[2, 3]), BrokerId(3)));
+    let both = moving_to(&with_damage(&damaged, 1, true), &[3, 4]);
+    assert!(reassign(&both, "t", 0, None, false).is_ok());
 }
 
 #[test]

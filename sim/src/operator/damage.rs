@@ -1,4 +1,4 @@
-//! Lasting damage to the closed segments of one replica in three, which the cluster must repair.
+//! Lasting damage to the segments of one replica in three, which the cluster must repair.
 //!
 //! Each procedure waits for the repair, so that the next one cannot destroy the intact copies.
 
@@ -62,24 +62,43 @@ impl Operator<'_> {
         let broker = self.any_broker();
         let partitions = self.replicated_on(broker);
         let mut machines = self.outage_ending_with(broker).await;
-        let mut damaged = self.pick_segments(partitions, machines[0].disk());
+        let mut damaged = self.pick_segments(partitions.clone(), machines[0].disk());
         machines[0].change_files(Loss::Files, |disk| {
-            damaged.iter_mut().try_for_each(|it| self.lose(broker, disk, &mut it.file))
+            damaged.iter_mut().try_for_each(|it| self.lose(broker, disk, &mut it.file))?;
+            // The last segment heals in another way: it is truncated, and then fetched again.
+            for partition in self.shuffled(partitions).into_iter().take(MAX_PARTITIONS) {
+                let last = disk.segment_files(&partition).pop().filter(|it| !it.content.is_empty());
+                let Some(mut file) = last.filter(|_| self.rng.bool()) else { continue };
+                self.cut(broker, disk, &mut file)?;
+                damaged.push(Damaged { partition, file });
+            }
+            Ok(())
         })?;
         self.bring_up(&mut machines).await?;
         drop(machines);
         self.await_repair(broker, &damaged).await
     }
 
-    fn lose(&mut self, broker: HostId, disk: &SimDisk, file: &mut SegmentFile) -> io::Result<()> {
-        let (batches, name) = (file.batches(), file.path.display());
-        disk.take(&file.path)?;
-        if self.rng.u8(..4) == 0 {
-            let kept = batches.iter().take(self.rng.usize(..batches.len()));
-            file.content.truncate(kept.map(|(_, batch)| batch.len()).sum());
-            self.env.log(format!("cut {name} to {} bytes on node {broker}", file.content.len()));
-            return disk.restore(&file.path, &file.content);
+    /// Shortens a segment that is not empty, to any byte or to the end of a batch.
+    fn cut(&mut self, broker: HostId, disk: &SimDisk, file: &mut SegmentFile) -> io::Result<()> {
+        let mut length = self.rng.usize(..file.content.len());
+        if self.rng.u8(..3) == 0 {
+            let batches = file.batches();
+            let kept = batches.iter().take(self.rng.usize(..batches.len().max(1)));
+            length = kept.map(|(_, batch)| batch.len()).sum();
         }
+        file.content.truncate(length);
+        self.env.log(format!("cut {} to {length} bytes on node {broker}", file.path.display()));
+        disk.take(&file.path)?;
+        disk.restore(&file.path, &file.content)
+    }
+
+    fn lose(&mut self, broker: HostId, disk: &SimDisk, file: &mut SegmentFile) -> io::Result<()> {
+        if self.rng.u8(..3) == 0 {
+            return self.cut(broker, disk, file);
+        }
+        let name = file.path.display();
+        disk.take(&file.path)?;
         file.content.clear();
         self.env.log(format!("remove {name} on node {broker}"));
         if self.rng.bool() {

@@ -87,3 +87,24 @@ fn an_unfinished_copy_that_leads_does_not_restart_its_followers() {
     it.restart(Survival::Synced);
     assert_eq!(it.log.expired().missed_from(Offset(it.end())), None);
 }
+
+#[test]
+fn a_copy_keeps_the_producer_of_a_late_write_and_revives_no_expired_one() {
+    const TWO_DAYS_MS: u64 = 172_800_000;
+    let mut old = Fixture::new();
+    old.write_idempotent(1, "a=1");
+    old.write_idempotent(2, "b=1");
+    let batches = old.batches();
+    let mut leader = Fixture::new();
+    leader.append(&batches[0].1);
+    leader.wait(TWO_DAYS_MS);
+    leader.append(&batches[1].1);
+    assert_eq!(leader.log.expire_producers(leader.now), 1);
+
+    let mut copy = Fixture::new();
+    for (_, batch) in &batches {
+        copy.log.append_copied(leader.now, batch, leader.log.late_writes_start()).unwrap();
+    }
+    assert_eq!(copy.log.expire_producers(leader.now), 0);
+    assert_eq!(copy.log.producers().iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [2]);
+}

@@ -115,6 +115,12 @@ impl Fixture {
         self.log = open(&self.disk, config, state);
     }
 
+    /// Opens the log again, with all that was written, as checkpoints describe it in `state`.
+    pub(super) fn reopen(&mut self, state: LogState) {
+        self.disk = self.disk.restart(Survival::Written);
+        self.log = open(&self.disk, self.log.log().config().clone(), state);
+    }
+
     pub(super) fn end(&self) -> i64 {
         self.log.log().log_end_offset().0
     }

@@ -1,5 +1,7 @@
 //! The repair of one log from another, with and without compaction.
 
+#[path = "cuts.rs"]
+mod cuts;
 #[path = "readable.rs"]
 mod readable;
 
