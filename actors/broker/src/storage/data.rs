@@ -123,7 +123,12 @@ impl StorageActor {
                     Ok(aborted) => aborted,
                     Err(error) => return reply.send(Err(self.read_failed(log, error))),
                 };
-                let records = (!slice.is_empty()).then_some(slice);
+                // A read skips missing records, and finds nothing if they end the log.
+                let records = (!slice.is_empty()).then_some(slice).or_else(|| {
+                    let slot =
+                        self.slots.get_mut(log).filter(|_| plan.is_follower && start < limit)?;
+                    slot.log.filler_for_lost(start)
+                });
                 let more = records.is_some() && (short || older);
                 reply.send(Ok(ReadOutcome {
                     records,
@@ -141,7 +146,9 @@ impl StorageActor {
             Err(error @ StorageError::Damaged { next, .. }) => {
                 self.publish_damage(log);
                 let slot = self.slots.get_mut(log).filter(|_| plan.is_follower);
-                if let records @ Some(_) = slot.and_then(|slot| slot.log.filler_for_lost(next)) {
+                if let records @ Some(_) =
+                    slot.and_then(|slot| slot.log.filler_for_lost(next.plus(-1)))
+                {
                     return reply.send(Ok(ReadOutcome {
                         records,
                         expired,

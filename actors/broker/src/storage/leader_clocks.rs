@@ -42,3 +42,23 @@ impl LeaderClocks {
         Some(Tick { wall_ms: wall_ms.unwrap_or(now.wall_ms), ..now })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_jump_of_the_local_clock_does_not_move_a_leaders() {
+        let clocks = LeaderClocks::default();
+        let before = Tick { monotonic_ms: 10, wall_ms: 500 };
+        let after = Tick { monotonic_ms: 30, wall_ms: 9_000_000 };
+        let plain = FetchResponse::default();
+        let time = 1_000_i64.to_be_bytes().to_vec();
+        let dated = plain.clone().with_unknown_tagged_field(LeaderClocks::TAG.into(), time.into());
+        clocks.observe(BrokerId(1), &dated, before);
+        clocks.observe(BrokerId(1), &plain, after);
+        clocks.observe(BrokerId(2), &plain, before);
+        let times = [1, 2, 3].map(|id| clocks.read(BrokerId(id), after).map(|it| it.wall_ms));
+        assert_eq!(times, [Some(1_020), Some(after.wall_ms), None]);
+    }
+}

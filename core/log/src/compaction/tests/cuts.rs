@@ -115,11 +115,11 @@ fn a_follower_passes_the_tail_that_its_leader_has_lost_too() {
         it
     });
     leader.log.begin_epoch(LeaderEpoch(1), true);
-    assert!(leader.log.filler_for_lost(Offset(8)).is_none());
+    assert!(leader.log.filler_for_lost(Offset(7)).is_none());
     leader.log.mark_lost_tail(leader.now, LeaderEpoch(1)).unwrap();
     follow(&mut follower, &mut leader);
     assert_eq!(follower.end(), 7);
-    let filler = leader.log.filler_for_lost(Offset(8)).unwrap().read_to_vec().unwrap();
+    let filler = leader.log.filler_for_lost(Offset(7)).unwrap().read_to_vec().unwrap();
     follower.log.append_as_follower(follower.now, &filler).unwrap();
     follow(&mut follower, &mut leader);
     assert_eq!(follower.end(), leader.end());

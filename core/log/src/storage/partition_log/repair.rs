@@ -64,12 +64,12 @@ impl PartitionLog {
         self.log.abandon(damage);
     }
 
-    /// What a follower gets for the damaged range that ends at `end`, if no replica has it: an
+    /// What a follower gets for the damaged range that holds `offset`, if no replica has it: an
     /// empty batch at its last offset. Without one it would never reach the later records.
     #[must_use]
-    pub fn filler_for_lost(&self, end: Offset) -> Option<LogSlice> {
-        self.log.damage().iter().find(|it| it.offsets.end == end && !it.awaits_repair)?;
-        let last = end.plus(-1);
+    pub fn filler_for_lost(&self, offset: Offset) -> Option<LogSlice> {
+        let mut lost = self.log.damage().into_iter().filter(|it| !it.awaits_repair);
+        let last = lost.find(|it| it.offsets.contains(&offset))?.offsets.end.plus(-1);
         let epoch = self.epochs.epoch_for_offset(last).unwrap_or(LeaderEpoch::NONE);
         Some(LogSlice::in_memory(BatchBuilder::new().build(last, epoch, Compression::None), last))
     }
