@@ -39,6 +39,8 @@ mod container_images;
 mod corruption;
 mod costs;
 mod crash;
+#[cfg(test)]
+mod cut_segments;
 mod data_dirs;
 #[cfg(test)]
 mod dead_letters;

@@ -49,10 +49,20 @@ pub(crate) fn flip(segment: &Path, index: usize, position: usize) {
 
 /// The concatenated segments of a replica.
 fn stored(cluster: &mut Observed, id: u64) -> Vec<u8> {
-    let files = fs::read_dir(cluster.nodes.node(id).data_dir().join("t-0")).expect("a log");
+    contents(&segments(cluster, id, 0))
+}
+
+/// The segments of a replica of topic `t`, in order.
+pub(crate) fn segments(cluster: &mut Observed, id: u64, partition: i32) -> Vec<PathBuf> {
+    let dir = cluster.nodes.node(id).data_dir().join(format!("t-{partition}"));
+    let files = fs::read_dir(dir).expect("a log");
     let mut paths: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
     paths.sort();
+    paths
+}
+
+pub(crate) fn contents(paths: &[PathBuf]) -> Vec<u8> {
     paths.iter().flat_map(|path| fs::read(path).unwrap_or_default()).collect()
 }
 

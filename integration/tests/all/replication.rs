@@ -54,7 +54,7 @@ fn create(cluster: &mut OttlaCluster, topic: &str, replicas: &str) {
     run(cluster, &format!("topics --create --topic {topic} --replica-assignment {replicas}"));
 }
 
-fn reassign(cluster: &mut OttlaCluster, topic: &str, replicas: &str) {
+pub(crate) fn reassign(cluster: &mut OttlaCluster, topic: &str, replicas: &str) {
     let dir = tempfile::tempdir().expect("a directory");
     let (plan, partition) = (dir.path().join("plan.json"), format!(r#""topic":"{topic}""#));
     let partition = format!(r#"{{{partition},"partition":0,"replicas":[{replicas}]}}"#);
@@ -207,6 +207,31 @@ fn a_batch_that_is_corrupt_on_the_leader_comes_from_another_replica() {
     wait_for("the leader's repair", LIMIT, || {
         (std::fs::read(segment(cluster.node(1))).ok()? == intact).then_some(())
     });
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_follower_deletes_expired_records_only_after_its_leader() {
+    const DELAY: &str = "log.initial.task.delay.ms";
+    let eager = OttlaOptions::default().set(DELAY, 0).set("log.retention.check.interval.ms", 100);
+    let mut cluster = OttlaCluster::start_single(&eager.clone().set(DELAY, 3_600_000));
+    cluster.join(&eager, false);
+    let is_deleted = |node: &OttlaProcess, topic: &str| {
+        !node.data_dir().join(format!("{topic}-0/{:020}.log", 0)).exists()
+    };
+    for (topic, replicas, leader) in [("t", "1:2", 1), ("control", "2:1", 2)] {
+        create(&mut cluster, topic, replicas);
+        cluster.wait_for_isr(topic, 2);
+        let mut client = RawClient::connect(cluster.node(leader).port()).expect("it listens");
+        wait_for("an acknowledgement", LIMIT, || {
+            client.send_batch(topic, 0, -1, batch(None, &["old".into()])).expect("sent");
+            (client.produced().expect("a response").error == 0).then_some(())
+        });
+        assert_eq!(client.set_topic_config(topic, "retention.ms", "1").expect("a response"), 0);
+    }
+    // Broker 1 never checks retention, and yet frees what its leader has deleted.
+    wait_for("the deletion", LIMIT, || is_deleted(cluster.node(1), "control").then_some(()));
+    assert!(!is_deleted(cluster.node(2), "t"));
 }
 
 #[test]
