@@ -319,6 +319,12 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             "ottla_consumergroup_lag_unknown_partitions",
             "ottla_partition_trouble",
         ]);
+        // These need several brokers or log directories.
+        there.extend([
+            "ottla_balancer_alerts",
+            "ottla_balancer_moves",
+            "ottla_placement_violations",
+        ]);
         // These need a second cluster.
         there.extend([
             "ottla_mirror_failing_partitions",

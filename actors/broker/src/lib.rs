@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod backup;
+mod balancer;
 pub mod broker;
 mod capped_list;
 pub mod changes;

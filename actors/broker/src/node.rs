@@ -21,6 +21,7 @@ use ottla_wire::base::BrokerId;
 
 use crate::access::AccessControl;
 use crate::backup::BackupHandle;
+use crate::balancer::{BalancerHandles, BalancerStatus};
 use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
@@ -82,6 +83,8 @@ pub struct Node {
     pub cleaner: CleanerHandle,
     /// The state of the scrubber and the repairer.
     pub(crate) repair: Arc<RepairStatus>,
+    /// The last round of the balancer, if it is active on this broker.
+    pub(crate) balancer: Arc<arc_swap::ArcSwapOption<BalancerStatus>>,
     /// The partitions this broker hosts.
     pub partitions: Arc<Partitions>,
     /// The fetchers of the mirrors.
@@ -276,6 +279,16 @@ impl Node {
         }
     }
 
+    pub(crate) fn balancer_handles(&self) -> BalancerHandles {
+        BalancerHandles {
+            local: self.relocation_handles(),
+            disk: Arc::clone(&self.disk),
+            brokers: self.brokers.clone(),
+            image_changes: self.image_changes.clone(),
+            status: Arc::clone(&self.balancer),
+        }
+    }
+
     pub(crate) fn cleaner_handles(&self) -> CleanerHandles {
         CleanerHandles {
             settings: Arc::clone(&self.dynamic),
@@ -315,6 +328,7 @@ impl Node {
     pub(crate) fn relocation_handles(&self) -> RelocationHandles {
         RelocationHandles {
             broker_id: self.broker_id,
+            dynamic: Arc::clone(&self.dynamic),
             settings: Arc::clone(&self.settings),
             image: Arc::clone(&self.image),
             partitions: Arc::clone(&self.partitions),

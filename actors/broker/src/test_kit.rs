@@ -75,6 +75,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         partitions,
         cleaner: Default::default(),
         repair: Default::default(),
+        balancer: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
         controller,
         brokers,

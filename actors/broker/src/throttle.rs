@@ -9,9 +9,13 @@
 //!
 //! `replica.alter.log.dirs.io.max.bytes.per.second` throttles copies between the log directories of
 //! one broker.
+//!
+//! The [`ReassignmentRate`] is independent of these. It needs no lists, because it applies to just
+//! the replicas that a reassignment is adding.
 
 use std::time::Duration;
 
+use ottla_config::Settings;
 use ottla_metadata::{ConfigResource, MetadataImage};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, TopicPartition};
@@ -34,15 +38,19 @@ impl Side {
         broker: BrokerId,
         partition: &TopicPartition,
     ) -> bool {
-        let config = image.config(&ConfigResource::topic(&partition.topic));
-        let listed = config.and_then(|config| config.get(self.keys().1));
         let names = |entry: &str| {
             entry.trim() == "*"
                 || entry.trim().split_once(':').is_some_and(|(index, id)| {
                     (index.parse(), id.parse()) == (Ok(partition.partition), Ok(broker.0))
                 })
         };
-        listed.is_some_and(|listed| listed.split(',').any(names))
+        self.listed(image, partition).split(',').any(names)
+    }
+
+    /// The topic's list of throttled replicas; empty if it has none.
+    fn listed<'a>(self, image: &'a MetadataImage, partition: &TopicPartition) -> &'a str {
+        let config = image.config(&ConfigResource::topic(&partition.topic));
+        config.and_then(|config| config.get(self.keys().1)).map_or("", |list| list.trim())
     }
 
     /// Returns the keys of two settings: the broker's throttle rate, and the topic's list of
@@ -71,6 +79,16 @@ pub(crate) struct Throttle {
 struct Ahead {
     bytes: f64,
     at_ms: u64,
+}
+
+impl Ahead {
+    /// Subtracts what `rate` has allowed since the last call.
+    fn settle(&mut self, rate: f64) {
+        let now_ms = monotonic_ms();
+        let passed = now_ms.saturating_sub(self.at_ms) as f64 / 1_000.0;
+        self.bytes = (self.bytes - passed * rate).max(0.0);
+        self.at_ms = now_ms;
+    }
 }
 
 /// A throttle together with its currently configured rate, in bytes per second.
@@ -106,6 +124,24 @@ impl Limit<'_> {
         self.throttle.side.covers(self.image, self.broker, partition)
     }
 
+    /// Whether this leader throttles what it sends to `follower`.
+    ///
+    /// Reassignment tools list the old replicas as leaders, and the new ones as followers. Such
+    /// lists are not meant for an old replica that catches up after a restart.
+    pub(crate) fn covers_follower(&self, partition: &TopicPartition, follower: BrokerId) -> bool {
+        let image = self.image;
+        let Some(state) = image.partition(&partition.topic, partition.partition) else {
+            return false;
+        };
+        let is_bystander = || {
+            !state.adding_replicas.contains(&follower)
+                && Side::Leader.listed(image, partition) != "*"
+                && !Side::Follower.listed(image, partition).is_empty()
+                && !Side::Follower.covers(image, follower, partition)
+        };
+        !state.isr.contains(&follower) && self.covers(partition) && !is_bystander()
+    }
+
     /// Returns how long throttled copying must pause before checking again, or `None` if it may
     /// proceed.
     pub(crate) fn wait(&self) -> Option<Duration> {
@@ -125,12 +161,60 @@ impl Limit<'_> {
     /// Locks and returns the count of excess bytes, after subtracting what the rate has allowed
     /// since the last call.
     fn settled(&self) -> MutexGuard<'_, Ahead> {
-        let now_ms = monotonic_ms();
         let mut ahead = self.throttle.ahead.lock();
-        let passed = now_ms.saturating_sub(ahead.at_ms) as f64 / 1_000.0;
-        ahead.bytes = (ahead.bytes - passed * self.rate).max(0.0);
-        ahead.at_ms = now_ms;
+        ahead.settle(self.rate);
         ahead
+    }
+}
+
+/// Limits what a broker sends, or what it receives, for replicas that are being added.
+#[derive(Debug, Default)]
+pub(crate) struct ReassignmentRate(Mutex<Ahead>);
+
+impl ReassignmentRate {
+    /// The bytes per second for the balancer's moves, unless a rate is set.
+    const DEFAULT: i64 = 50_000_000;
+    /// How many seconds a copy may be ahead. If each small fetch caused a pause, the new replica of
+    /// a busy partition would never reach the high watermark.
+    const BURST_SECONDS: f64 = 0.005;
+
+    fn configured(settings: &Settings) -> Option<i64> {
+        settings.ottla_reassignment_command_rate.or(settings.ottla_reassignment_rate)
+    }
+
+    /// Whether the rate can apply to any replica.
+    pub(crate) fn is_in_use(settings: &Settings, image: &MetadataImage) -> bool {
+        image.balancer_move_count() > 0 || Self::configured(settings).is_some()
+    }
+
+    /// Whether the rate applies to the replica of `partition` on `follower`.
+    pub(crate) fn covers(
+        settings: &Settings,
+        image: &MetadataImage,
+        partition: &TopicPartition,
+        follower: BrokerId,
+    ) -> bool {
+        let reason = || image.move_reason(image.topic(&partition.topic)?.id, partition.partition);
+        let state = image.partition(&partition.topic, partition.partition);
+        state
+            .is_some_and(|it| it.adding_replicas.contains(&follower) && !it.isr.contains(&follower))
+            && (Self::configured(settings).is_some() || reason().is_some())
+    }
+
+    /// Counts `bytes` that were copied, and returns how long copying must pause.
+    pub(crate) fn spend(&self, settings: &Settings, bytes: usize) -> Option<Duration> {
+        let rate = Self::configured(settings).unwrap_or(Self::DEFAULT) as f64;
+        let mut ahead = self.0.lock();
+        ahead.settle(rate);
+        ahead.bytes += bytes as f64;
+        let seconds = ahead.bytes / rate - Self::BURST_SECONDS;
+        // The rate may be raised during a long pause.
+        (seconds > 0.0).then(|| Duration::from_secs_f64(seconds.clamp(0.001, 1.0)))
+    }
+
+    /// Returns how long copying must pause.
+    pub(crate) fn wait(&self, settings: &Settings) -> Option<Duration> {
+        self.spend(settings, 0)
     }
 }
 
@@ -147,6 +231,14 @@ mod tests {
             name: name.to_owned(),
             value: Some(value.to_owned()),
         })
+    }
+
+    #[test]
+    fn small_copies_do_not_pause_for_the_reassignment_rate() {
+        let settings = Settings::with([("ottla.reassignment.rate", "1000000")]).expect("valid");
+        let rate = ReassignmentRate::default();
+        assert_eq!(rate.spend(&settings, 1_000), None);
+        assert_eq!(rate.spend(&settings, 2_000_000), Some(Duration::from_secs(1)));
     }
 
     #[test]

@@ -168,6 +168,8 @@ settings! {
         ottla_metadata_level_auto_upgrade: bool = "ottla.metadata.level.auto.upgrade",
         ottla_metrics_partitions: i32 = "ottla.metrics.partitions",
         ottla_missing_logs: String = "ottla.missing.logs",
+        ottla_reassignment_command_rate: Option<i64> = "ottla.reassignment.command.rate",
+        ottla_reassignment_rate: Option<i64> = "ottla.reassignment.rate",
         ottla_remote_instance_credentials_enable: bool = "ottla.remote.instance.credentials.enable",
         ottla_remote_url: Option<String> = "ottla.remote.url",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",

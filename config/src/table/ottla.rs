@@ -25,6 +25,42 @@ pub(super) static KEYS: &[Definition] = &[
     .default("604800000")
     .at_least(1000),
     key(
+        "ottla.balancer.dead.broker.ms",
+        Kind::Long,
+        "How long a broker must be down before the balancer replaces its replicas.",
+    )
+    .default("900000")
+    .at_least(0)
+    .cluster_wide(),
+    key(
+        "ottla.balancer.excluded.topics",
+        Kind::String,
+        "The topics that the balancer never moves, separated by commas. A name may end in a star.",
+    )
+    .cluster_wide(),
+    key("ottla.balancer.interval.ms", Kind::Long, "How often the balancer checks the cluster.")
+        .default("10000")
+        .between(100, 86_400_000)
+        .cluster_wide(),
+    key(
+        "ottla.balancer.mode",
+        Kind::String,
+        "Which replicas move by themselves. off: none. heal: those on dead brokers, in shared \
+         racks and on full disks. balance: also those that fill new brokers and disks. If not \
+         set: heal in a new cluster, off in one that was upgraded or taken over.",
+    )
+    .rule(Rule::OneOf(&["off", "heal", "balance"]))
+    .cluster_wide(),
+    key(
+        "ottla.balancer.settle.ms",
+        Kind::Long,
+        "How long the balancer waits after a broker has started. Capped at \
+         ottla.balancer.dead.broker.ms.",
+    )
+    .default("20000")
+    .at_least(0)
+    .cluster_wide(),
+    key(
         "ottla.cluster.id",
         Kind::String,
         "The cluster id, used when a data directory is new. If not set: a random id. The \
@@ -205,6 +241,22 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .default("refuse")
     .rule(Rule::OneOf(&["refuse", "recreate", "make-anew"])),
+    key(
+        "ottla.reassignment.command.rate",
+        Kind::Long,
+        "Written by --throttle of ottla cluster balance and decommission. It overrides \
+         ottla.reassignment.rate until their reassignments have completed.",
+    )
+    .at_least(1)
+    .cluster_wide(),
+    key(
+        "ottla.reassignment.rate",
+        Kind::Long,
+        "The bytes per second that each broker sends, and receives, for replicas that are being \
+         added. If not set: 50 MB for the balancer's moves, and no limit for others.",
+    )
+    .at_least(1)
+    .cluster_wide(),
     key(
         "ottla.reassignment.saved.throttles",
         Kind::String,

@@ -123,6 +123,7 @@ impl MetadataImage {
                 let key = PartitionKey { topic_id: *topic_id, partition: *partition };
                 self.set_damaged(key, replicas.clone());
             }
+            MetadataRecord::MoveMark(mark) => self.set_move_mark(*mark),
             MetadataRecord::TieredRange { topic_id, partition, range } => {
                 let key = PartitionKey { topic_id: *topic_id, partition: *partition };
                 self.set_tiered_range(key, *range, delta)?;
@@ -308,6 +309,9 @@ impl MetadataImage {
         let has_leader = partition.has_leader();
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         self.prune_damaged(key);
+        if r.replicas.is_some() {
+            self.remove_move_mark(key);
+        }
         if r.isr.is_some() {
             self.set_elr(key, &r.elr);
         }
@@ -361,6 +365,7 @@ impl MetadataImage {
         for partition in (0..).take(topic.partitions.len()) {
             self.set_elr(PartitionKey { topic_id, partition }, &[]);
             self.set_recovery(PartitionKey { topic_id, partition }, None);
+            self.remove_move_mark(PartitionKey { topic_id, partition });
         }
         self.remove_tiered_ranges(topic_id);
         self.remove_damage_marks(topic_id);

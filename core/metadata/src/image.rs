@@ -27,6 +27,7 @@ pub struct MetadataImage {
     pub(super) topic_names: SharedMap<TopicId, TopicName>,
     pub(super) collisions: SharedMap<Arc<str>, Vec<TopicName>>,
     pub(super) partition_count: usize,
+    pub(super) move_marks: Arc<BTreeMap<PartitionKey, super::MoveReason>>,
     pub(super) tiered: Arc<BTreeMap<PartitionKey, TieredRange>>,
     pub(super) damaged: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
     pub(super) scram_users: Arc<BTreeMap<Arc<str>, Arc<ScramUser>>>,

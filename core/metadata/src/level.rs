@@ -54,6 +54,8 @@ impl MetadataLevel {
     pub const BUCKET_OWNER: Self = Self(8);
     /// Adds the record of the replicas that await a repair.
     pub const DAMAGE_MARKS: Self = Self(8);
+    /// Adds the balancer, its marks on reassignments, and the rate for adding replicas.
+    pub const BALANCER: Self = Self(8);
     /// Adds topics that are left out of the backup, which an older coordinator would wait for.
     pub const BACKUP_EXCLUSION: Self = Self(8);
     /// The highest level that this build reads and writes.

@@ -9,6 +9,7 @@ mod alter_configs;
 mod api_error;
 mod apply;
 mod assignment;
+mod balancer;
 mod brokers;
 mod bucket_writer;
 mod candidates;
@@ -67,6 +68,10 @@ pub use alter_configs::{
 };
 pub use api_error::ApiError;
 pub use apply::{ApplyError, ImageDelta};
+pub use balancer::{
+    BalancerChange, COMMAND_RATE, MoveMark, MoveReason, PartitionVersion, apply_balancer_changes,
+    initial_balancer_mode,
+};
 pub use brokers::{
     DirectoryAssignment, PRODUCER_ID_BLOCK, allocate_producer_ids, assign_directories,
     log_dirs_failed, register_broker, resign_in_dirs, resign_user_topics_in_dirs,

@@ -133,7 +133,7 @@ pub(super) fn push_election(draft: &mut Draft, election: PartitionChangeRecord) 
 ///
 /// # Errors
 /// Fails if the partition does not exist, `target` is invalid, or cancelling is not possible.
-fn reassign(
+pub(super) fn reassign(
     image: &MetadataImage,
     topic: &str,
     index: i32,
@@ -141,9 +141,6 @@ fn reassign(
     keeps_count: bool,
 ) -> Result<MetadataRecord, ApiError> {
     let partition = find(image, topic, index)?;
-    let without = |from: &[BrokerId], others: &[BrokerId]| -> Vec<BrokerId> {
-        from.iter().copied().filter(|id| !others.contains(id)).collect()
-    };
     let before = without(&partition.replicas, &partition.adding_replicas);
     let Some(target) = target else {
         if !partition.is_reassigning() {
@@ -167,9 +164,22 @@ fn reassign(
         let text = "the reassignment would change the replication factor";
         return Err(ApiError::new(ResponseError::InvalidReplicationFactor, text));
     }
+    Ok(start_reassignment(partition, target))
+}
+
+fn without(from: &[BrokerId], others: &[BrokerId]) -> Vec<BrokerId> {
+    from.iter().copied().filter(|id| !others.contains(id)).collect()
+}
+
+/// Starts reassigning a partition to a valid `target`, or completes that if no copy is needed.
+pub(super) fn start_reassignment(
+    partition: PartitionRef<'_>,
+    target: &[BrokerId],
+) -> MetadataRecord {
     if let Some(record) = try_set_replicas(partition, target, &partition.isr) {
-        return Ok(record);
+        return record;
     }
+    let before = without(&partition.replicas, &partition.adding_replicas);
     // Every present replica stays until the reassignment completes, also one that an earlier target
     // was adding: it may be the leader, or the only replica with all records.
     // Such a replica is both adding and removing, so that it never counts as an original one.
@@ -181,7 +191,7 @@ fn reassign(
     set_replicas(partition, &mut record, &replicas);
     record.adding_replicas = Some(adding);
     record.removing_replicas = Some(removing);
-    Ok(MetadataRecord::PartitionChange(record))
+    MetadataRecord::PartitionChange(record)
 }
 
 /// Completes an ongoing reassignment if all adding replicas are in `isr`; otherwise returns `None`.

@@ -35,6 +35,8 @@ pub enum MetadataRecord {
     Config(ConfigRecord),
     /// A partition changed (5).
     PartitionChange(PartitionChangeRecord),
+    /// The balancer has started a partition's reassignment (10400, an Ottla extension).
+    MoveMark(super::MoveMark),
     /// The tiered range of a partition was set (10200, an Ottla extension).
     TieredRange {
         /// The topic's id.

@@ -11,6 +11,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use uuid::Uuid;
 
 use super::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
+use super::balancer::MoveMark;
 use super::bucket_writer::BucketWriter;
 use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
@@ -118,6 +119,10 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.no_tagged();
         }
         MetadataRecord::PartitionChange(r) => encode_partition_change(r, w),
+        MetadataRecord::MoveMark(mark) => {
+            head(w, MoveMark::API_KEY, 0);
+            mark.encode(w);
+        }
         MetadataRecord::TieredRange { topic_id, partition, range } => {
             head(w, TIERED_RANGE, 0);
             w.uuid(*topic_id);
@@ -188,7 +193,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
     let highest = match api_key {
         0 => 4,
         3 | 5 => 2,
-        TIERED_RANGE | DAMAGED_REPLICAS => 0,
+        TIERED_RANGE | DAMAGED_REPLICAS | MoveMark::API_KEY => 0,
         17 => 3,
         Timeline::API_KEY | BucketWriter::API_KEY => 0,
         12 => 1,
@@ -246,6 +251,7 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             partition: r.i32()?,
             replicas: read_brokers(r)?,
         },
+        MoveMark::API_KEY => MetadataRecord::MoveMark(MoveMark::decode(r)?),
         9 => MetadataRecord::RemoveTopic { topic_id: r.uuid()? },
         12 => {
             let (name, level) = (r.string()?, r.i16()?);

@@ -37,6 +37,7 @@ impl MetadataImage {
             }));
         }
         out.extend(self.damage_records());
+        out.extend(self.move_mark_records());
         out.extend(self.tiered_records());
         out.extend(self.mirror_records());
         let acls = self.acls().sorted().into_iter();

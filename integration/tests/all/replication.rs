@@ -262,7 +262,8 @@ fn deleted_records_stay_deleted_under_the_next_leader() {
 #[ignore = "gate"]
 fn trimming_a_topic_frees_the_disk_of_a_full_follower() {
     let disk = SmallDisk::mount();
-    let options = OttlaOptions::default();
+    // The replica must stay on the full disk.
+    let options = OttlaOptions::default().set("ottla.balancer.mode", "off");
     let mut cluster = OttlaCluster::start_each(&[options.clone(), options, disk.broker()]);
     create(&mut cluster, "t", "1:3");
     write(cluster.node(1), 40, 500_000, -1);

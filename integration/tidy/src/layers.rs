@@ -18,6 +18,7 @@ const CRATES: &[&str] = &[
     "ottla-cluster",
     "ottla-log",
     "ottla-placement",
+    "ottla-balancer",
     "ottla-bucket",
     "ottla-coordinator",
     "ottla-schema",
@@ -55,7 +56,7 @@ const FOLDERS: [&str; 9] =
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 11] = [
+const PURE: [&str; 12] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -64,6 +65,7 @@ const PURE: [&str; 11] = [
     "ottla-cluster",
     "ottla-log",
     "ottla-placement",
+    "ottla-balancer",
     "ottla-bucket",
     "ottla-coordinator",
     "ottla-streams-core",
@@ -119,6 +121,7 @@ const MODULES: [Layers; 5] = [
             "repair",
             "tier",
             "backup",
+            "balancer",
             "node",
             "lifecycle",
             "zookeeper",

@@ -398,6 +398,7 @@ fn make_node(
         partitions,
         cleaner: Default::default(),
         repair: Default::default(),
+        balancer: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
         controller,
         brokers,

@@ -2,11 +2,12 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    BoundReport, DamageMark, DirectoryAssignment, DiskPressure, Handover, IsrChange, LogReport,
-    MetadataImage, MetadataRecord, PendingMerge, TieredChange, Timeline, WriterChange, alter_isr,
-    assign_directories, cancel_copies, change_tiered_ranges, controlled_shutdown,
-    elect_preferred_leaders, end_merges, hand_over, mark_damaged_replicas, record_log_bounds,
-    recover_replicas, report_disk_pressure, resign_in_dirs, resign_user_topics_in_dirs,
+    BalancerChange, BoundReport, DamageMark, DirectoryAssignment, DiskPressure, Handover,
+    IsrChange, LogReport, MetadataImage, MetadataRecord, PendingMerge, TieredChange, Timeline,
+    WriterChange, alter_isr, apply_balancer_changes, assign_directories, cancel_copies,
+    change_tiered_ranges, controlled_shutdown, elect_preferred_leaders, end_merges, hand_over,
+    mark_damaged_replicas, record_log_bounds, recover_replicas, report_disk_pressure,
+    resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
@@ -69,6 +70,8 @@ pub(crate) enum BrokerRequest {
     ControlledShutdown,
     /// Records the log directories of replicas on this broker.
     AssignDirectories(Vec<DirectoryAssignment>),
+    /// Carries out decisions of the balancer.
+    Balance(Vec<BalancerChange>),
     /// Elects the preferred leaders, if this node is the active controller.
     ElectPreferredLeaders,
 }
@@ -114,6 +117,7 @@ impl BrokerRequest {
             Self::ChangeBucketWriter { timeline, change } => change.records(image, *timeline),
             Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),
+            Self::Balance(changes) => apply_balancer_changes(image, changes),
             Self::ElectPreferredLeaders if active_controller != Some(broker) => Vec::new(),
             Self::ElectPreferredLeaders => elect_preferred_leaders(image),
         }

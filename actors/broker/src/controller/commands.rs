@@ -14,9 +14,9 @@ use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, alter_scram, create_partitions, create_topics, delete_topics,
-    import_metadata, is_internal_topic, log_dirs_failed, register_with_losses,
-    replace_ids_after_election, skip_past_producer_ids, take_over, too_many_partitions,
-    unregister_broker, update_features,
+    import_metadata, initial_balancer_mode, is_internal_topic, log_dirs_failed,
+    register_with_losses, replace_ids_after_election, skip_past_producer_ids, take_over,
+    too_many_partitions, unregister_broker, update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -181,6 +181,7 @@ impl ControllerActor {
                 let Registration { record, losses } = &registration;
                 let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
                 records.extend(skip_past_producer_ids(&image, record.broker_id, now().wall_ms));
+                records.extend(initial_balancer_mode(&image));
                 records.extend(initial_unclean_election(&image, &*rules));
                 records.extend(rules.keep_restored_settings(&image, record.broker_id));
                 let retry = move |reply| Command::RegisterBroker(registration, reply);

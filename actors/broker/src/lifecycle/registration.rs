@@ -103,6 +103,7 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
     if let Some(cluster) = node.controller.cluster() {
         features.extend([cluster.token.feature(), session_feature(cluster.session_ms())]);
     }
+    features.extend(ottla_balancer::Config::features(&node.settings));
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,

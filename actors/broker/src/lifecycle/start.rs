@@ -124,6 +124,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     crate::tier::start(node.tier_handles(), &node.image.load(), supervisor);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
+    crate::balancer::start(node.balancer_handles(), supervisor);
     node.backup.start(supervisor);
     compare_min_in_sync(node);
     log_imposed_defaults(node);

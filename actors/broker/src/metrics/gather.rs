@@ -88,6 +88,7 @@ pub(super) struct Broker {
     pub(super) cleaner: CleanerView,
     pub(super) backup: Option<crate::backup::BackupMetrics>,
     pub(super) repair: DamageReport,
+    pub(super) balancer: Option<Arc<crate::balancer::BalancerStatus>>,
     pub(super) tier: crate::partition::TierView,
     pub(super) mirrors: Vec<MirrorReport>,
     /// The age of the copied group offsets of each mirror that this node controls.
@@ -303,6 +304,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         mirrors: node.mirror_fetchers.reports(&node.image.load()),
         mirrored_offsets_ages_ms: node.mirror_control.group_offsets_ages(),
         repair: node.repair.report(node.storage.damaged(), |_| false),
+        balancer: node.balancer.load_full(),
         tier: node.partitions.tier().view(),
         is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),
         dirs,

@@ -89,6 +89,7 @@ fn large() -> MetricsSnapshot {
         mirrors: Vec::new(),
         mirrored_offsets_ages_ms: Vec::new(),
         repair: Default::default(),
+        balancer: Default::default(),
         tier: Default::default(),
         is_cleaner_paused: false,
         dirs: Vec::new(),

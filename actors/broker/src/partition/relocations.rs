@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use ottla_metadata::MoveReason;
 use ottla_wire::base::{HashMap, Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::storage::StorageDir;
-use crate::throttle::{Side, Throttle};
+use crate::throttle::{ReassignmentRate, Side, Throttle};
 
 /// The maximum number of preferred directories remembered for partitions that are not hosted here.
 /// Further ones are ignored.
@@ -27,6 +28,8 @@ pub(crate) struct Relocations {
     pub(crate) copy_permits: Arc<Semaphore>,
     /// The throttle shared by all copies between log directories.
     pub(crate) throttle: Throttle,
+    /// Limits the copies that the balancer has started.
+    pub(crate) reassignment_rate: ReassignmentRate,
 }
 
 impl Default for Relocations {
@@ -36,6 +39,7 @@ impl Default for Relocations {
             preferred_dirs: Mutex::default(),
             copy_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_COPIES)),
             throttle: Throttle::new(Side::Directories),
+            reassignment_rate: ReassignmentRate::default(),
         }
     }
 }
@@ -43,6 +47,8 @@ impl Default for Relocations {
 /// One replica's move to another log directory, in progress.
 pub(crate) struct Relocation {
     target: Mutex<Arc<StorageDir>>,
+    /// Why the balancer has started the move; `None` if it is an operator's.
+    reason: Mutex<Option<MoveReason>>,
     /// The size of the future replica in bytes.
     bytes: AtomicU64,
     /// How many offsets the future replica is behind the current log.
@@ -55,6 +61,7 @@ pub(crate) struct FutureReplicaView {
     pub(crate) dir: Arc<StorageDir>,
     pub(crate) bytes: u64,
     pub(crate) offset_lag: i64,
+    pub(crate) reason: Option<MoveReason>,
 }
 
 impl Relocations {
@@ -68,15 +75,24 @@ impl Relocations {
         let mut in_progress = self.in_progress.lock();
         if let Some(relocation) = in_progress.get(partition) {
             *relocation.target.lock() = Arc::clone(target);
+            *relocation.reason.lock() = None;
             return None;
         }
         let relocation = Arc::new(Relocation {
             target: Mutex::new(Arc::clone(target)),
+            reason: Mutex::default(),
             bytes: AtomicU64::new(0),
             offset_lag: AtomicI64::new(0),
         });
         in_progress.insert(partition.clone(), Arc::clone(&relocation));
         Some(relocation)
+    }
+
+    /// Marks a replica's move, if any, as the balancer's.
+    pub(crate) fn mark(&self, partition: &TopicPartition, reason: MoveReason) {
+        if let Some(relocation) = self.in_progress.lock().get(partition) {
+            *relocation.reason.lock() = Some(reason);
+        }
     }
 
     /// Whether a replica is being moved to another log directory.
@@ -108,6 +124,7 @@ impl Relocations {
         let all = in_progress.iter().map(|(partition, relocation)| FutureReplicaView {
             partition: partition.clone(),
             dir: relocation.target(),
+            reason: relocation.reason(),
             bytes: relocation.bytes.load(Ordering::Relaxed),
             offset_lag: relocation.offset_lag.load(Ordering::Relaxed),
         });
@@ -132,6 +149,11 @@ impl Relocation {
     /// Returns the target directory.
     pub(crate) fn target(&self) -> Arc<StorageDir> {
         Arc::clone(&self.target.lock())
+    }
+
+    /// Why the balancer has started the move; `None` if it is an operator's.
+    pub(crate) fn reason(&self) -> Option<MoveReason> {
+        *self.reason.lock()
     }
 
     /// Records progress: the future replica's size and end offset, and the log end offset `end`.

@@ -11,7 +11,7 @@ use ottla_runtime::{MemoryBudget, monotonic_ms, random};
 use parking_lot::Mutex;
 
 use super::follower_sessions::FollowerSessions;
-use crate::throttle::{Side, Throttle};
+use crate::throttle::{ReassignmentRate, Side, Throttle};
 
 const SHARDS: usize = 8;
 
@@ -27,6 +27,8 @@ pub struct FetchSessionCache {
     pub(crate) followers: FollowerSessions,
     /// The leader-side replication throttle for followers outside the ISR.
     pub(crate) throttle: Throttle,
+    /// Limits what is sent to replicas that are being added.
+    pub(crate) reassignment_rate: ReassignmentRate,
     /// The memory budget of the connections of replica fetchers. Produce requests with acks=all
     /// hold the clients' budget until followers have fetched, so followers must not wait for it.
     pub(crate) replication_memory: Arc<MemoryBudget>,
@@ -46,6 +48,7 @@ impl FetchSessionCache {
             random: Mutex::new(fastrand::Rng::with_seed(random())),
             followers: FollowerSessions::default(),
             throttle: Throttle::new(Side::Leader),
+            reassignment_rate: ReassignmentRate::default(),
             replication_memory: MemoryBudget::new(REPLICATION_MEMORY_BYTES),
         }
     }

@@ -14,7 +14,7 @@ use super::fetcher::{AssignPartitions, FetcherHandles, FetcherId, ReplicaFetcher
 use super::plan::Plan;
 use super::{ReplicaHandles, ReplicaManager};
 use crate::partition::PartitionSpec;
-use crate::throttle::{Side, Throttle};
+use crate::throttle::{ReassignmentRate, Side, Throttle};
 
 /// The limit on `num.replica.fetchers`; more would only add connections.
 const MAX_FETCHERS_PER_LEADER: u32 = 64;
@@ -33,6 +33,7 @@ pub(crate) struct Fetchers {
     /// replicate one partition in the same leader epoch.
     per_leader: OnceLock<u32>,
     throttle: Arc<Throttle>,
+    reassignment_rate: Arc<ReassignmentRate>,
 }
 
 impl Default for Fetchers {
@@ -42,6 +43,7 @@ impl Default for Fetchers {
             manager: ArcSwapOption::empty(),
             per_leader: OnceLock::new(),
             throttle: Arc::new(Throttle::new(Side::Follower)),
+            reassignment_rate: Arc::default(),
         }
     }
 }
@@ -153,6 +155,7 @@ fn assign(
         epoch: leadership.epoch,
         in_sync,
         throttled: !in_sync && Side::Follower.covers(image, me, &spec.partition),
+        rate_limited: ReassignmentRate::covers(&handles.dynamic.load(), image, &spec.partition, me),
         other_followers: others.collect(),
     };
     Some(Assigned { fetcher, id, assignment })
@@ -170,6 +173,8 @@ fn start_fetcher(handles: &ReplicaHandles, id: FetcherId) -> Arc<Addr<ReplicaFet
         partitions: Arc::clone(&handles.partitions),
         controller: handles.controller.clone(),
         throttle: Arc::clone(&handles.fetchers.throttle),
+        reassignment_rate: Arc::clone(&handles.fetchers.reassignment_rate),
+        dynamic: Arc::clone(&handles.dynamic),
         request_time: Arc::clone(&handles.request_time),
         cores: Arc::clone(handles.supervisor.cores()),
     };

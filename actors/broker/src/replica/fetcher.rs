@@ -24,7 +24,7 @@ use crate::partition::{Partitions, Replicate};
 use crate::request_time::{RequestTime, received_seconds};
 use crate::storage::LeaderClocks;
 use crate::storage::replies::ReplicateReply;
-use crate::throttle::Throttle;
+use crate::throttle::{ReassignmentRate, Throttle};
 
 /// The start of every replica fetcher's client id.
 pub(crate) const FETCHER_CLIENT_ID: &str = "ottla-replica-";
@@ -81,6 +81,9 @@ pub(super) struct FetcherHandles {
     pub(super) controller: ControllerHandle,
     /// The follower throttle, which all fetchers of the broker share.
     pub(super) throttle: Arc<Throttle>,
+    /// The limit for replicas that are being added, which they share too.
+    pub(super) reassignment_rate: Arc<ReassignmentRate>,
+    pub(super) dynamic: Arc<ArcSwap<Settings>>,
     pub(super) request_time: Arc<RequestTime>,
     pub(super) cores: Arc<Cores>,
     pub(super) leader_clocks: Arc<LeaderClocks>,
@@ -158,9 +161,13 @@ impl ReplicaFetcher {
         let registration = controller.cluster().and_then(|it| it.own_registration(&image));
         let limit = self.machine.may_throttle().then(|| throttle.limit(&image, *broker_id));
         let pause = limit.flatten().and_then(|limit| limit.wait());
+        let rate = self.machine.may_throttle().then_some(&self.handles.reassignment_rate);
+        let rate_pause = rate.and_then(|rate| rate.wait(&self.handles.dynamic.load()));
+        let millis = |pause: Duration| u32::try_from(pause.as_millis()).unwrap_or(u32::MAX);
         Conditions {
             broker_epoch: registration.filter(|it| !it.fenced).map(|it| it.epoch),
-            throttle_pause_ms: pause.map(|it| u32::try_from(it.as_millis()).unwrap_or(u32::MAX)),
+            throttle_pause_ms: pause.map(millis),
+            rate_pause_ms: rate_pause.map(millis),
         }
     }
 
@@ -192,6 +199,9 @@ impl ReplicaFetcher {
                     if let Some(limit) = throttle.limit(&image.load(), *broker_id) {
                         limit.spend(bytes);
                     }
+                }
+                FollowerOutput::CountRateLimited(bytes) => {
+                    self.handles.reassignment_rate.spend(&self.handles.dynamic.load(), bytes);
                 }
                 FollowerOutput::Log(event) => log(self.id.leader, event),
             }

@@ -65,6 +65,7 @@ impl ReplicaHandles {
     fn relocation(&self) -> RelocationHandles {
         RelocationHandles {
             broker_id: self.broker_id,
+            dynamic: Arc::clone(&self.dynamic),
             settings: Arc::clone(&self.settings),
             image: Arc::clone(&self.image),
             partitions: Arc::clone(&self.partitions),

@@ -41,6 +41,7 @@ const MAX_SWAP_ATTEMPTS: u32 = 3;
 pub(crate) struct RelocationHandles {
     pub(crate) broker_id: BrokerId,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) dynamic: Arc<ArcSwap<Settings>>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) storage: Arc<Storage>,
@@ -361,10 +362,15 @@ impl Mover {
     /// Counts `copied` bytes against the throttle, and returns how long the next chunk must wait.
     fn pause(&self, copied: u32) -> Option<Duration> {
         let image = self.handles.image.load();
-        let throttle = &self.handles.partitions.relocations().throttle;
-        let limit = throttle.limit(&image, self.handles.broker_id)?;
-        limit.spend(usize::try_from(copied).unwrap_or(0));
-        limit.wait()
+        let relocations = self.handles.partitions.relocations();
+        let limit = relocations.throttle.limit(&image, self.handles.broker_id);
+        let for_throttle = limit.and_then(|limit| {
+            limit.spend(copied as usize);
+            limit.wait()
+        });
+        let rate = self.relocation.reason().map(|_| &relocations.reassignment_rate);
+        for_throttle
+            .max(rate.and_then(|it| it.spend(&self.handles.dynamic.load(), copied as usize)))
     }
 
     /// Replaces the current log with the future replica.

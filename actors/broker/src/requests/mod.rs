@@ -10,6 +10,7 @@ mod admin;
 mod advertise;
 mod any_broker;
 mod backup;
+mod balancer;
 mod codes;
 mod conversion;
 pub(crate) mod delegation;

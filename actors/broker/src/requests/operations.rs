@@ -7,13 +7,14 @@ use kafka_protocol::messages::DescribeClusterResponse;
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::mirror::MirrorRequest;
-use ottla_metadata::reports::{BackupRequest, RecoveryRequest};
+use ottla_metadata::reports::{BackupRequest, BalancerReport, RecoveryRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Request;
 use super::admin::message;
 use crate::backup::PeerRequest;
+use crate::balancer::BalancerRequest;
 
 /// The size limit for a request. It leaves room for a system's bundle of CAs.
 const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -26,6 +27,8 @@ pub(super) const OPERATIONS: &[(i32, Handler)] = &[
     (MirrorRequest::TAG, super::mirrors::handle),
     (BackupRequest::TAG, super::backup::handle),
     (PeerRequest::TAG, super::backup::handle_peer),
+    (BalancerReport::TAG, super::balancer::handle),
+    (BalancerRequest::TAG, super::balancer::handle_peer),
     (RecoveryRequest::TAG, super::topic_recovery::handle),
 ];
 

@@ -58,6 +58,12 @@ impl Partition {
         self.assignment.throttled && !self.assignment.in_sync
     }
 
+    /// How long the replica must wait for the throttle or the reassignment rate.
+    pub(super) fn pause_ms(&self, conditions: Conditions) -> Option<u32> {
+        let for_throttle = conditions.throttle_pause_ms.filter(|_| self.is_throttled());
+        for_throttle.max(conditions.rate_pause_ms.filter(|_| self.assignment.rate_limited))
+    }
+
     pub(super) fn backoff_ms(&self) -> u64 {
         (RETRY_MS << self.failures.min(8)).min(MAX_BACKOFF_MS)
     }
@@ -268,7 +274,7 @@ impl FollowerMachine {
             };
             return Phase::Idle { wake_ms: self.partitions.values().filter_map(due).min() };
         }
-        self.fetch(now_ms, broker_epoch, conditions.throttle_pause_ms, out)
+        self.fetch(now_ms, broker_epoch, conditions, out)
     }
 
     /// The commands that need no response from the leader.

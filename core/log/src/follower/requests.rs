@@ -8,7 +8,7 @@ use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::machine::{FollowerMachine, Partition, Phase, RETRY_MS, State};
-use super::{FollowerOutput, FollowerPosition, PartitionId};
+use super::{Conditions, FollowerOutput, FollowerPosition, PartitionId};
 
 /// The timestamp that asks for the local log start offset: a follower copies no tiered records.
 const EARLIEST_LOCAL: i64 = -4;
@@ -26,7 +26,7 @@ impl FollowerMachine {
         &mut self,
         now_ms: u64,
         broker_epoch: i64,
-        throttle_pause_ms: Option<u32>,
+        conditions: Conditions,
         out: &mut Vec<FollowerOutput>,
     ) -> Phase {
         let mut listed = std::mem::take(&mut self.session.changed);
@@ -47,7 +47,7 @@ impl FollowerMachine {
                 unreachable!("{id:?} is listed in state {:?}", partition.state)
             };
             // The leader sends no more records of a partition until it is listed again.
-            if let Some(pause_ms) = throttle_pause_ms.filter(|_| partition.is_throttled()) {
+            if let Some(pause_ms) = partition.pause_ms(conditions) {
                 wait_ms = wait_ms.min(pause_ms);
                 self.session.changed.insert(id);
                 continue;

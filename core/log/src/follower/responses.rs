@@ -63,6 +63,9 @@ impl FollowerMachine {
                 let size = data.records.as_ref().map_or(0, Bytes::len);
                 bytes += size;
                 throttled += if partition.is_throttled() { size } else { 0 };
+                if size > 0 && partition.assignment.rate_limited {
+                    out.push(FollowerOutput::CountRateLimited(size));
+                }
                 match ResponseError::try_from_code(data.error_code) {
                     None => self.push_fetched(id, position, data, &mut commands),
                     Some(ResponseError::OffsetOutOfRange) => self.set_state(id, State::OutOfRange),

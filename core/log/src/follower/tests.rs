@@ -39,6 +39,7 @@ fn in_sync(index: i32) -> Assignment {
         epoch: LeaderEpoch(4),
         in_sync: true,
         throttled: false,
+        rate_limited: false,
         other_followers: Vec::new(),
     }
 }
@@ -77,7 +78,7 @@ impl Rig {
             response_max_bytes: MAX_BYTES,
             serves_consumers: false,
         });
-        let conditions = Conditions { broker_epoch: Some(5), throttle_pause_ms: None };
+        let conditions = Conditions { broker_epoch: Some(5), ..Conditions::default() };
         let mut rig = Self { machine, now_ms: 1, conditions, out: Vec::new() };
         let empty = vec![at(0); assignments.len()];
         for assignment in assignments {

@@ -50,6 +50,8 @@ pub struct Assignment {
     pub in_sync: bool,
     /// Whether `follower.replication.throttled.replicas` lists this replica.
     pub throttled: bool,
+    /// Whether a reassignment is adding this replica, and the reassignment rate applies to it.
+    pub rate_limited: bool,
     /// The ISR without the leader and this broker: the other sources of committed records.
     pub other_followers: Vec<BrokerId>,
 }
@@ -62,6 +64,8 @@ pub struct Conditions {
     pub broker_epoch: Option<i64>,
     /// How long throttled replicas must wait, if the throttle rate has been exceeded.
     pub throttle_pause_ms: Option<u32>,
+    /// How long rate-limited replicas must wait, if the reassignment rate has been exceeded.
+    pub rate_pause_ms: Option<u32>,
 }
 
 /// The extent of a follower's log.
@@ -150,6 +154,8 @@ pub enum FollowerOutput {
     Disconnect,
     /// Count this many bytes against the replication throttle.
     CountThrottled(usize),
+    /// Count this many bytes against the reassignment rate.
+    CountRateLimited(usize),
     /// Log this event.
     Log(FollowerEvent),
 }

@@ -5,6 +5,7 @@
 
 mod actors;
 mod backup;
+mod balancer;
 mod cleaner;
 mod clients;
 mod damage;
@@ -15,6 +16,7 @@ pub use backup::{
     BackupProgress, BackupReport, BackupRequest, BackupTicket, ReportedPoint, ReportedStall,
     TakeoverReport,
 };
+pub use balancer::{BalancerReport, ReportedMove, ReportedObstacle};
 pub use cleaner::{CleanerReport, ReportedFailure};
 pub use clients::{ClientIdentity, ClientReport, ReportedClient};
 pub use damage::{DamageReport, ReportedDamage};

@@ -4,6 +4,7 @@
 
 mod access;
 mod backup;
+mod balancer;
 mod broker;
 mod cleaner;
 mod connectors;
@@ -61,6 +62,7 @@ impl Collector for MetricsSnapshot {
         page.cleaner(broker)?;
         page.repair(&broker.repair)?;
         broker.backup.iter().try_for_each(|it| page.backup(it))?;
+        broker.balancer.iter().try_for_each(|it| page.balancer(it))?;
         page.cluster(broker)?;
         page.requests(broker)?;
         page.access(broker)?;

@@ -23,7 +23,7 @@ use super::{Limits, Request, reject};
 use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
 use crate::storage::LeaderClocks;
-use crate::throttle::Limit;
+use crate::throttle::ReassignmentRate;
 
 /// How long a partition's actor keeps the watcher of a follower's fetch session, which may have
 /// been abandoned.
@@ -174,17 +174,23 @@ async fn read(
     }
     let image = node.image.load();
     let limit = node.fetch_sessions.throttle.limit(&image, node.broker_id);
-    // Never throttle ISR members: producers wait for them.
-    let is_throttled = |limit: &Limit<'_>, requested: &FetchRequestPartition| {
-        targets::by_ref(&image, &requested.topic, requested.partition).is_ok_and(|target| {
-            let known = image.partition(&target.partition.topic, target.partition.partition);
-            known.is_some_and(|it| !it.isr.contains(&replica)) && limit.covers(&target.partition)
-        })
+    let settings = node.dynamic.load();
+    let rate = Some(&node.fetch_sessions.reassignment_rate)
+        .filter(|_| ReassignmentRate::is_in_use(&settings, &image));
+    let is_throttled = |target: &Target| {
+        limit.as_ref().is_some_and(|limit| limit.covers_follower(&target.partition, replica))
     };
-    if let Some(limit) = &limit
-        && let Some(pause) = limit.wait()
-    {
-        let held = due.extract_if(.., |(_, requested)| is_throttled(limit, requested));
+    let is_rate_limited =
+        |target: &Target| ReassignmentRate::covers(&settings, &image, &target.partition, replica);
+    let throttle_pause = limit.as_ref().and_then(|limit| limit.wait());
+    let rate_pause = rate.and_then(|rate| rate.wait(&settings));
+    if let Some(pause) = throttle_pause.into_iter().chain(rate_pause).min() {
+        let held = due.extract_if(.., |(_, requested)| {
+            targets::by_ref(&image, &requested.topic, requested.partition).is_ok_and(|target| {
+                throttle_pause.is_some() && is_throttled(&target)
+                    || rate_pause.is_some() && is_rate_limited(&target)
+            })
+        });
         let watchers: Vec<_> = held
             .filter_map(|(number, _)| {
                 let serial = open.session.hold(number)?;
@@ -226,8 +232,13 @@ async fn read(
             continue;
         }
         record_metrics(node, target, &response, true);
-        if let Some(limit) = limit.as_ref().filter(|limit| is_throttled(limit, requested)) {
-            limit.spend(response.records.as_ref().map_or(0, |records| records.length as usize));
+        if let (Ok(target), Some(records)) = (target, &response.records) {
+            if let Some(limit) = limit.as_ref().filter(|_| is_throttled(target)) {
+                limit.spend(records.length as usize);
+            }
+            if let Some(rate) = rate.filter(|_| is_rate_limited(target)) {
+                rate.spend(&settings, records.length as usize);
+            }
         }
         match open.session.on_read(number, &state(&response), end) {
             Some(ReadAction::Respond) => responses_due.push(response),
