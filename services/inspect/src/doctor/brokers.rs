@@ -156,6 +156,7 @@ pub async fn check_cluster(
             sections.extend(super::placement::check(admin).await);
         }
         sections.extend(super::mirrors::check(admin).await);
+        sections.extend(super::balancer::check(admin).await);
         sections.extend(super::recoveries::check(admin).await);
         sections.extend(super::transactions::check(admin).await);
         sections.push(super::groups::check(admin, transport).await?);

@@ -1,5 +1,6 @@
 //! The checks of a running cluster behind `ottla doctor` and the console's overview.
 
+mod balancer;
 mod brokers;
 mod bucket;
 mod cleaner;

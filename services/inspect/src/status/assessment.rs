@@ -7,6 +7,7 @@ use ottla_wire::base::{BrokerId, host_and_port};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::balancer::BalancerStatus;
 use super::survey::{PartitionState, Survey};
 use crate::counted;
 use crate::probe::NO_QUORUM;
@@ -117,6 +118,8 @@ pub struct Assessment {
     pub verdict: Verdict,
     /// What is wrong, in words.
     pub problems: Vec<String>,
+    /// The moves of replicas, if the balancer responds.
+    pub balancer: Option<BalancerStatus>,
 }
 
 pub(super) fn assess(survey: &Survey) -> Assessment {
@@ -131,6 +134,7 @@ pub(super) fn assess(survey: &Survey) -> Assessment {
         level: survey.level,
         nodes: ids.into_iter().map(|id| node_status(survey, id, voters.contains(&id))).collect(),
         partitions: survey.partitions.len(),
+        balancer: survey.balancer.clone(),
         ..Assessment::default()
     };
     if survey.quorum.is_none() {

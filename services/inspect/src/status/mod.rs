@@ -2,9 +2,11 @@
 //! `assessment` judges their responses.
 
 mod assessment;
+mod balancer;
 mod survey;
 
 pub use assessment::{Assessment, NodeState, NodeStatus, Verdict};
+pub use balancer::{BalancerMove, BalancerStatus};
 use ottla_client::{ClientConfig, ClientError};
 
 /// Assesses a cluster, with clients that it starts on this thread.

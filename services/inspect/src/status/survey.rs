@@ -20,6 +20,7 @@ use ottla_client::{Admin, ClientConfig, ClientError, Route};
 use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
+use super::balancer::{self, BalancerStatus};
 use crate::probe::{api_versions, finalized_level, reach_broker};
 
 /// How long a broker may take to respond before it counts as unreachable.
@@ -40,6 +41,7 @@ pub(super) struct Survey {
     /// The finalized metadata level, if a broker reports it.
     pub(super) level: Option<i16>,
     pub(super) partitions: Vec<PartitionState>,
+    pub(super) balancer: Option<BalancerStatus>,
 }
 
 /// The state of one partition.
@@ -97,6 +99,7 @@ pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> 
         quorum: views.iter_mut().find_map(|view| view.quorum.take()),
         directory: views.iter_mut().find_map(|view| view.directory.take()),
         level: views.iter().filter_map(|view| view.level).max(),
+        balancer: balancer::fetch(&prober, route.clone()).await,
         partitions: partitions(&admin, route).await?,
         brokers: cluster.brokers,
     })

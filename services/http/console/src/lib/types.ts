@@ -78,6 +78,8 @@ export interface Schemas {
   AddedUser?: AddedUser;
   ApiError?: ApiError;
   Assessment?: Assessment;
+  BalancerMove?: BalancerMove;
+  BalancerStatus?: BalancerStatus;
   BucketStatus?: BucketStatus;
   ConnectorComparison?: ConnectorComparison;
   ConnectorOffsets?: ConnectorOffsets;
@@ -244,6 +246,7 @@ export interface Assessment {
    * The quorum leader, if there is one.
    */
   activeController?: number | null;
+  balancer?: BalancerStatus | null;
   /**
    * The cluster id.
    */
@@ -273,6 +276,64 @@ export interface Assessment {
    * How many lack an in-sync replica.
    */
   underReplicatedPartitions: number;
+}
+/**
+ * What the balancer is doing.
+ */
+export interface BalancerStatus {
+  /**
+   * `off`, `heal` or `balance`.
+   */
+  mode: string;
+  /**
+   * The first 200 of them.
+   */
+  moves: BalancerMove[];
+  /**
+   * The number of moves in progress.
+   */
+  moving: number;
+  /**
+   * What prevents moves, in words.
+   */
+  obstacles: string[];
+  /**
+   * The number of planned moves that wait for their turn.
+   */
+  queued: number;
+}
+/**
+ * A move of a replica between brokers or log directories.
+ */
+export interface BalancerMove {
+  /**
+   * The size of the partition.
+   */
+  bytes?: number | null;
+  /**
+   * The size of the new copy.
+   */
+  copiedBytes?: number | null;
+  /**
+   * The old brokers, or `broker:directory`.
+   */
+  from: string;
+  /**
+   * The partition's index.
+   */
+  partition: number;
+  /**
+   * Why the balancer has started it, or `requested`.
+   */
+  reason: string;
+  /**
+   * The new brokers, or `broker:directory`.
+   */
+  to: string;
+  /**
+   * The topic's name.
+   */
+  topic: string;
 }
 /**
  * A broker or controller.

@@ -1,12 +1,19 @@
 // The nodes, the reassignments between them, and one broker.
 import { Network, Shuffle } from "lucide-preact";
 import { type Resource, request, useResource } from "../lib/api";
-import { bytes, count, UNKNOWN } from "../lib/format";
+import { bytes, count, sentence, UNKNOWN } from "../lib/format";
 import { ADMINISTER } from "../lib/rights";
 import { url } from "../lib/router";
-import type { Assessment, LogDir, NodeStatus, RunningMove } from "../lib/types";
+import type {
+  Assessment,
+  BalancerMove,
+  BalancerStatus,
+  LogDir,
+  NodeStatus,
+  RunningMove,
+} from "../lib/types";
 import { Action, Change } from "../ui/dialog";
-import { Badge, Card, Empty, Loaded, Page, State, Stats } from "../ui/layout";
+import { Badge, Card, Empty, Loaded, Notice, Page, Prose, State, Stats } from "../ui/layout";
 import { actions, amount, type Column, link, Table, text } from "../ui/table";
 import { ReassignDialog } from "./partitions";
 import { Settings } from "./settings";
@@ -47,6 +54,47 @@ const MOVES: Column<RunningMove>[] = [
     </Change>
   )),
 ];
+
+const BALANCER_MOVES: Column<BalancerMove>[] = [
+  text("Partition", (it) => `${it.topic}-${it.partition}`),
+  text("From", (it) => it.from),
+  text("To", (it) => it.to),
+  text("Reason", (it) => it.reason),
+  text(
+    "Copied",
+    (it) => it.copiedBytes,
+    (it) => share(it.copiedBytes, it.bytes),
+  ),
+];
+
+/** The moves that the cluster makes by itself, and what prevents others. */
+function Balancer({ status }: { status: BalancerStatus }) {
+  const { mode, moves, queued, obstacles } = status;
+  const own = moves.filter((it) => it.reason !== "requested");
+  const badges = (
+    <>
+      {queued > 0 && <Badge>{count(queued)} queued</Badge>}
+      <Badge tone="info">mode: {mode}</Badge>
+    </>
+  );
+  const idle = (
+    <Empty icon={Shuffle} title="The balancer is moving nothing">
+      <Prose text="The setting `ottla.balancer.mode` chooses which replicas move by themselves." />
+    </Empty>
+  );
+  return (
+    <>
+      {obstacles.map((obstacle) => (
+        <Notice key={obstacle} tone="info">
+          <Prose text={sentence(obstacle)} />
+        </Notice>
+      ))}
+      <Card title="Balancer" actions={badges}>
+        <Table name="moves" rows={own} columns={BALANCER_MOVES} empty={idle} />
+      </Card>
+    </>
+  );
+}
 
 const DIRS: Column<LogDir>[] = [
   text(
@@ -114,7 +162,7 @@ export function BrokersPage({ cluster }: { cluster: Resource<Assessment> }) {
   return (
     <Page title="Brokers">
       <Loaded from={cluster}>
-        {({ nodes }) => (
+        {({ nodes, balancer }) => (
           <>
             <Card>
               <Table name="nodes" rows={nodes} columns={columns} />
@@ -131,6 +179,7 @@ export function BrokersPage({ cluster }: { cluster: Resource<Assessment> }) {
                 {(rows) => <Table name="reassignments" rows={rows} columns={MOVES} empty={idle} />}
               </Loaded>
             </Card>
+            {balancer && <Balancer status={balancer} />}
           </>
         )}
       </Loaded>
