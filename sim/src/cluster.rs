@@ -63,7 +63,8 @@ impl Cluster {
             bootstrap: bootstrap_servers(1..=options.machines),
             env: Rc::clone(&env),
             done: Rc::default(),
-            is_fault_free: plan.iter().all(|event| event.fault.spares_brokers()),
+            is_fault_free: !env.config.balances
+                && plan.iter().all(|event| event.fault.spares_brokers()),
         };
         Self { env, clients, quorum_change: Mutex::default(), machines, members: members.into() }
     }

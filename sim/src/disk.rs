@@ -68,6 +68,8 @@ impl SegmentFile {
 pub(crate) struct SimDisk {
     disk: CrashDisk,
     full: Arc<Mutex<Option<RemainingSpace>>>,
+    /// Whether another program's files take nine tenths of the disk.
+    is_nearly_full: Arc<Mutex<bool>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
     trace: Trace,
@@ -83,7 +85,13 @@ struct RemainingSpace {
 
 impl SimDisk {
     pub(crate) fn new(trace: Trace) -> Self {
-        Self { disk: CrashDisk::new(), full: Arc::default(), broken: Arc::default(), trace }
+        Self {
+            disk: CrashDisk::new(),
+            full: Arc::default(),
+            is_nearly_full: Arc::default(),
+            broken: Arc::default(),
+            trace,
+        }
     }
 
     /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
@@ -235,6 +243,10 @@ impl SimDisk {
     pub(crate) fn set_full(&self, is_full: bool) {
         let rest = || RemainingSpace { free: 0, consumes_freed: random().is_multiple_of(2) };
         *self.full.lock() = is_full.then(rest);
+    }
+
+    pub(crate) fn set_nearly_full(&self, is_nearly_full: bool) {
+        *self.is_nearly_full.lock() = is_nearly_full;
     }
 
     /// Makes the disk of log directory `dir` fail, or repairs it with `None`.
@@ -400,7 +412,8 @@ impl DiskLayer for SimDisk {
     }
 
     fn space(&self, _: &Path) -> Option<DiskSpace> {
-        let free = self.full.lock().map_or(TOTAL, |rest| rest.free);
+        let free = if *self.is_nearly_full.lock() { TOTAL / 10 } else { TOTAL };
+        let free = self.full.lock().map_or(free, |rest| rest.free);
         Some(DiskSpace { free, total: TOTAL })
     }
 

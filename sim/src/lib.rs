@@ -21,10 +21,12 @@
 //! | `clients` | the producers, consumers and admin clients of each workload |
 //! | `zookeeper` | an optional ZooKeeper server, its faults, and the old tools that write to it |
 //! | `backup` | an optional bucket, its faults, and the restores from it |
+//! | `balancer` | brokers that join, die and fill up, and the invariants of the balancer's moves |
 //! | `check` | the invariants |
 //! | `minimize` | reduces a failing fault schedule |
 
 mod backup;
+mod balancer;
 mod check;
 mod clients;
 mod cluster;

@@ -19,7 +19,7 @@ use crate::net::HostId;
 use crate::operator::Operator;
 use crate::plan::Event;
 use crate::workload::Workload;
-use crate::zookeeper;
+use crate::{balancer, zookeeper};
 
 /// The timeout for faults to end after their time, and for the clients to finish.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -59,6 +59,9 @@ pub(crate) async fn run(
         if plan.iter().all(|event| event.fault.spares_disks()) {
             availability::check_producer_ids(cluster, ProducerId(0))?;
         }
+        if cluster.env.config.balances {
+            Box::pin(balancer::verify(cluster)).await?;
+        }
         Ok((verify(cluster).await?, backups))
     };
     let result: Result<_, String> = tokio::select! {
@@ -88,7 +91,13 @@ async fn inject_under_load(
     let machines = cluster.members().into_iter();
     let machines = try_join_all(machines.map(|id| inject_machine_faults(cluster, id, begun, plan)));
     let tools = zookeeper::run_tools(cluster, begun + length);
-    let faults = try_join3(machines, Operator::new(cluster).run(begun, plan), tools);
+    let procedures = async {
+        match cluster.env.config.balances {
+            true => Box::pin(balancer::run(cluster, length)).await,
+            false => Operator::new(cluster).run(begun, plan).await,
+        }
+    };
+    let faults = try_join3(machines, procedures, tools);
     let ended = timeout(length * 2 + TIMEOUT, faults).await;
     ended.map_err(|_| "timed out waiting for a fault to end")??;
     sleep_until(begun + length).await;
@@ -113,6 +122,7 @@ async fn inject_machine_faults(
     // With machine faults alone, a run has one `NewDisks` and fixed voters, which any quorum of
     // three survives. Otherwise the fault waits for its turn, like a procedure of the operator.
     let takes_turns = cluster.env.topology.voters.len() < 3
+        || cluster.env.config.balances
         || cluster.env.zookeeper.is_some()
         || plan.iter().any(|event| event.fault.scope() != Scope::Machine);
     for event in plan.iter().filter(|it| it.machine == id && it.fault.scope() == Scope::Machine) {

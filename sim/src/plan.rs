@@ -7,6 +7,7 @@ use fastrand::Rng;
 
 use crate::Options;
 use crate::fault::{Fault, Scope};
+use crate::workload::Workload;
 
 /// The value of `Event::machine` for a fault of the whole cluster.
 pub(crate) const ALL_MACHINES: u8 = 0;
@@ -51,7 +52,9 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
             }
         }
         plan.extend(topology);
-        plan.extend(draw_procedures(seed, options));
+        if !options.workloads.contains(&Workload::Balancer) {
+            plan.extend(draw_procedures(seed, options));
+        }
     }
     if options.zookeeper {
         plan.extend(draw_zookeeper_faults(seed, options));

@@ -29,6 +29,8 @@ pub(crate) struct RunConfig {
     /// Whether the disks are read around each commit, which makes a run slower.
     pub(crate) inspects_commits: bool,
     workloads: Vec<Workload>,
+    /// Whether the balancer is on.
+    pub(crate) balances: bool,
     /// How long tombstones and markers are retained.
     tombstone_ms: u64,
     /// Whether the cleaner's key map holds only a part of the keys.
@@ -91,6 +93,7 @@ impl RunConfig {
             polls_offsets,
             inspects_commits: rng.u8(..4) == 0 && machines > 1,
             workloads: options.workloads.clone(),
+            balances: machines > 1 && options.workloads.contains(&Workload::Balancer),
             tombstone_ms,
             has_small_key_map: rng.u8(..3) == 0,
             // the lag would last until a clock that is behind reaches the records' timestamps

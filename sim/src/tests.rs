@@ -33,6 +33,17 @@ fn a_calm_minute_breaks_nothing() {
     assert!(outcome.transactions > 20 && outcome.compacted > 100, "{outcome:#?}");
 }
 
+#[test]
+#[ignore = "full"]
+fn the_balancer_heals_a_cluster_and_then_rests() {
+    let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Records, Workload::Balancer]);
+    let options = Options { length: Duration::from_secs(12), machines: 3, ..all };
+    for seed in (scenarios::first_seed()..).take(8) {
+        let outcome = run(seed, &options);
+        assert!(outcome.violations.is_empty(), "{outcome:#?}");
+    }
+}
+
 /// Markers and verifications cross the network only in a cluster.
 #[test]
 fn transactions_commit_in_a_calm_cluster() {

@@ -17,9 +17,12 @@ pub enum Workload {
     Groups,
     /// A share group with delays, retries and dead letters.
     Queues,
+    /// Brokers that join, die and fill up in a cluster with the balancer on. This replaces the
+    /// operator's procedures, which rely on replicas staying where they are.
+    Balancer,
 }
 
-/// All workloads, with their names.
+/// The workloads of clients, with their names.
 pub const WORKLOADS: [(&str, Workload); 5] = [
     ("records", Workload::Records),
     ("compaction", Workload::Compaction),
@@ -32,9 +35,13 @@ pub const WORKLOADS: [(&str, Workload); 5] = [
 pub const DEFAULT_WORKLOADS: [Workload; 3] =
     [Workload::Records, Workload::Compaction, Workload::Transactions];
 
+fn named() -> impl Iterator<Item = (&'static str, Workload)> {
+    WORKLOADS.into_iter().chain([("balancer", Workload::Balancer)])
+}
+
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(WORKLOADS.iter().find(|(_, it)| it == self).map_or("?", |(name, _)| *name))
+        f.write_str(named().find(|(_, it)| it == self).map_or("?", |(name, _)| name))
     }
 }
 
@@ -42,8 +49,8 @@ impl FromStr for Workload {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let found = WORKLOADS.iter().find(|(known, _)| *known == name).map(|(_, it)| *it);
-        let known = WORKLOADS.map(|(name, _)| name).join(", ");
+        let found = named().find(|(known, _)| *known == name).map(|(_, it)| it);
+        let known = named().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
         found.ok_or_else(|| format!("unknown workload {name:?}; expected one of: {known}"))
     }
 }

@@ -182,12 +182,17 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
     if !env.topology.is_cluster() {
         return std::future::pending().await;
     }
-    let mut checked = None;
+    let mut checked: Arc<MetadataImage> = Arc::default();
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let mut observer = env.observer.borrow_mut();
         observer.refresh();
-        if checked.replace(observer.image.offset()) != Some(observer.image.offset()) {
+        let previous = std::mem::replace(&mut checked, Arc::clone(&observer.image));
+        if previous.offset() != checked.offset() {
+            // an old tool may cancel or replace a move, with any result
+            if env.config.balances && env.zookeeper.is_none() {
+                crate::balancer::check_writable(&previous, &checked)?;
+            }
             observer.check_partitions()?;
             observer.check_complete_replicas(&mut env.history.borrow_mut());
         }

@@ -69,6 +69,10 @@ impl Machine {
     pub(crate) fn new(host_id: HostId, node_id: HostId, env: &Rc<Environment>) -> Self {
         let mut settings = env.config.settings(env.topology.brokers);
         settings.extend(env.topology.settings(node_id, host_id));
+        match env.config.balances {
+            true => settings.extend(crate::balancer::settings(env.seed, node_id)),
+            false => settings.push(("ottla.balancer.mode", "off".to_owned())),
+        }
         let disk = SimDisk::new(env.trace.clone());
         env.observer.borrow_mut().disks.insert(host_id, disk.clone());
         if env.topology.has_late_names {

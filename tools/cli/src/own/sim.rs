@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// The workloads to run: all, or a comma-separated list of records, compaction, transactions,
-    /// groups and queues
+    /// groups and queues. In a cluster, the list may also have balancer
     #[arg(long, value_name = "LIST", default_value = "records,compaction,transactions")]
     workloads: Workloads,
     /// Form the cluster through a simulated ZooKeeper, and write commands there as old tools do
