@@ -43,6 +43,7 @@ MODULES = {
     **dict.fromkeys(["backup", "restore", "recover"], "bucket"),
     "librdkafka-transactions": "transactions",
     "quotas": "quotas",
+    "balancer": "balancer",
     "many-partitions": "partitions",
     "client-cpu": "client_cpu",
     "mirror": "mirror",
@@ -53,7 +54,7 @@ MODULES = {
     **dict.fromkeys(["paths", "cold", "failover", "http", "handles", "growth", "sim"], "programs"),
     "soak": "soak",
 }
-NEED_LIBRDKAFKA = {"applications", "callgrind", "quotas", "soak", "transactions"}
+NEED_LIBRDKAFKA = {"applications", "balancer", "callgrind", "quotas", "soak", "transactions"}
 MATRIX_ROWS = "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,tail,p1-1conn,topics,conns"
 # What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
 PUBLISHED = [
@@ -77,6 +78,7 @@ PUBLISHED = [
     ("http", "http", 1),
     ("acls", "acls", 2),
     ("quotas", "quotas --rounds 1 --seconds 15", 3),
+    ("balancer", "balancer", 3),
     ("sim", "sim", 1),
 ]
 # Removed from the environment, where a broker would take it for an unknown setting.
