@@ -222,10 +222,12 @@ groups:
         expr: >-
           max by (job, mirror) (ottla_mirror_lag_seconds{job=~"ottla.*"}) > 300
           or max by (job, mirror) (ottla_mirror_stopped_topics{job=~"ottla.*"}) > 0
+          or max by (job, mirror) (ottla_mirror_group_offsets_age_seconds{job=~"ottla.*"}) > 300
+          or max by (job, mirror) (ottla_mirror_problems{job=~"ottla.*"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Mirror {{ $labels.mirror }} is behind its source, or has a stopped topic"
+          summary: "Mirror {{ $labels.mirror }} is behind its source, or differs from it"
           description: "`ottla mirror status` gives the cause. A failover would lose what is not copied."
 
   - name: ottla-connectors

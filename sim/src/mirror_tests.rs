@@ -235,17 +235,20 @@ async fn fail_over(cluster: &Cluster, admin: &Admin) -> HandlerResult {
     }
 }
 
-async fn mirror_through_faults(cluster: &Cluster, loses_power: bool) -> HandlerResult {
+/// Starts both clusters. Returns the nodes of the source, and how a client reaches them.
+async fn start_clusters(cluster: &Cluster) -> HandlerResult<(Vec<SourceNode>, ClientConfig)> {
     let env = &cluster.env;
     cluster.start().await?;
     let start = |id| {
         SourceNode::start(cluster, id, env.world.clock_of(id), SimDisk::new(env.trace.clone()))
     };
-    let mut source = try_join_all(SOURCE_HOSTS.map(start)).await?;
+    let source = try_join_all(SOURCE_HOSTS.map(start)).await?;
     let bootstrap = SOURCE_HOSTS.map(|id| format!("{}:9092", address(id))).to_vec();
-    let options = MirrorOptions { from: bootstrap.join(","), ..MirrorOptions::default() };
-    let client = ClientConfig { bootstrap, ..cluster.clients.config("source") };
-    let mut producer = start_writer(&client).await?;
+    Ok((source, ClientConfig { bootstrap, ..cluster.clients.config("source") }))
+}
+
+async fn create_mirror(cluster: &Cluster, source: &ClientConfig) -> HandlerResult<Admin> {
+    let options = MirrorOptions { from: source.bootstrap.join(","), ..MirrorOptions::default() };
     let admin = Admin::start(cluster.clients.config("operator"))?;
     let create = MirrorRequest::Create {
         name: "m".to_owned(),
@@ -254,6 +257,13 @@ async fn mirror_through_faults(cluster: &Cluster, loses_power: bool) -> HandlerR
         dry_run: false,
     };
     let _: MirrorPlan = admin.operation(Route::Controller, MirrorRequest::TAG, &create).await??;
+    Ok(admin)
+}
+
+async fn mirror_through_faults(cluster: &Cluster, loses_power: bool) -> HandlerResult {
+    let (mut source, client) = start_clusters(cluster).await?;
+    let mut producer = start_writer(&client).await?;
+    let admin = create_mirror(cluster, &client).await?;
     let story = async {
         let is_done = Cell::new(false);
         let faults =
@@ -299,4 +309,71 @@ fn a_mirror_stays_a_prefix_of_its_source_through_faults() {
         });
         assert_eq!(result, Ok((Ok(()), Vec::new())), "seed {seed}");
     }
+}
+
+/// Asks for a promotion while a producer still writes at random. Returns how many of its records
+/// stay behind in the source.
+async fn promote_beside_a_producer(cluster: &Cluster) -> HandlerResult<i64> {
+    const RECORDS: i64 = 20;
+    let (source, client) = start_clusters(cluster).await?;
+    Admin::start(client.clone())?.create_topics(&[NewTopic::new(EVENTS, 1)], false).await?;
+    let producer = Producer::start(producer_config(&client))?;
+    let write_half = async || -> HandlerResult {
+        for _ in 0..RECORDS / 2 {
+            sleep(Duration::from_millis(random() % 3_000)).await;
+            producer.send(record(EVENTS, "key", "value")).await?.await?;
+        }
+        Ok(())
+    };
+    let promote = async || -> HandlerResult<i64> {
+        let admin = create_mirror(cluster, &client).await?;
+        let request =
+            MirrorRequest::Promote { name: "m".to_owned(), topics: Vec::new(), ignore: None };
+        loop {
+            sleep(Duration::from_millis(200)).await;
+            let promotion: Promotion =
+                admin.operation(Route::Controller, MirrorRequest::TAG, &request).await??;
+            if promotion.waiting_for.is_empty() {
+                return Ok(promotion.topics[0].cut_over.end_offsets[0]);
+            }
+        }
+    };
+    write_half().await?;
+    let ((), copied) = tokio::try_join!(write_half(), promote())?;
+    for node in source {
+        node.kill(cluster).await;
+    }
+    Ok(RECORDS - copied)
+}
+
+fn records_left_behind(seed: u64, prepare: fn()) -> i64 {
+    let result = on_simulation_thread(seed, async move || {
+        prepare();
+        let options = Options { machines: 1, ..tests::options(&[], &[Workload::Transactions]) };
+        let cluster = Cluster::new(seed, &options, &[]);
+        let run = Box::pin(promote_beside_a_producer(&cluster));
+        let result = timeout(Duration::from_secs(200), run).await;
+        cluster.kill().await;
+        assert!(check::panics::take().is_empty());
+        result.expect("the run ends").map_err(|error| error.to_string())
+    });
+    result.unwrap().unwrap()
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_promotion_waits_for_a_producer_that_pauses() {
+    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(1, |count| count.parse().unwrap());
+    for seed in (scenarios::first_seed() + 1..).take(seeds) {
+        assert_eq!(records_left_behind(seed, || {}), 0, "seed {seed}");
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[ignore = "full"]
+fn a_planted_early_promotion_is_found() {
+    use ottla_wire::base::{Bug, plant};
+
+    assert!(records_left_behind(1, || plant(Some(Bug::EarlyPromotion))) > 0);
 }

@@ -185,6 +185,8 @@ fn assert_found(is_selected: fn(&Options) -> bool) {
     let bugs = Bug::ALL.into_iter().filter(is_named).filter(|bug| is_selected(&options(*bug)));
     // `check/admin.rs` finds this one with a plan of its own.
     let bugs = bugs.filter(|bug| *bug != Bug::UnansweredProposalRepeated);
+    // `mirror_tests.rs` finds this one with a second cluster.
+    let bugs = bugs.filter(|bug| *bug != Bug::EarlyPromotion);
     let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {

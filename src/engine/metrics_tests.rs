@@ -332,6 +332,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             "ottla_mirror_group_offsets_age_seconds",
             "ottla_mirror_lag_records",
             "ottla_mirror_lag_seconds",
+            "ottla_mirror_problems",
             "ottla_mirror_stopped_topics",
         ]);
 

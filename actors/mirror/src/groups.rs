@@ -11,145 +11,194 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ConsumerGroupDescribeRequest,
+    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
+    ShareGroupDescribeRequest,
 };
 use ottla_client::{Admin, ClientError, Route};
 use ottla_metadata::ApiError;
-use ottla_metadata::mirror::{COPIED_OFFSET_EPOCH, MirrorRequest};
+use ottla_metadata::mirror::{
+    Attention, COPIED_OFFSET_EPOCH, Difference, DifferenceKind, Effect, MirrorRequest,
+};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use ottla_wire::codec::text;
+use ottla_wire::messages::consumer_protocol::Subscription;
 use ottla_wire::messages::describe_share_group_offsets_request as describe;
 use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
-use crate::machine::filter::Filter;
-use crate::machine::offsets::{Group, Position, Positions};
+use crate::machine::compare::topics_of;
+use crate::machine::filter::{Filter, compile};
+use crate::machine::offsets::{Group, Position, Positions, Snapshot};
+use crate::offset_fetch::{ByGroup, Fetched, fetch_all};
+use crate::promptly;
 use crate::source::Source;
 
 /// How many groups are read or written at a time.
-pub(crate) const CONCURRENT_GROUPS: usize = 32;
+pub(crate) const CONCURRENT_GROUPS: usize = 48;
 
-/// The selected groups of a source.
-#[derive(Default)]
-pub(crate) struct SourceGroups {
-    /// Those with positions in the wanted partitions, by id.
-    pub(crate) groups: Vec<Group>,
-    /// Says which groups could not be read.
-    pub(crate) error: Option<ApiError>,
-}
-
-/// Reads the groups that the source's `brokers` coordinate.
+/// Reads the selected groups that the source's `brokers` list, and the `known` ones: some hosted
+/// services list only groups with members.
 pub(crate) async fn read_source(
     source: &Source,
     brokers: &[BrokerId],
+    known: &BTreeMap<String, Group>,
     is_wanted: &dyn Fn(&TopicPartition) -> bool,
-) -> Result<SourceGroups, ApiError> {
+) -> Result<Snapshot, ApiError> {
+    let mirror = &source.mirror.name;
     let filter = Filter::new(&source.mirror.options.groups)?;
-    let listed = list(&source.admin, brokers).await;
-    let listed = listed.map_err(|error| source.error("list the groups of", error))?;
-    let reads = listed.into_values().filter(|it| filter.selects(&it.id)).map(|group| async move {
-        let positions = read(&source.admin, &group).await;
-        (group, positions)
-    });
-    let mut reads = stream::iter(reads).buffered(CONCURRENT_GROUPS);
-    let mut groups = Vec::new();
-    let mut failed = Vec::new();
-    while let Some((group, positions)) = reads.next().await {
-        match positions {
-            Ok(mut positions) => {
+    let (mut listed, error) = list(&source.admin, brokers).await;
+    let mut snapshot = Snapshot::default();
+    snapshot.unreadable.extend(error.as_ref().map(|error| {
+        let what = source.error("list all groups of", error).to_string();
+        let unknown = Difference::of_mirror(DifferenceKind::Offsets, mirror, what);
+        unknown.effect(Effect::Waits).attention(Attention::Warning)
+    }));
+    for (id, group) in known {
+        let unlisted = || Group { id: id.clone(), is_share: group.is_share, ..Group::default() };
+        listed.entry(id.clone()).or_insert_with(unlisted);
+    }
+    let selected = Vec::from_iter(listed.into_values().filter(|it| filter.selects(&it.id)));
+    let mut fetched = read_all(&source.admin, &selected, false).await;
+    for group in selected {
+        match fetched.remove(&group.id).unwrap_or(Err(ClientError::NotKnown)) {
+            Ok(Fetched { mut positions, .. }) => {
+                if positions.is_empty() && group.coordinator.is_none() && error.is_none() {
+                    snapshot.absent.insert(group.id.clone());
+                }
                 positions.retain(|partition, _| is_wanted(partition));
                 if !positions.is_empty() {
-                    groups.push(Group { positions, ..group });
+                    snapshot.groups.push(Group { positions, ..group });
                 }
             }
-            Err(error) => failed.push(format!("{} ({error})", group.id)),
+            Err(error) => {
+                let topics =
+                    topics_of(known.get(&group.id).iter().flat_map(|it| it.positions.keys()));
+                let what = format!("its offsets in the source cannot be read: {error}");
+                let advice = format!(
+                    "unless it reads these topics, leave it out with `ottla mirror update \
+                     {mirror} --exclude-group`"
+                );
+                let unknown =
+                    Difference::of_group(DifferenceKind::Offsets, &group.id, topics, what);
+                snapshot.unreadable.push(
+                    unknown.effect(Effect::Waits).attention(Attention::Warning).advice(advice),
+                );
+            }
         }
     }
-    let error = || source.error("read some groups of", crate::abbreviate(&failed));
-    Ok(SourceGroups { groups, error: (!failed.is_empty()).then(error) })
+    Ok(snapshot)
 }
 
+/// Returns the groups of those `brokers` that respond, and the error of one that does not.
 pub(crate) async fn list(
     admin: &Admin,
     brokers: &[BrokerId],
-) -> Result<BTreeMap<String, Group>, ClientError> {
+) -> (BTreeMap<String, Group>, Option<ClientError>) {
     let requests = brokers.iter().map(|broker| {
         let code = |response: &ListGroupsResponse| response.error_code;
-        admin.request_with(Route::Broker(*broker), i16::MAX, |_| ListGroupsRequest::default(), code)
+        promptly(admin.request_with(
+            Route::Broker(*broker),
+            i16::MAX,
+            |_| ListGroupsRequest::default(),
+            code,
+        ))
     });
     let mut groups = BTreeMap::new();
-    for response in join_all(requests).await {
-        let response = response?;
-        ClientError::check(response.error_code)?;
-        for listed in response.groups {
+    let mut failure = None;
+    for (broker, response) in brokers.iter().zip(join_all(requests).await) {
+        let response =
+            response.and_then(|it| ClientError::check(it.error_code).map(|()| it.groups));
+        for listed in response.map_err(|error| failure = Some(error)).unwrap_or_default() {
             let group = Group {
                 id: listed.group_id.to_string(),
                 is_share: listed.protocol_type.as_str() == "share",
                 state: listed.group_state.to_string(),
+                coordinator: Some(*broker),
                 positions: Positions::new(),
             };
             groups.insert(group.id.clone(), group);
         }
     }
-    Ok(groups)
+    (groups, failure)
 }
 
-/// Whether a group of the source is known to have members there.
-pub(crate) async fn is_active(source: &Source, group: &Group) -> bool {
-    match group.state.as_str() {
-        "" => source.admin.describe_group(&group.id).await.is_ok_and(|it| !it.members.is_empty()),
-        state => has_members(state),
-    }
-}
-
-/// Whether a group that is listed in `state` has members.
-pub(crate) fn has_members(state: &str) -> bool {
-    !["Empty", "Dead"].iter().any(|idle| state.eq_ignore_ascii_case(idle))
-}
-
-/// The positions that the cluster of `admin` has for `group`.
-pub(crate) async fn read(admin: &Admin, group: &Group) -> Result<Positions, ClientError> {
-    let positions = match group.is_share {
-        true => read_share(admin, &group.id, false).await,
-        false => admin.committed_offsets(&group.id).await.map(|offsets| {
-            let all = offsets.into_iter();
-            all.map(|(at, it)| (at, Position { offset: it.offset.0, metadata: it.metadata }))
-                .collect()
-        }),
-    };
-    match positions {
-        Err(ClientError::Refused(ResponseError::GroupIdNotFound)) => Ok(Positions::new()),
-        positions => positions,
-    }
-}
-
-/// The positions of `group` in this cluster that a mirror has set.
-pub(crate) async fn read_copied(local: &Admin, group: &Group) -> Result<Positions, ClientError> {
-    let id = group.id.as_str();
-    if group.is_share {
-        return read_share(local, id, true).await;
-    }
-    let group = OffsetFetchRequestGroup::default()
-        .with_group_id(text(id).into())
-        .with_topics(None)
-        .with_unknown_tagged_field(MirrorRequest::TAG, Default::default());
-    let request = OffsetFetchRequest::default().with_groups(vec![group]);
-    let code = |it: &OffsetFetchResponse| it.groups.first().map_or(0, |it| it.error_code);
-    let route = Route::Coordinator(id.to_owned());
-    let response = local.request_with(route, 9, move |_| request.clone(), code).await?;
-    ClientError::check(code(&response))?;
-    let mut positions = Positions::new();
-    for topic in response.groups.iter().flat_map(|group| &group.topics) {
-        let all = topic.partitions.iter();
-        for it in all.filter(|it| it.committed_leader_epoch == COPIED_OFFSET_EPOCH) {
-            let at = TopicPartition::new(topic.name.as_str(), it.partition_index);
-            positions.insert(at, Position { offset: it.committed_offset, ..Position::default() });
+/// Adds the states that a source before Kafka 2.6 does not list.
+pub(crate) async fn add_states(source: &Source, groups: &mut [Group]) {
+    let unknown = groups.iter_mut().filter(|it| it.state.is_empty() && it.coordinator.is_some());
+    let described = stream::iter(unknown).for_each_concurrent(CONCURRENT_GROUPS, async |group| {
+        if let Ok(described) = source.admin.describe_group(&group.id).await {
+            group.state = described.group_state.to_string();
         }
+    });
+    // The states only serve a warning, so a promotion does not wait long for them.
+    ottla_runtime::timeout(std::time::Duration::from_secs(2), described).await;
+}
+
+/// Whether a member of the local `group` subscribes to one of `topics`, which need not exist.
+pub(crate) async fn subscribes(
+    local: &Admin,
+    group: &Group,
+    topics: &[String],
+) -> Result<bool, ClientError> {
+    let route = Route::Coordinator(group.id.clone());
+    let ids = vec![text(&group.id).into()];
+    let is_named = |name: &str| topics.iter().any(|topic| topic == name);
+    if group.is_share {
+        let response =
+            local.ask(route, ShareGroupDescribeRequest::default().with_group_ids(ids)).await?;
+        let described = response.groups.first().ok_or(ClientError::NotKnown)?;
+        ClientError::check(described.error_code)?;
+        let mut names = described.members.iter().flat_map(|it| &it.subscribed_topic_names);
+        return Ok(names.any(|name| is_named(name)));
     }
-    Ok(positions)
+    let response =
+        local.ask(route, ConsumerGroupDescribeRequest::default().with_group_ids(ids)).await?;
+    if let Some(described) = response.groups.first().filter(|it| it.error_code == 0) {
+        return Ok(described.members.iter().any(|member| {
+            let patterns =
+                Vec::from_iter(member.subscribed_topic_regex.as_deref().map(str::to_owned));
+            let Ok(regexes) = compile(&patterns) else { return true };
+            member.subscribed_topic_names.iter().any(|name| is_named(name))
+                || regexes.iter().any(|regex| topics.iter().any(|topic| regex.is_match(topic)))
+        }));
+    }
+    // A streams group is not described here, and a rebalancing one shows no subscriptions.
+    let members = local.describe_group(&group.id).await?.members;
+    let mut subscriptions =
+        members.iter().map(|it| Subscription::parse_topics(&it.member_metadata).ok());
+    Ok(members.is_empty()
+        || subscriptions.any(|names| names.is_none_or(|names| names.iter().any(|it| is_named(it)))))
+}
+
+/// The positions that this cluster has for `groups`.
+pub(crate) async fn read_local(local: &Admin, groups: &[Group]) -> ByGroup<Fetched> {
+    read_all(local, groups, true).await
+}
+
+async fn read_all(admin: &Admin, groups: &[Group], is_local: bool) -> ByGroup<Fetched> {
+    let (shares, others): (Vec<_>, Vec<_>) = groups.iter().partition(|it| it.is_share);
+    let wanted = others.iter().map(|it| (it.id.clone(), it.coordinator.filter(|_| !is_local)));
+    let mut results = Box::pin(fetch_all(admin, wanted.collect(), is_local)).await;
+    let reads = shares.into_iter().map(async |Group { id, .. }| {
+        match promptly(read_share_group(admin, id, is_local)).await {
+            Err(ClientError::Refused(ResponseError::GroupIdNotFound)) => {
+                (id.clone(), Ok(Fetched::default()))
+            }
+            result => (id.clone(), result),
+        }
+    });
+    results
+        .extend(stream::iter(reads).buffer_unordered(CONCURRENT_GROUPS).collect::<Vec<_>>().await);
+    results
+}
+
+async fn read_share_group(admin: &Admin, id: &str, is_local: bool) -> Result<Fetched, ClientError> {
+    let positions = read_share(admin, id, false).await?;
+    let mut copied = if is_local { read_share(admin, id, true).await? } else { Positions::new() };
+    // A share group's marks are read before its offsets, which a new member may move.
+    copied.retain(|at, it| positions.get(at).is_some_and(|before| before.offset == it.offset));
+    Ok(Fetched { positions, copied })
 }
 
 async fn read_share(admin: &Admin, id: &str, only_copied: bool) -> Result<Positions, ClientError> {

@@ -12,18 +12,21 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     ApiVersionsRequest, DescribeAclsRequest, MetadataRequest, MetadataResponse,
 };
-use ottla_client::admin::{OffsetSpec, ResourceKind};
-use ottla_client::{Admin, ClientConfig, ClientError, IDENTITY_TAG, Route, Security, Transport};
+use ottla_client::admin::ResourceKind;
+use ottla_client::{
+    Admin, ClientConfig, ClientError, IDENTITY_TAG, IsolationLevel, Route, Security, Transport,
+};
 use ottla_metadata::acl::{self, Acl};
 use ottla_metadata::mirror::Mirror;
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::blocking;
 use ottla_wire::base::fields::Reader;
-use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
 use ottla_wire::codec::text;
 
+use crate::list_offsets::{self, Query};
 use crate::machine::Offsets;
-use crate::machine::discovery::{Comparison, settings_to_copy};
+use crate::machine::discovery::{Comparison, enables_tiering, settings_to_copy};
 use crate::refusal;
 
 /// The limit for one call with its retries. It allows for one broker that does not respond.
@@ -149,6 +152,9 @@ impl Source {
             for (mut topic, result) in topics.iter().cloned().zip(results) {
                 let reason = match result {
                     Ok(entries) if !entries.is_empty() => {
+                        if entries.iter().any(enables_tiering) {
+                            found.tiered.insert(topic.name.to_string());
+                        }
                         topic.settings = settings_to_copy(entries);
                         found.topics.push(topic);
                         continue;
@@ -165,11 +171,18 @@ impl Source {
         Ok(())
     }
 
-    /// The high watermarks of those `partitions` whose leaders respond.
-    pub(crate) async fn ends(&self, partitions: &[TopicPartition]) -> Offsets {
-        let wanted = partitions.iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
-        let listed = self.admin.offsets(&wanted).await.unwrap_or_default();
-        listed.into_iter().filter_map(|(at, found)| Some((at, found.ok()??.offset.0))).collect()
+    /// The offsets at `timestamp` of those `partitions` whose `leaders` respond.
+    pub(crate) async fn offsets(
+        &self,
+        leaders: &BTreeMap<TopicPartition, BrokerId>,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+    ) -> Offsets {
+        let queries = partitions.iter().filter_map(|at| {
+            Some(Query { at, leader: *leaders.get(at)?, epoch: LeaderEpoch::NONE, timestamp })
+        });
+        let isolation = IsolationLevel::ReadUncommitted;
+        list_offsets::offsets(list_offsets::list(&self.admin, queries.collect(), isolation).await)
     }
 
     /// The bytes of one replica of each topic, as far as the user may know them.

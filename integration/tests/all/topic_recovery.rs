@@ -149,13 +149,15 @@ fn the_console_recovers_a_topic() {
 }
 
 #[test]
-fn a_mirror_of_a_drill_is_refused_while_a_copied_group_has_members() {
+fn a_mirror_of_a_drill_is_refused_while_a_member_subscribes_to_a_copied_topic() {
     let site = Site::start();
     site.save("bills", "a\n");
     site.save("other", "x\n");
-    site.succeed(
-        "consumer-groups --group tills --topic bills --reset-offsets --to-latest --execute",
-    );
+    for group in ["tills", "audit"] {
+        site.succeed(&format!(
+            "consumer-groups --group {group} --topic bills --reset-offsets --to-latest --execute"
+        ));
+    }
     site.succeed("backup now");
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("drill");
@@ -165,16 +167,24 @@ fn a_mirror_of_a_drill_is_refused_while_a_copied_group_has_members() {
     let drill = OttlaOptions::default().data_dir(&data).start();
     site.succeed("topics --delete --topic bills");
 
-    let mut consume = Command::new(binary::ottla());
-    consume.args(["cat", "-b", &site.broker.bootstrap(), "-G", "tills", "other"]);
-    let _member = ChildProcess::start("member", &mut consume, &dir.path().join("log")).unwrap();
-    wait_for("the member", Duration::from_secs(60), || {
-        let state = site.succeed("consumer-groups --describe --group tills --state");
-        state.contains("Stable").then_some(())
+    let _members = [("tills", "bills"), ("audit", "other")].map(|(group, topic)| {
+        let mut consume = Command::new(binary::ottla());
+        consume.args(["console-consumer", "--bootstrap-server", &site.broker.bootstrap()]);
+        consume.args(["--group", group, "--topic", topic]);
+        consume.args(["--consumer-property", "allow.auto.create.topics=false"]);
+        let member = ChildProcess::start(group, &mut consume, &dir.path().join(group)).unwrap();
+        wait_for("the member", Duration::from_secs(60), || {
+            let state =
+                site.succeed(&format!("consumer-groups --describe --group {group} --state"));
+            state.contains("Stable").then_some(())
+        });
+        member
     });
     let create = format!("mirror create back --from {} --topic bills", drill.bootstrap());
     site.fail(&create, "would not get their offsets: tills");
     site.succeed(&format!("{create} --exclude-group tills"));
+    site.succeed("mirror promote back --timeout 2m");
+    assert!(site.succeed("consumer-groups --describe --group audit").contains("bills"));
 }
 
 fn run_scenario(scenario: &str, nodes: usize) {

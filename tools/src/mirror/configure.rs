@@ -3,7 +3,8 @@
 use ottla_client::Security;
 use ottla_inspect::mirrors::{self, Capacity};
 use ottla_metadata::mirror::{
-    ClientSettings, MirrorOptions, MirrorPlan, MirrorRequest, MirrorUpdate, NameFilter,
+    ClientSettings, DifferenceKind, MirrorOptions, MirrorPlan, MirrorRequest, MirrorUpdate,
+    NameFilter,
 };
 use serde_json::json;
 
@@ -45,26 +46,52 @@ impl Command<'_> {
     }
 
     pub(super) async fn update(&self) -> Result<Report, Stop> {
-        let mut update = MirrorUpdate {
-            from: self.given.value("from")?.map(str::to_owned),
+        let Self { given, admin, name } = self;
+        given.exclude("acls", &["no-acls"])?;
+        let before = mirrors::describe(admin, name).await.map_err(explained)?;
+        let filter = |kind: &str, current: NameFilter| {
+            (given.has(kind) || given.has(&format!("exclude-{kind}")))
+                .then(|| self.filter(kind, current))
+        };
+        let update = MirrorUpdate {
+            from: given.value("from")?.map(str::to_owned),
             client_settings: self.client_settings()?,
             throttle: self.throttle()?,
+            topics: filter("topic", before.options.topics),
+            groups: filter("group", before.options.groups),
+            acls: (given.has("acls") || given.has("no-acls")).then(|| given.has("acls")),
+            replication_factor: given.number("replication-factor")?,
             ..MirrorUpdate::default()
         };
-        if self.given.has("topic") || self.given.has("exclude-topic") {
-            let status = mirrors::describe(&self.admin, self.name).await.map_err(explained)?;
-            update.topics = Some(self.filter("topic", status.options.topics));
-        }
         if update == MirrorUpdate::default() {
-            let options = "--from, --from-config, --throttle, --topic or --exclude-topic";
-            return Err(self.given.usage(&format!("say what to change, with {options}")));
+            return Err(given.usage("say what to change, with an option of `create` or --no-acls"));
         }
+        self.require_support(&["group", "exclude-group", "acls", "no-acls", "replication-factor"])
+            .await?;
         self.apply(update, "Updated").await
     }
 
     pub(super) async fn set_paused(&self, paused: bool) -> Result<Report, Stop> {
-        let update = MirrorUpdate { paused: Some(paused), ..MirrorUpdate::default() };
-        self.apply(update, if paused { "Paused" } else { "Resumed" }).await
+        self.require_support(&["topic"]).await?;
+        let resumed_topics = self.patterns("topic");
+        let update =
+            MirrorUpdate { paused: Some(paused), resumed_topics, ..MirrorUpdate::default() };
+        let mut report = self.apply(update, if paused { "Paused" } else { "Resumed" }).await?;
+        if !paused && let Ok(status) = mirrors::describe(&self.admin, self.name).await {
+            let all = status.all_differences();
+            let stopped = all.iter().filter(|it| it.kind == DifferenceKind::Stopped);
+            report.lines.extend(stopped.map(|it| format!("Warning: {it}; {}", it.advice)));
+        }
+        Ok(report)
+    }
+
+    /// Fails if one of `options` is given, which the brokers of an earlier release would ignore.
+    pub(super) async fn require_support(&self, options: &[&str]) -> Result<(), Stop> {
+        let Some(option) = options.iter().find(|it| self.given.has(it)) else { return Ok(()) };
+        match mirrors::describe(&self.admin, self.name).await.map_err(explained)?.differences {
+            Some(_) => Ok(()),
+            None => Err(Stop::error(format!("upgrade the cluster to use --{option} here"))),
+        }
     }
 
     async fn apply(&self, update: MirrorUpdate, done: &str) -> Result<Report, Stop> {
@@ -140,7 +167,7 @@ fn describe_capacity(capacity: &Capacity) -> String {
         }
         (Some(needed), None) => format!("All replicas need {needed}. The free space is unknown."),
         (None, _) => "Whether it fits is unknown: the source shows sizes only to a user with \
-                      Describe on the cluster."
+                      Describe on the cluster, and not those of tiered topics."
             .to_owned(),
     }
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use ottla_inspect::mirrors;
 use ottla_metadata::mirror::{
-    MirrorRequest, MirrorStatus, PromotedTopic, Promotion, TopicState, TopicStatus,
+    Difference, DifferenceKind, Effect, MirrorRequest, MirrorStatus, PromotedTopic, Promotion,
+    TopicState, TopicStatus,
 };
 use serde_json::json;
 
@@ -19,12 +20,45 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the command says what it waits for, if that has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+const OVERRIDE_HINT: &str = "To promote despite an obstacle, give its [name] to --ignore.";
 
 impl Command<'_> {
     pub(super) async fn promote(&self) -> Result<Report, Stop> {
         let name = self.name.to_owned();
+        let topics = self.patterns("topic");
+        let ignore = self.ignored()?;
+        self.require_support(&["dry-run", "ignore"]).await?;
+        if self.given.has("dry-run") {
+            return self.dry_run(MirrorRequest::CheckPromotion { name, topics, ignore }).await;
+        }
         self.given.confirm_change(&self.admin, &format!("Promote mirror {name}")).await?;
-        self.repeat(MirrorRequest::Promote { name, topics: self.patterns("topic") }).await
+        self.repeat(MirrorRequest::Promote { name, topics, ignore: Some(ignore) }).await
+    }
+
+    fn ignored(&self) -> Result<Vec<String>, Stop> {
+        let names = self.patterns("ignore");
+        let kinds = DifferenceKind::NAMED.map(|(_, name)| name);
+        match names.iter().find(|it| !kinds.contains(&it.split(':').next().unwrap_or_default())) {
+            Some(name) => Err(self.given.usage(&format!(
+                "--ignore takes KIND or KIND:NAME, not '{name}'. The kinds are {}",
+                kinds.join(", ")
+            ))),
+            None => Ok(names),
+        }
+    }
+
+    async fn dry_run(&self, request: MirrorRequest) -> Result<Report, Stop> {
+        let promotion: Promotion =
+            mirrors::request(&self.admin, &request).await.map_err(explained)?;
+        let mut lines =
+            Vec::from_iter(promotion.warnings.iter().map(|it| format!("Warning: {it}")));
+        lines.extend(describe_obstacles(&promotion, "Obstacle"));
+        let has_failed = !promotion.waiting_for.is_empty();
+        lines.push(
+            if has_failed { OVERRIDE_HINT } else { "Nothing prevents the promotion." }.to_owned(),
+        );
+        lines.push("Nothing was changed, because of --dry-run.".to_owned());
+        Ok(Report { value: json!(promotion), lines, has_failed })
     }
 
     pub(super) async fn failover(&self) -> Result<Report, Stop> {
@@ -79,12 +113,23 @@ impl Command<'_> {
                     let earlier = promoted_topics(&before);
                     promotion.topics.retain(|it| !earlier.contains(it.name.as_str()));
                 }
-                let lines = self.describe_promotion(&promotion, is_delete);
+                let mut lines = Vec::new();
+                if !matches!(request, MirrorRequest::Promote { .. }) {
+                    lines = self.add_losses(&mut promotion, &before);
+                }
+                lines.extend(self.describe_promotion(&promotion, is_delete));
                 return Ok(Report { value: json!(promotion), lines, has_failed: false });
             }
-            let mut lines: Vec<String> =
-                promotion.waiting_for.iter().map(|it| format!("Waiting: {it}")).collect();
+            if promotion.differences.iter().any(|it| it.effect == Effect::Refuses) {
+                let mut lines = describe_obstacles(&promotion, "Obstacle");
+                lines.push(format!("Nothing was promoted. {OVERRIDE_HINT}"));
+                return Ok(Report { value: json!(promotion), lines, has_failed: true });
+            }
+            let mut lines = describe_obstacles(&promotion, "Waiting");
             if started.elapsed() >= timeout {
+                if promotion.differences.iter().any(Difference::is_obstacle) {
+                    lines.push(OVERRIDE_HINT.to_owned());
+                }
                 lines.push("Timed out. Run the command again to keep waiting.".to_owned());
                 return Ok(Report { value: json!(promotion), lines, has_failed: true });
             }
@@ -95,6 +140,37 @@ impl Command<'_> {
             }
             tokio::time::sleep(ATTEMPT_INTERVAL).await;
         }
+    }
+
+    /// Adds the differences from `before` a failover. Returns the tables of its positions.
+    fn add_losses(&self, promotion: &mut Promotion, before: &MirrorStatus) -> Vec<String> {
+        let names: BTreeSet<&str> = promotion.topics.iter().map(|it| it.name.as_str()).collect();
+        promotion.positions.retain(|it| names.contains(it.topic.as_str()));
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let is_chosen = |name: &str| !self.given.has("topic") || names.contains(name);
+        promotion.differences = before.all_differences();
+        promotion.differences.retain(|it| it.concerns(is_chosen));
+        promotion.differences.extend(before.early_schemas(is_chosen));
+        promotion.warnings.extend(promotion.differences.iter().map(ToString::to_string));
+
+        let ends = promotion.topics.iter().flat_map(|topic| {
+            let ends = topic.cut_over.end_offsets.iter().enumerate();
+            ends.map(|(index, end)| [format!("{}-{index}", topic.name), end.to_string()])
+        });
+        let mut lines =
+            vec!["Any records that the source has from these offsets on are missing:".to_owned()];
+        lines.extend(aligned(["PARTITION", "OFFSET"], ends));
+        if !promotion.positions.is_empty() {
+            let rows = promotion.positions.iter().map(|it| {
+                let offset = it.offset.map_or_else(|| "none".to_owned(), |it| it.to_string());
+                [it.group.clone(), format!("{}-{}", it.topic, it.partition), offset]
+            });
+            lines.push("The groups continue at these offsets, and may repeat work:".to_owned());
+            lines.extend(aligned(["GROUP", "PARTITION", "OFFSET"], rows));
+        }
+        lines
     }
 
     fn describe_promotion(&self, promotion: &Promotion, is_delete: bool) -> Vec<String> {
@@ -119,6 +195,20 @@ impl Command<'_> {
         lines.push(format!("Writable now: {topics} of mirror {}{place}.", self.name));
         lines
     }
+}
+
+fn describe_obstacles(promotion: &Promotion, label: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for obstacle in promotion.differences.iter().filter(|it| it.is_obstacle()) {
+        lines.push(format!("{label}: {obstacle} [{}]", obstacle.name()));
+        if !obstacle.advice.is_empty() {
+            lines.push(format!("  {}", obstacle.advice));
+        }
+    }
+    if lines.is_empty() {
+        lines.extend(promotion.waiting_for.iter().map(|it| format!("{label}: {it}")));
+    }
+    lines
 }
 
 fn promoted_topics(status: &MirrorStatus) -> BTreeSet<&str> {

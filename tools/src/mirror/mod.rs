@@ -32,17 +32,19 @@ const ACTIONS: &[&str] = &[
 ];
 
 /// The options that only some actions take.
-const OPTIONS: [(&str, &[&str]); 11] = [
+const OPTIONS: [(&str, &[&str]); 13] = [
     ("from", &["create", "update", "verify"]),
     ("from-config", &["create", "update", "verify"]),
-    ("topic", &["create", "update", "verify", "promote", "failover"]),
+    ("topic", &["create", "update", "verify", "resume", "promote", "failover"]),
     ("exclude-topic", &["create", "update"]),
-    ("group", &["create"]),
-    ("exclude-group", &["create"]),
-    ("acls", &["create"]),
-    ("replication-factor", &["create"]),
+    ("group", &["create", "update"]),
+    ("exclude-group", &["create", "update"]),
+    ("acls", &["create", "update"]),
+    ("no-acls", &["update"]),
+    ("replication-factor", &["create", "update"]),
     ("throttle", &["create", "update"]),
-    ("dry-run", &["create"]),
+    ("dry-run", &["create", "promote"]),
+    ("ignore", &["promote"]),
     ("timeout", &["promote", "failover", "delete"]),
 ];
 
@@ -56,9 +58,9 @@ fn spec() -> Spec {
         .flag("create", "Copy the topics and group offsets of --from, and keep copying.")
         .flag("status", "Show the lag of each topic, and any problems.")
         .flag("verify", "Read both clusters, and fail if their records differ.")
-        .flag("update", "Change the address, login, throttle or choice of topics.")
+        .flag("update", "Change any option of a mirror.")
         .flag("pause", "Stop copying for now.")
-        .flag("resume", "Continue copying, and try stopped topics again.")
+        .flag("resume", "Continue copying. With --topic, accept what that topic has missed.")
         .flag("promote", "Wait until the source is idle and copied, then allow writes.")
         .flag("failover", "Allow writes now, without the source. Aborts open transactions.")
         .flag("delete", "Remove the mirror. Its topics stay, and fail over if not promoted.")
@@ -71,9 +73,11 @@ fn spec() -> Spec {
         .value("group", Kind::Text, "regex", "Only the offsets of these groups; repeatable.")
         .value("exclude-group", Kind::Text, "regex", "Not those of these groups; repeatable.")
         .flag("acls", "Copy ACLs too.")
+        .flag("no-acls", "Stop copying ACLs.")
         .value("replication-factor", Kind::Integer, "count", "Instead of the source's.")
         .value("throttle", Kind::Text, "bytes/s", "A limit such as 50MB, or 0 for none.")
-        .flag("dry-run", "Only show what would be copied, and whether it fits.")
+        .flag("dry-run", "Only show what would be copied, or what prevents a promotion.")
+        .value("ignore", Kind::Text, "obstacle", "Promote despite it, as in writes:orders.")
         .value("timeout", Kind::Text, "time", "How long to wait, such as 30s. Default: 5m.")
         .bootstrap()
         .command_config()

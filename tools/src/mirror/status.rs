@@ -34,6 +34,7 @@ impl Command<'_> {
     pub(super) async fn status(&self) -> Result<Report, Stop> {
         let status = mirrors::describe(&self.admin, self.name).await.map_err(explained)?;
         let is_promoted = status.state == MirrorState::Promoted;
+        let differences = status.all_differences();
         let mirror = Mirror::from(status);
         let Mirror { name, from, state, .. } = &mirror;
         let rate = mirror.throttle.and_then(|rate| i64::try_from(rate).ok()).map(format_bytes);
@@ -63,7 +64,9 @@ impl Command<'_> {
                 lines.push(format!("         {}", finding.advice));
             }
         }
-        Ok(Report { value: json!(mirror), lines, has_failed: false })
+        let mut value = json!(mirror);
+        value["differences"] = json!(differences);
+        Ok(Report { value, lines, has_failed: false })
     }
 }
 

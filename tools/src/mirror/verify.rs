@@ -16,7 +16,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Command<'_> {
     pub(super) async fn verify(&self) -> Result<Report, Stop> {
-        let mut status = mirrors::describe(&self.admin, self.name).await.map_err(explained)?;
+        let mut status = mirrors::compare_now(&self.admin, self.name).await.map_err(explained)?;
         if self.given.has("topic") {
             self.keep_chosen_topics(&mut status)?;
         }
@@ -47,6 +47,7 @@ impl Command<'_> {
             chosen.push(regex);
         }
         let is_chosen = |name: &str| chosen.iter().any(|regex| regex.is_match(name));
+        status.differences.iter_mut().for_each(|all| all.retain(|it| it.concerns(is_chosen)));
         status.topics.retain(|topic| is_chosen(&topic.name));
         status.skipped.retain(|topic| is_chosen(&topic.name));
         Ok(())

@@ -91,8 +91,8 @@ pub(super) struct Broker {
     pub(super) balancer: Option<Arc<crate::balancer::BalancerStatus>>,
     pub(super) tier: crate::partition::TierView,
     pub(super) mirrors: Vec<MirrorReport>,
-    /// The age of the copied group offsets of each mirror that this node controls.
-    pub(super) mirrored_offsets_ages_ms: Vec<(String, u64)>,
+    /// The health of each mirror that this node controls.
+    pub(super) mirror_health: Vec<ottla_mirror::Health>,
     pub(super) is_cleaner_paused: bool,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(ottla_wire::codec::ApiKey, HistogramTotals)>,
@@ -302,7 +302,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         cleaner: node.cleaner.view(),
         backup: node.backup.metrics(),
         mirrors: node.mirror_fetchers.reports(&node.image.load()),
-        mirrored_offsets_ages_ms: node.mirror_control.group_offsets_ages(),
+        mirror_health: node.mirror_control.health(),
         repair: node.repair.report(node.storage.damaged(), |_| false),
         balancer: node.balancer.load_full(),
         tier: node.partitions.tier().view(),

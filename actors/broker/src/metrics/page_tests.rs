@@ -87,7 +87,7 @@ fn large() -> MetricsSnapshot {
         cleaner: Default::default(),
         backup: None,
         mirrors: Vec::new(),
-        mirrored_offsets_ages_ms: Vec::new(),
+        mirror_health: Vec::new(),
         repair: Default::default(),
         balancer: Default::default(),
         tier: Default::default(),

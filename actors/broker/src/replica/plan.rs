@@ -155,6 +155,10 @@ impl Planner<'_> {
         if let Some(mirrored) = self.image.mirrored_topic(topic.id) {
             spec.rules.writers =
                 if mirrored.state.is_copy() { Writers::Mirror } else { Writers::Markers };
+            let applied = |key, limit| self.image.applied_retention(topic.id, key, limit);
+            let log = Arc::make_mut(&mut spec.log);
+            log.retention_ms = applied("retention.ms", log.retention_ms);
+            log.retention_bytes = applied("retention.bytes", log.retention_bytes);
         }
         spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
         if self.image.is_merging(topic.id, index) {

@@ -18,11 +18,12 @@ pub(super) fn handle(request: Request, json: &[u8]) {
 
 fn right(body: &MirrorRequest) -> Operation {
     match body {
-        MirrorRequest::Describe { .. } => Operation::Describe,
+        MirrorRequest::Describe { .. } | MirrorRequest::Compare { .. } => Operation::Describe,
         MirrorRequest::Progress { .. } => Operation::ClusterAction,
         MirrorRequest::Create { .. }
         | MirrorRequest::Update { .. }
         | MirrorRequest::Promote { .. }
+        | MirrorRequest::CheckPromotion { .. }
         | MirrorRequest::Failover { .. }
         | MirrorRequest::Delete { .. } => Operation::Alter,
     }
@@ -52,14 +53,19 @@ fn audit(request: &Request, body: &MirrorRequest) {
         }
         MirrorRequest::Update { name, update } => match update.paused {
             Some(true) => log("mirror paused", name, &[]),
-            Some(false) => log("mirror resumed", name, &[]),
+            Some(false) => log("mirror resumed", name, &update.resumed_topics),
             None => log("mirror changed", name, update.from.as_slice()),
         },
-        MirrorRequest::Promote { name, topics } => log("mirror promoted", name, topics),
+        MirrorRequest::Promote { name, topics, ignore } => {
+            let ignored = ignore.iter().flatten().map(|it| format!("ignoring {it}"));
+            log("mirror promoted", name, &Vec::from_iter(topics.iter().cloned().chain(ignored)));
+        }
         MirrorRequest::Failover { name, topics } => log("mirror failed over", name, topics),
         MirrorRequest::Delete { name } => log("mirror deleted", name, &[]),
         MirrorRequest::Create { .. }
         | MirrorRequest::Describe { .. }
+        | MirrorRequest::Compare { .. }
+        | MirrorRequest::CheckPromotion { .. }
         | MirrorRequest::Progress { .. } => {}
     }
 }

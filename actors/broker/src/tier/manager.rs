@@ -149,7 +149,10 @@ async fn review_topic(
     let may_begin =
         copies && !config.cleanup_policy.compact && image.metadata_level() >= MetadataLevel::BUCKET;
     let retention = match applies_retention && config.cleanup_policy.delete {
-        true => Retention { ms: config.retention_ms, bytes: config.retention_bytes },
+        true => Retention {
+            ms: image.applied_retention(topic.id, "retention.ms", config.retention_ms),
+            bytes: image.applied_retention(topic.id, "retention.bytes", config.retention_bytes),
+        },
         false => Retention { ms: -1, bytes: -1 },
     };
     let led = topic.partitions.iter().zip(0..).filter(|(it, _)| it.leader == handles.broker_id);

@@ -1,6 +1,6 @@
 //! Creates and changes mirrors, after trying their settings on the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::mirror::{
@@ -11,8 +11,10 @@ use ottla_runtime::{monotonic_ms, new_id};
 use ottla_wire::base::BrokerId;
 
 use super::local::Local;
+use crate::machine::compare::topics_of;
 use crate::machine::discovery::Discovery;
 use crate::machine::filter::{Filter, compile};
+use crate::machine::offsets::Group;
 use crate::{abbreviate, groups, refusal};
 
 impl Local {
@@ -30,9 +32,7 @@ impl Local {
             mirror = Mirror::clone(existing);
         }
         let filter = Filter::new(&mirror.options.topics)?;
-        if mirror.options.acls && !self.host.has_authorizer() {
-            return Err(refusal("this cluster would not enforce ACLs: set authorizer.class.name"));
-        }
+        self.check_acls(mirror.options.acls)?;
         let source = self.connect(&Arc::new(mirror.clone())).await?;
         let metadata = source.metadata(None).await?;
         mirror.source_cluster_id = metadata.cluster_id.as_deref().unwrap_or_default().to_owned();
@@ -49,16 +49,16 @@ impl Local {
         let outcome = self.sync_topics(&mirror, &found.topics, true).await?;
         let brokers: Vec<_> = metadata.brokers.iter().map(|it| BrokerId(it.node_id.0)).collect();
         let names: BTreeSet<_> = found.topics.iter().map(|it| &it.name).collect();
-        let read = groups::read_source(&source, &brokers, &|at| names.contains(&at.topic)).await?;
-        if let Some(error) = read.error {
-            return Err(error);
-        }
+        let read = groups::read_source(&source, &brokers, &BTreeMap::new(), &|at| {
+            names.contains(&at.topic)
+        })
+        .await?;
         let acls = if mirror.options.acls { source.acls().await? } else { BTreeSet::new() };
         let mut plan = MirrorPlan {
             source_cluster_id: mirror.source_cluster_id.clone(),
             topics: outcome.topics,
             skipped: found.skipped.into_iter().chain(outcome.skipped).collect(),
-            groups: read.groups.into_iter().map(|group| group.id).collect(),
+            groups: read.groups.iter().map(|group| group.id.clone()).collect(),
             acls: acls.len(),
             notes: Vec::new(),
         };
@@ -74,6 +74,20 @@ impl Local {
         let sizes = source.sizes(&brokers).await;
         for topic in &mut plan.topics {
             topic.bytes = sizes.get(topic.name.as_str()).copied();
+            // DescribeLogDirs counts only the local segments.
+            topic.bytes.take_if(|_| found.tiered.contains(&topic.name));
+        }
+        if !found.tiered.is_empty() {
+            plan.notes.push(format!(
+                "The source tiers these topics, and their copies take their whole size on local \
+                 disks: {}. To tier a copy too, run `ottla configs --alter --topic TOPIC \
+                 --add-config remote.storage.enable=true,local.retention.ms=3600000` here.",
+                abbreviate(&Vec::from_iter(found.tiered))
+            ));
+        }
+        if !read.unreadable.is_empty() {
+            let all = Vec::from_iter(read.unreadable.iter().map(ToString::to_string));
+            plan.notes.push(format!("Some offsets are not copied: {}.", abbreviate(&all)));
         }
         if dry_run {
             return Ok(plan);
@@ -82,26 +96,32 @@ impl Local {
         if self.host.image().mirror(&mirror.name).is_none()
             && mirror.source_cluster_id == self.host.cluster_id()
         {
-            self.check_groups_are_empty(&plan.groups).await?;
+            self.check_no_subscribers(&read.groups).await?;
         }
         self.host.change(MirrorChange::Create(Arc::clone(&mirror))).await?;
         // The ACLs come first, so that no record is readable without them.
-        self.host.change(MirrorChange::SyncAcls { mirror: Arc::clone(&mirror), acls }).await?;
+        if mirror.options.acls {
+            self.host.change(MirrorChange::SyncAcls { mirror: Arc::clone(&mirror), acls }).await?;
+        }
         self.sync_topics(&mirror, &found.topics, false).await?;
         Ok(plan)
     }
 
     /// A mirror of this cluster's own backup brings back topics that its consumers still subscribe
-    /// to. It sets no offsets of a group with members, which would then start over.
-    async fn check_groups_are_empty(&self, ids: &[String]) -> Result<(), ApiError> {
-        let image = self.host.image();
-        let brokers = image.brokers().filter(|it| !it.fenced && it.has_broker_role());
-        let brokers: Vec<_> = brokers.map(|it| it.id).collect();
-        let listed = groups::list(&self.admin, &brokers).await;
-        let listed = listed.map_err(|error| refusal(format!("cannot list the groups: {error}")))?;
-        let is_active =
-            |id: &&String| listed.get(*id).is_some_and(|it| groups::has_members(&it.state));
-        let active: Vec<_> = ids.iter().filter(is_active).cloned().collect();
+    /// to. They would start over before their offsets are copied.
+    async fn check_no_subscribers(&self, copied: &[Group]) -> Result<(), ApiError> {
+        let (listed, error) = groups::list(&self.admin, &self.brokers()).await;
+        if let Some(error) = error {
+            return Err(refusal(format!("cannot list the groups: {error}")));
+        }
+        let mut active = Vec::new();
+        for group in copied {
+            let Some(here) = listed.get(&group.id).filter(|it| it.is_active()) else { continue };
+            let topics = topics_of(group.positions.keys());
+            if groups::subscribes(&self.admin, here, &topics).await.unwrap_or(true) {
+                active.push(group.id.clone());
+            }
+        }
         if active.is_empty() {
             return Ok(());
         }
@@ -112,9 +132,31 @@ impl Local {
         )))
     }
 
+    fn check_acls(&self, are_copied: bool) -> Result<(), ApiError> {
+        if are_copied && !self.host.has_authorizer() {
+            return Err(refusal("this cluster would not enforce ACLs: set authorizer.class.name"));
+        }
+        Ok(())
+    }
+
     pub(super) async fn update(&self, name: String, update: MirrorUpdate) -> Result<(), ApiError> {
         let updated = Arc::new(self.host.image().require_mirror(&name)?.updated(&update)?);
         Filter::new(&updated.options.topics)?;
+        Filter::new(&updated.options.groups)?;
+        let image = self.host.image();
+        for topic in &update.resumed_topics {
+            if !image.topics_of_mirror(&name).any(|it| *it.name == **topic) {
+                return Err(refusal(format!("mirror {name} has no topic '{topic}'")));
+            }
+        }
+        let brokers = image.brokers().filter(|it| it.has_broker_role()).count();
+        if update.replication_factor.is_some_and(|it| usize::from(it.unsigned_abs()) > brokers) {
+            return Err(refusal(format!("the replication factor can be at most {brokers} here")));
+        }
+        if update.acls == Some(true) {
+            self.check_acls(true)?;
+            self.connect(&updated).await?.acls().await?;
+        }
         if update.from.is_some() || update.client_settings.is_some() {
             self.connect(&updated).await?.metadata(Some(Vec::new())).await?;
         }

@@ -1,12 +1,10 @@
 //! The requests to this cluster, which the actor sends as an ordinary client in the same process.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::ListOffsetsRequest;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_client::{Admin, ClientConfig, IsolationLevel, Route, Transport};
 use ottla_metadata::mirror::{
     Mirror, MirrorChange, MirrorOutcome, MirrorRequest, MirroredTopic, PartitionProgress,
@@ -14,17 +12,15 @@ use ottla_metadata::mirror::{
 };
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_wire::base::{BrokerId, TopicPartition};
-use ottla_wire::codec::text;
 
 use super::{Host, Transports};
+use crate::list_offsets::{self, LATEST, Listed, Query};
 use crate::machine::Offsets;
+use crate::machine::ends::LocalOffsets;
 use crate::source::{Source, TOPICS_PER_REQUEST};
 
 /// The limit for one call with its retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The timestamp with which ListOffsets asks for the end of a log.
-const LATEST: i64 = -1;
 
 /// This cluster.
 pub(super) struct Local {
@@ -88,37 +84,34 @@ impl Local {
         partitions: &[TopicPartition],
         isolation: IsolationLevel,
     ) -> Offsets {
+        let queries = partitions.iter().map(|at| (at, LATEST)).collect();
+        list_offsets::offsets(self.list(queries, isolation).await)
+    }
+
+    pub(super) async fn offsets(&self, partitions: &[TopicPartition]) -> LocalOffsets {
+        let ends = self.ends(partitions, IsolationLevel::ReadUncommitted).await;
+        let responding = Vec::from_iter(ends.keys().cloned());
+        LocalOffsets { ends, stable: self.ends(&responding, IsolationLevel::ReadCommitted).await }
+    }
+
+    /// Looks up a timestamp in each partition.
+    pub(super) async fn list(
+        &self,
+        timestamps: Vec<(&TopicPartition, i64)>,
+        isolation: IsolationLevel,
+    ) -> Listed {
         let image = self.host.image();
-        let mut by_leader: BTreeMap<BrokerId, BTreeMap<&str, Vec<_>>> = BTreeMap::new();
-        for at in partitions {
-            let led = image.partition(&at.topic, at.partition).filter(|it| it.has_leader());
-            let Some(state) = led else { continue };
-            let entry = ListOffsetsPartition::default()
-                .with_partition_index(at.partition)
-                .with_current_leader_epoch(state.leader_epoch.0)
-                .with_timestamp(LATEST);
-            by_leader.entry(state.leader).or_default().entry(&at.topic).or_default().push(entry);
-        }
-        let requests = by_leader.into_iter().map(|(leader, topics)| {
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                ListOffsetsTopic::default().with_name(text(name).into()).with_partitions(partitions)
-            });
-            let request = ListOffsetsRequest::default()
-                .with_replica_id((-1).into())
-                .with_isolation_level((isolation == IsolationLevel::ReadCommitted).into())
-                .with_topics(topics.collect());
-            self.admin.ask(Route::Broker(leader), request)
+        let queries = timestamps.into_iter().filter_map(|(at, timestamp)| {
+            let state = image.partition(&at.topic, at.partition).filter(|it| it.has_leader())?;
+            Some(Query { at, leader: state.leader, epoch: state.leader_epoch, timestamp })
         });
-        let mut ends = Offsets::new();
-        for topic in join_all(requests).await.into_iter().flatten().flat_map(|it| it.topics) {
-            for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
-                ends.insert(
-                    TopicPartition::new(topic.name.as_str(), it.partition_index),
-                    it.offset,
-                );
-            }
-        }
-        ends
+        list_offsets::list(&self.admin, queries.collect(), isolation).await
+    }
+
+    /// The brokers that serve clients.
+    pub(super) fn brokers(&self) -> Vec<BrokerId> {
+        let image = self.host.image();
+        image.brokers().filter(|it| !it.fenced && it.has_broker_role()).map(|it| it.id).collect()
     }
 
     /// Asks the leaders of `partitions` how far they have fetched for a mirror. Each catches up

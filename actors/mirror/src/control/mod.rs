@@ -4,8 +4,10 @@
 //! clients know as the controller, and never blocks. All that must last is in the metadata, so
 //! after a panic or an election the next one just polls again.
 
+mod compare;
 mod create;
 mod local;
+mod offsets;
 mod poll;
 mod promote;
 mod status;
@@ -21,8 +23,8 @@ use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
 use ottla_client::Transport;
 use ottla_metadata::mirror::{
-    MirrorChange, MirrorOutcome, MirrorPlan, MirrorRequest, MirrorStatus, PartitionProgress,
-    Promotion,
+    Effect, MirrorChange, MirrorOutcome, MirrorPlan, MirrorRequest, MirrorStatus,
+    PartitionProgress, Promotion,
 };
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{
@@ -34,6 +36,7 @@ use uuid::Uuid;
 
 use self::local::Local;
 use self::poll::Poller;
+use self::promote::Attempt;
 use crate::refusal;
 
 /// How often the actor looks for new mirrors, and for a change of the controller.
@@ -91,8 +94,18 @@ pub enum MirrorResponse {
 #[derive(Clone, Default)]
 pub struct ControlHandle(Arc<OnceLock<Attached>>);
 
-/// The age of each mirror's group offsets, in milliseconds.
-type Ages = Arc<Mutex<Vec<(String, u64)>>>;
+/// The metrics of a mirror that only its controller knows.
+#[derive(Clone, Debug)]
+pub struct Health {
+    /// The mirror's name.
+    pub name: String,
+    /// The age of its group offsets, or for how long none were copied. `None` once it is promoted.
+    pub offsets_age_ms: Option<u64>,
+    /// The number of differences from its source that need attention.
+    pub problems: i64,
+}
+
+type SharedHealth = Arc<Mutex<Vec<Health>>>;
 
 struct Attached {
     supervisor: Supervisor,
@@ -100,7 +113,7 @@ struct Attached {
     transports: Transports,
     started: Once,
     actor: Arc<ArcSwapOption<Addr<MirrorControlActor>>>,
-    ages: Ages,
+    health: SharedHealth,
 }
 
 impl ControlHandle {
@@ -112,7 +125,7 @@ impl ControlHandle {
             transports,
             started: Once::new(),
             actor: Arc::default(),
-            ages: Ages::default(),
+            health: SharedHealth::default(),
         });
         self.on_image(&attached.host.image());
     }
@@ -142,10 +155,10 @@ impl ControlHandle {
         response.await.ok_or_else(elsewhere)?
     }
 
-    /// For each mirror that this broker controls, the age of its group offsets in milliseconds.
+    /// The health of each mirror that this broker controls.
     #[must_use]
-    pub fn group_offsets_ages(&self) -> Vec<(String, u64)> {
-        self.0.get().map(|attached| attached.ages.lock().clone()).unwrap_or_default()
+    pub fn health(&self) -> Vec<Health> {
+        self.0.get().map(|attached| attached.health.lock().clone()).unwrap_or_default()
     }
 }
 
@@ -154,12 +167,12 @@ impl Attached {
         self.started.call_once(|| {
             let host = Arc::clone(&self.host);
             let transports = self.transports.clone();
-            let ages = Arc::clone(&self.ages);
+            let health = Arc::clone(&self.health);
             let factory =
                 move |_: &mut Context<MirrorControlActor>, exit_notice| MirrorControlActor {
                     local: Rc::new(Local::new(Arc::clone(&host), transports.clone())),
                     polling: BTreeMap::new(),
-                    ages: Arc::clone(&ages),
+                    health: Arc::clone(&health),
                     _exit_notice: exit_notice,
                 };
             let core = self.supervisor.cores().count() - 1;
@@ -188,7 +201,7 @@ struct MirrorControlActor {
     local: Rc<Local>,
     /// By the id of the mirror.
     polling: BTreeMap<Uuid, Polling>,
-    ages: Ages,
+    health: SharedHealth,
     _exit_notice: ExitNotice,
 }
 
@@ -218,8 +231,7 @@ impl MirrorControlActor {
             ctx.cancel_future(polling.task);
         }
         let now_ms = monotonic_ms();
-        let age = |it: &Polling| Some((it.poller.name.clone(), it.poller.offsets_age_ms(now_ms)?));
-        *self.ages.lock() = self.polling.values().filter_map(age).collect();
+        *self.health.lock() = self.polling.values().map(|it| it.poller.health(now_ms)).collect();
     }
 }
 
@@ -265,8 +277,27 @@ async fn serve(
             local.update(name, update).await?;
             MirrorResponse::Updated
         }
-        MirrorRequest::Promote { name, topics } => {
-            MirrorResponse::Promotion(poller(&name)?.promote(&topics).await?)
+        MirrorRequest::Compare { name } => {
+            let poller = poller(&name)?;
+            poller.refresh().await;
+            MirrorResponse::Status(vec![poller.status().await?])
+        }
+        MirrorRequest::Promote { name, topics, ignore } => {
+            let attempt = Attempt {
+                patterns: &topics,
+                ignore: ignore.as_deref().unwrap_or_default(),
+                is_dry_run: false,
+            };
+            let promotion = poller(&name)?.promote(&attempt).await?;
+            let lasting = promotion.differences.iter().find(|it| it.effect == Effect::Refuses);
+            if let Some(obstacle) = lasting.filter(|_| ignore.is_none()) {
+                return Err(refusal(format!("{obstacle}; {}", obstacle.advice)));
+            }
+            MirrorResponse::Promotion(promotion)
+        }
+        MirrorRequest::CheckPromotion { name, topics, ignore } => {
+            let attempt = Attempt { patterns: &topics, ignore: &ignore, is_dry_run: true };
+            MirrorResponse::Promotion(poller(&name)?.promote(&attempt).await?)
         }
         MirrorRequest::Failover { name, topics } => {
             MirrorResponse::Promotion(poller(&name)?.fail_over(&topics).await?)

@@ -1,32 +1,41 @@
 //! Polls one mirror's source for topics, settings, ACLs and group offsets, and applies them.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use ottla_client::{ClientError, IsolationLevel};
+use kafka_protocol::messages::MetadataResponse;
 use ottla_metadata::ApiError;
-use ottla_metadata::acl::Acl;
-use ottla_metadata::mirror::{Mirror, MirrorChange, MirrorState, SkippedTopic, TopicState};
+use ottla_metadata::mirror::{
+    AclComparison, Attention, Difference, DifferenceKind, Effect, Mirror, MirrorChange,
+    MirrorState, MirrorUpdate, SkippedTopic, TopicState,
+};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
-use super::local::{Local, partitions_of};
-use crate::groups::{self, CONCURRENT_GROUPS};
-use crate::machine::Offsets;
-use crate::machine::discovery::Discovery;
+use super::Health;
+use super::local::Local;
+use crate::abbreviate;
+use crate::list_offsets::LATEST;
+use crate::machine::discovery::{Comparison, Discovery};
 use crate::machine::ends::SourceEnds;
 use crate::machine::filter::Filter;
-use crate::machine::offsets::{CopiedOffsets, Group, Snapshot, Targets};
+use crate::machine::offsets::{CopiedOffsets, Group, LocalGroup, Snapshot};
+use crate::machine::stalls::Stalls;
+use crate::machine::writes::Writes;
 use crate::source::Source;
-use crate::{abbreviate, refusal};
 
-/// The shortest and the longest pause between polls. In between, it is twice as long as a poll.
+/// The shortest and the longest pause between polls. In between, it is as long as a poll.
 const MIN_PAUSE_MS: u64 = 2_000;
 const MAX_PAUSE_MS: u64 = 15_000;
+/// While the source is idle, the pause grows with its partitions and groups, up to a limit.
+const IDLE_PAUSE_MS_PER_OBJECT: u64 = 10;
+const MAX_IDLE_PAUSE_MS: u64 = 4_000;
+/// Settings are most of a poll's bytes, so the time between their reads grows with the topics.
+const SETTINGS_MS_PER_TOPIC: u64 = 200;
+const MAX_SETTINGS_MS: u64 = 60_000;
 
 /// Follows the source of one mirror.
 pub(super) struct Poller {
@@ -34,7 +43,10 @@ pub(super) struct Poller {
     pub(super) local: Rc<Local>,
     pub(super) state: RefCell<State>,
     /// When the last applied snapshot was read. The lock keeps an older one from overtaking it.
-    applied_ms: tokio::sync::Mutex<u64>,
+    pub(super) applied_ms: tokio::sync::Mutex<u64>,
+    /// Held during a poll, which a request can start too.
+    polling: tokio::sync::Mutex<()>,
+    started_ms: u64,
     /// Held during the last steps of a promotion.
     pub(super) finishing: tokio::sync::Mutex<()>,
 }
@@ -45,13 +57,27 @@ pub(super) struct State {
     /// The client of the source; none after a failed poll.
     pub(super) source: Option<Source>,
     discovery: Discovery,
-    acls: Option<BTreeSet<Acl>>,
-    copied: CopiedOffsets,
+    /// When the settings of all topics are next read.
+    settings_due_ms: u64,
+    /// The differences in topics, settings and ACLs.
+    pub(super) discovered: Vec<Difference>,
+    pub(super) copied: CopiedOffsets,
+    pub(super) latest: Option<Rc<Snapshot>>,
     /// The snapshot that waits for the copies. A newer one would have to wait longer.
-    pending: Option<Rc<Snapshot>>,
-    offsets_read_at_ms: Option<u64>,
+    pub(super) pending: Option<Rc<Snapshot>>,
+    pub(super) offsets_read_at_ms: Option<u64>,
     pub(super) ends: SourceEnds,
-    pub(super) groups: BTreeSet<String>,
+    pub(super) writes: Writes,
+    pub(super) stalls: Stalls,
+    /// The groups that have offsets in the mirror's topics, as last seen in the source.
+    pub(super) groups: BTreeMap<String, Group>,
+    pub(super) local_groups: BTreeMap<String, LocalGroup>,
+    /// Whether `groups` includes those that earlier controllers have copied.
+    pub(super) has_recalled: bool,
+    /// Since when the source has lacked some of `groups`.
+    pub(super) absent_since_ms: BTreeMap<String, u64>,
+    /// The names of the differences that need attention.
+    problems: BTreeSet<String>,
     pub(super) skipped: Vec<SkippedTopic>,
     pub(super) error: Option<String>,
 }
@@ -60,6 +86,7 @@ pub(super) struct State {
 pub(super) struct Discovered {
     pub(super) source: Source,
     pub(super) brokers: Vec<BrokerId>,
+    pub(super) leaders: BTreeMap<TopicPartition, BrokerId>,
     /// The partitions of promoted topics that the source still has.
     promoted: Vec<TopicPartition>,
 }
@@ -71,6 +98,8 @@ impl Poller {
             local: Rc::clone(local),
             state: RefCell::default(),
             applied_ms: tokio::sync::Mutex::default(),
+            polling: tokio::sync::Mutex::default(),
+            started_ms: monotonic_ms(),
             finishing: tokio::sync::Mutex::default(),
         }
     }
@@ -88,23 +117,57 @@ impl Poller {
         Some(now_ms.saturating_sub(read_at_ms))
     }
 
+    pub(super) fn health(&self, now_ms: u64) -> Health {
+        let state = self.state.borrow();
+        let read_at_ms = state.offsets_read_at_ms.unwrap_or(self.started_ms);
+        let problems = state.problems.len() + usize::from(state.error.is_some());
+        Health {
+            name: self.name.clone(),
+            offsets_age_ms: (!self.is_promoted()).then(|| now_ms.saturating_sub(read_at_ms)),
+            problems: i64::try_from(problems).unwrap_or(i64::MAX),
+        }
+    }
+
     pub(super) async fn run(self: Rc<Self>) {
         loop {
             let began_ms = monotonic_ms();
-            let finished = Box::pin(self.finish_promotions()).await;
-            let polled = Box::pin(self.poll()).await;
-            let pause_ms = match polled {
-                Ok(()) => (2 * (monotonic_ms() - began_ms)).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS),
-                Err(_) => MIN_PAUSE_MS,
-            };
-            if polled.is_err() {
-                // A new client starts from the bootstrap servers, in case the brokers have moved.
-                self.state.borrow_mut().source = None;
+            let before = self.state.borrow().latest.clone().unwrap_or_default();
+            self.refresh().await;
+            let after = self.state.borrow().latest.clone().unwrap_or_default();
+            let mut pause_ms = monotonic_ms() - began_ms;
+            if self.state.borrow().source.is_none() {
+                pause_ms = MIN_PAUSE_MS;
+            } else if before.ends == after.ends && before.groups == after.groups {
+                let objects = (after.ends.len() + after.groups.len()) as u64;
+                pause_ms =
+                    pause_ms.max((objects * IDLE_PAUSE_MS_PER_OBJECT).min(MAX_IDLE_PAUSE_MS));
             }
-            // The source of a promoted mirror is expected to go away.
-            self.report(finished.err().or(polled.err().filter(|_| !self.is_promoted())));
-            sleep(Duration::from_millis(pause_ms)).await;
+            sleep(Duration::from_millis(pause_ms.clamp(MIN_PAUSE_MS, MAX_PAUSE_MS))).await;
         }
+    }
+
+    /// Polls the source once.
+    pub(super) async fn refresh(&self) {
+        let asked_ms = monotonic_ms();
+        let _alone = self.polling.lock().await;
+        // A poll that has just failed would take as long again.
+        if monotonic_ms() > asked_ms + MIN_PAUSE_MS && self.state.borrow().source.is_none() {
+            return;
+        }
+        let finished = Box::pin(self.finish_promotions()).await;
+        let polled = Box::pin(self.poll()).await;
+        if polled.is_err() {
+            let mut state = self.state.borrow_mut();
+            // A new client starts from the bootstrap servers, in case the brokers have moved.
+            state.source = None;
+            state.settings_due_ms = 0;
+            state.stalls = Stalls::default();
+            if self.is_promoted() {
+                state.problems.clear();
+            }
+        }
+        // The source of a promoted mirror is expected to go away.
+        self.report(finished.err().or(polled.err().filter(|_| !self.is_promoted())));
     }
 
     fn report(&self, error: Option<ApiError>) {
@@ -119,41 +182,82 @@ impl Poller {
     }
 
     async fn poll(&self) -> Result<(), ApiError> {
-        // This needs no source, so it also runs after the source is lost.
-        let applied = self.apply_pending().await;
-        let Discovered { source, brokers, promoted } = self.discover().await?;
-        let image = self.local.host.image();
-        let topics = image.topics_of_mirror(&self.name);
-        let copies = partitions_of(&image, topics.filter(|it| it.state == TopicState::Mirroring));
-        let mut partitions = [copies, promoted].concat();
+        // These need no source, so they also run after the source is lost.
+        self.recall_groups().await;
+        self.apply_pending().await;
+        let found = self.discover(&|_| false).await?;
+        let copies = self.copies();
+        let mut partitions = [&copies[..], &found.promoted].concat();
         partitions.sort();
+        let snapshot = Rc::new(self.read_source(&found, partitions).await?);
+        if snapshot.ends.is_empty() && copies.iter().any(|at| found.leaders.contains_key(at)) {
+            return Err(found.source.error("read the partitions of", "no leader responds"));
+        }
+        self.remember(&snapshot, &found.source.mirror)?;
 
-        let read_at_ms = monotonic_ms();
-        let is_wanted = |at: &TopicPartition| partitions.binary_search(at).is_ok();
-        let read = groups::read_source(&source, &brokers, &is_wanted).await?;
-        let ends = self.read_ends(&source, &partitions).await;
-        let silent = partitions.iter().filter(|at| !ends.contains_key(*at));
-        let silent: Vec<_> = silent.map(ToString::to_string).collect();
-        if !silent.is_empty() {
-            return Err(source.error("read some partitions of", abbreviate(&silent)));
-        }
+        let local = self.local.offsets(&copies).await;
+        self.state.borrow_mut().stalls.on_poll(monotonic_ms(), &copies, &snapshot.ends, &local);
+        let stuck =
+            Vec::from_iter(copies.into_iter().filter(|at| self.state.borrow().stalls.is_stuck(at)));
+        let reports = self.local.progress(&self.name, &stuck).await;
+        let failing = reports.iter().filter(|it| it.error.is_some());
+        let failing = failing.map(|it| TopicPartition::new(it.topic.as_str(), it.partition));
+        self.state.borrow_mut().stalls.failing.extend(failing);
+        self.apply_pending().await;
+        if found.source.mirror.state == MirrorState::Running
+            && self.state.borrow().pending.is_none()
         {
-            let state = &mut *self.state.borrow_mut();
-            state.ends.retain_topics(|name| image.topic(name).is_some());
-            state.groups = read.groups.iter().map(|group| group.id.clone()).collect();
-            if read.error.is_none() {
-                state.copied.retain_groups(|id| state.groups.contains(id));
-            }
-            if state.pending.is_none() && source.mirror.state != MirrorState::Paused {
-                state.pending = Some(Rc::new(Snapshot { read_at_ms, groups: read.groups, ends }));
-            }
+            self.delete_groups(&snapshot).await;
         }
-        self.apply_pending().await?;
-        read.error.map_or(applied, Err)
+        self.report_problems(self.describe(reports, Some(&snapshot), &local)?.all_differences());
+        Ok(())
     }
 
-    /// Brings the topics, their settings and the ACLs up to date, if the mirror runs.
-    pub(super) async fn discover(&self) -> Result<Discovered, ApiError> {
+    fn remember(&self, snapshot: &Rc<Snapshot>, mirror: &Mirror) -> Result<(), ApiError> {
+        let image = self.local.host.image();
+        let filter = Filter::new(&mirror.options.groups)?;
+        let state = &mut *self.state.borrow_mut();
+        state.ends.retain_topics(|name| image.topic(name).is_some());
+        state.writes.retain_topics(|name| image.topic(name).is_some());
+        state.groups.extend(snapshot.groups.iter().map(|it| (it.id.clone(), it.clone())));
+        state.groups.retain(|id, group| {
+            filter.selects(id) && group.positions.keys().any(|at| image.topic(&at.topic).is_some())
+        });
+        state.copied.retain_groups(|id| state.groups.contains_key(id));
+        state.local_groups.retain(|id, _| state.groups.contains_key(id));
+        state.latest = Some(Rc::clone(snapshot));
+        match &mut state.pending {
+            Some(pending) => {
+                let pending = Rc::make_mut(pending);
+                pending.groups.retain(|group| filter.selects(&group.id));
+                // An end that was unknown can be read at any later time.
+                for (at, end) in &snapshot.ends {
+                    pending.ends.entry(at.clone()).or_insert(*end);
+                }
+            }
+            None if mirror.state == MirrorState::Paused => {}
+            None => state.pending = Some(Rc::clone(snapshot)),
+        }
+        Ok(())
+    }
+
+    fn report_problems(&self, mut problems: Vec<Difference>) {
+        problems.retain(|it| it.attention >= Attention::Warning);
+        let mut state = self.state.borrow_mut();
+        let new = problems.iter().filter(|it| !state.problems.contains(&it.name()));
+        let new = abbreviate(&Vec::from_iter(new.map(ToString::to_string)));
+        if !new.is_empty() {
+            tracing::warn!(mirror = self.name, problems = new, "a mirror differs from its source");
+        }
+        state.problems = problems.iter().map(Difference::name).collect();
+    }
+
+    /// Brings the topics, their settings and the ACLs up to date, if the mirror runs. The settings
+    /// of `is_urgent` topics are read even if they are not due.
+    pub(super) async fn discover(
+        &self,
+        is_urgent: &dyn Fn(&str) -> bool,
+    ) -> Result<Discovered, ApiError> {
         let mirror = self.mirror()?;
         let known = self.state.borrow().source.clone().filter(|it| it.mirror == mirror);
         let source = match known {
@@ -174,34 +278,97 @@ impl Poller {
         if !unlisted.is_empty() {
             metadata.topics.extend(source.metadata(Some(Vec::from_iter(unlisted))).await?.topics);
         }
-        let mut found = self.state.borrow_mut().discovery.on_metadata(
-            monotonic_ms(),
-            &image,
-            &self.name,
-            &Filter::new(&mirror.options.topics)?,
-            &metadata.topics,
-        );
+        let filter = Filter::new(&mirror.options.topics)?;
+        let compare = || {
+            let image = self.local.host.image();
+            let discovery = &mut self.state.borrow_mut().discovery;
+            discovery.on_metadata(monotonic_ms(), &image, &self.name, &filter, &metadata.topics)
+        };
+        let leaders = leaders_in(&metadata);
+        let mut found = compare();
         if mirror.state == MirrorState::Running {
-            for stop in std::mem::take(&mut found.stops) {
-                self.stop_topic(stop).await?;
+            let deleted = Vec::from_iter(found.deleted.iter().flat_map(|it| it.partitions.clone()));
+            let ends = source.offsets(&leaders, &deleted, LATEST).await;
+            let rolled_back = found.deleted.iter().filter(|it| it.is_rolled_back(&ends));
+            let resumed_topics = Vec::from_iter(rolled_back.map(|it| it.entry.name.to_string()));
+            if !resumed_topics.is_empty() {
+                let update = Box::new(MirrorUpdate { resumed_topics, ..MirrorUpdate::default() });
+                self.local
+                    .host
+                    .change(MirrorChange::Update { name: self.name.clone(), update })
+                    .await?;
+                found = compare();
             }
-            self.sync_acls(&source).await?;
-            source.add_settings(&mut found).await?;
-            found.topics.retain(|topic| !topic.is_synced(&image));
-            let outcome = self.local.sync_topics(&mirror, &found.topics, false).await?;
-            for topic in outcome.topics.iter().filter(|it| !it.skipped_settings.is_empty()) {
-                let settings = topic.skipped_settings.join(", ");
-                tracing::warn!(topic = topic.name, settings, "cannot copy some source settings");
-            }
-            if outcome.topics.iter().any(|it| image.topic(&it.name).is_none()) {
-                // An ACL that covered only promoted topics may cover a new copy.
-                self.state.borrow_mut().acls = None;
-            }
-            found.skipped.extend(outcome.skipped);
-            self.report_skipped(found.skipped);
+            self.follow(&source, &mut found, is_urgent).await?;
         }
         let brokers = metadata.brokers.iter().map(|it| BrokerId(it.node_id.0)).collect();
-        Ok(Discovered { source, brokers, promoted: found.promoted })
+        Ok(Discovered { source, brokers, leaders, promoted: found.promoted })
+    }
+
+    /// Applies what a discovery has `found`, and records what still differs.
+    async fn follow(
+        &self,
+        source: &Source,
+        found: &mut Comparison,
+        is_urgent: &dyn Fn(&str) -> bool,
+    ) -> Result<(), ApiError> {
+        for stop in std::mem::take(&mut found.stops) {
+            self.stop_topic(stop).await?;
+        }
+        let image = self.local.host.image();
+        let deleted = found.deleted.iter().filter(|it| image.topic(&it.entry.name).is_none());
+        let mut differences = Vec::from_iter(deleted.map(|it| it.difference()));
+        match self.sync_acls(source).await {
+            Ok(only_here) => differences.extend(only_here),
+            Err(error) => {
+                let unknown =
+                    Difference::of_mirror(DifferenceKind::Acls, &self.name, error.to_string());
+                differences.push(unknown.effect(Effect::Waits).attention(Attention::Error));
+                // No record may be readable without its ACLs.
+                let new = found.topics.extract_if(.., |it| image.topic(&it.name).is_none());
+                for topic in Vec::from_iter(new) {
+                    found.skip(&topic.name, "it waits for the source's ACLs", true);
+                }
+            }
+        }
+        self.keep_topics_to_read(found, is_urgent);
+        source.add_settings(found).await?;
+        found.topics.retain(|topic| !topic.is_synced(&image));
+        let outcome = self.local.sync_topics(&source.mirror, &found.topics, false).await?;
+        for topic in outcome.topics.iter().filter(|it| !it.skipped_settings.is_empty()) {
+            let settings = topic.skipped_settings.join(", ");
+            tracing::warn!(topic = topic.name, settings, "cannot copy some source settings");
+        }
+        let copies = image.topics_of_mirror(&self.name).filter(|it| it.state.is_copy());
+        for topic in copies.filter(|it| !image.topic_config(&it.name).contains_key("retention.ms"))
+        {
+            let what = "has no retention.ms from the source, so this cluster's default applies \
+                        after its promotion";
+            let unknown = Difference::of_topic(DifferenceKind::Settings, &topic.name, what);
+            differences.push(unknown.attention(Attention::Warning).advice("set it for this topic"));
+        }
+        let skipped = found.skipped.drain(..).chain(outcome.skipped);
+        let mut state = self.state.borrow_mut();
+        state.skipped = skipped.filter(|it| it.is_error).collect();
+        state.discovered = differences;
+        Ok(())
+    }
+
+    /// Leaves out the topics that need no change unless their settings have, if those are not due.
+    fn keep_topics_to_read(&self, found: &mut Comparison, is_urgent: &dyn Fn(&str) -> bool) {
+        let mut state = self.state.borrow_mut();
+        if monotonic_ms() >= state.settings_due_ms {
+            let interval_ms = found.topics.len() as u64 * SETTINGS_MS_PER_TOPIC;
+            state.settings_due_ms = monotonic_ms() + interval_ms.min(MAX_SETTINGS_MS);
+            return;
+        }
+        let image = self.local.host.image();
+        let failed: BTreeSet<&str> = state.skipped.iter().map(|it| it.name.as_str()).collect();
+        found.topics.retain(|topic| {
+            is_urgent(&topic.name)
+                || failed.contains(&*topic.name)
+                || !topic.has_synced_partitions(&image)
+        });
     }
 
     async fn stop_topic(&self, stop: MirrorChange) -> Result<(), ApiError> {
@@ -213,116 +380,39 @@ impl Poller {
         self.local.host.change(stop).await.map(drop)
     }
 
-    fn report_skipped(&self, mut skipped: Vec<SkippedTopic>) {
-        skipped.retain(|it| it.is_error);
-        let mut state = self.state.borrow_mut();
-        if skipped != state.skipped && !skipped.is_empty() {
-            let all: Vec<_> =
-                skipped.iter().map(|it| format!("{} ({})", it.name, it.reason)).collect();
-            tracing::warn!(mirror = self.name, topics = abbreviate(&all), "cannot copy topics");
-        }
-        state.skipped = skipped;
-    }
-
-    async fn sync_acls(&self, source: &Source) -> Result<(), ApiError> {
+    /// Copies the source's ACLs, and reports those that only this cluster has.
+    async fn sync_acls(&self, source: &Source) -> Result<Option<Difference>, ApiError> {
         if !source.mirror.options.acls {
-            return Ok(());
+            return Ok(None);
         }
         let acls = source.acls().await?;
-        if self.state.borrow().acls.as_ref() != Some(&acls) {
+        let comparison = AclComparison::of(&self.local.host.image(), &source.mirror, &acls);
+        if !comparison.is_synced() {
+            let count = acls.len();
             let mirror = Arc::clone(&source.mirror);
-            self.local.host.change(MirrorChange::SyncAcls { mirror, acls: acls.clone() }).await?;
-            tracing::info!(mirror = self.name, count = acls.len(), "copied the source's ACLs");
-            // The change has no effect if the mirror was paused meanwhile.
-            let is_applied = self.mirror()?.state == MirrorState::Running;
-            self.state.borrow_mut().acls = is_applied.then_some(acls);
+            self.local.host.change(MirrorChange::SyncAcls { mirror, acls }).await?;
+            tracing::info!(mirror = self.name, count, "copied the source's ACLs");
         }
-        Ok(())
+        let only_here = Vec::from_iter(comparison.only_here.iter().map(ToString::to_string));
+        Ok((!only_here.is_empty()).then(|| {
+            let what = format!("only this cluster has these ACLs: {}", abbreviate(&only_here));
+            Difference::of_mirror(DifferenceKind::Acls, &self.name, what)
+                .attention(Attention::Note)
+                .advice("if the source has revoked them, remove them with `ottla acls --remove`")
+        }))
     }
+}
 
-    pub(super) async fn read_ends(
-        &self,
-        source: &Source,
-        partitions: &[TopicPartition],
-    ) -> Offsets {
-        let ends = source.ends(partitions).await;
-        let is_paused = source.mirror.state == MirrorState::Paused;
-        self.state.borrow_mut().ends.on_offsets(monotonic_ms(), &ends, is_paused);
-        ends
-    }
-
-    /// Applies the waiting snapshot, if the copies have reached it.
-    async fn apply_pending(&self) -> Result<(), ApiError> {
-        let Some(snapshot) = self.state.borrow().pending.clone() else { return Ok(()) };
-        let targets = Targets::of(&self.local.host.image(), &self.name, &snapshot.ends);
-        let copies: Vec<_> =
-            snapshot.ends.keys().filter(|at| targets.is_copy(at)).cloned().collect();
-        let stable = self.local.ends(&copies, IsolationLevel::ReadCommitted).await;
-        if targets.have_reached(&snapshot.ends, &stable) {
-            self.state.borrow_mut().pending = None;
-            self.apply(&snapshot).await?;
-            self.state.borrow_mut().offsets_read_at_ms = Some(snapshot.read_at_ms);
-        }
-        Ok(())
-    }
-
-    /// Writes the offsets of `snapshot`. Returns the groups that keep other offsets here.
-    pub(super) async fn apply(&self, snapshot: &Snapshot) -> Result<Vec<String>, ApiError> {
-        let mut applied_ms = self.applied_ms.lock().await;
-        let is_latest = snapshot.read_at_ms >= *applied_ms;
-        *applied_ms = snapshot.read_at_ms.max(*applied_ms);
-        let targets = &Targets::of(&self.local.host.image(), &self.name, &snapshot.ends);
-        let writes = snapshot.groups.iter().map(|group| async move {
-            (&group.id, self.apply_group(group, targets, is_latest).await)
-        });
-        let mut writes = stream::iter(writes).buffered(CONCURRENT_GROUPS);
-        let mut differing = Vec::new();
-        let mut failed = Vec::new();
-        while let Some((id, result)) = writes.next().await {
-            match result {
-                Ok(true) => {}
-                Ok(false) => differing.push(id.clone()),
-                Err(error) => failed.push(format!("{id} ({error})")),
-            }
-        }
-        match failed.is_empty() {
-            true => Ok(differing),
-            false => Err(refusal(format!("cannot set group offsets: {}", abbreviate(&failed)))),
+fn leaders_in(metadata: &MetadataResponse) -> BTreeMap<TopicPartition, BrokerId> {
+    let mut leaders = BTreeMap::new();
+    for topic in &metadata.topics {
+        let Some(name) = &topic.name else { continue };
+        for it in topic.partitions.iter().filter(|it| it.leader_id.0 >= 0) {
+            leaders.insert(
+                TopicPartition::new(name.as_str(), it.partition_index),
+                BrokerId(it.leader_id.0),
+            );
         }
     }
-
-    /// Returns whether the group now has the source's offsets. Only the latest may move it back.
-    async fn apply_group(
-        &self,
-        group: &Group,
-        targets: &Targets,
-        is_latest: bool,
-    ) -> Result<bool, ClientError> {
-        let Local { admin, host, .. } = &*self.local;
-        let local = groups::read(admin, group).await?;
-        // An earlier controller may have copied them, or a commit whose response was lost.
-        if !self.state.borrow().copied.explains(group, &local) {
-            let mut copied = groups::read_copied(admin, group).await?;
-            // A share group's marks are read before its offsets, which a new member may move.
-            copied.retain(|at, it| local.get(at).is_some_and(|before| before.offset == it.offset));
-            self.state.borrow_mut().copied.on_written(group, copied);
-        }
-        let here = |at: &TopicPartition| local.get(at).map(|it| it.offset);
-        let mut writes = self.state.borrow_mut().copied.on_local(group, &local, targets);
-        writes.retain(|at, position| is_latest || here(at) < Some(position.offset));
-        let mut kept = group.positions.iter().filter(|(at, _)| !writes.contains_key(*at));
-        let is_equal = kept.all(|(at, position)| here(at) == Some(position.offset));
-        if writes.is_empty() {
-            return Ok(is_equal);
-        }
-        // Another broker may have taken over, and promoted the topics.
-        if !host.has_lease() {
-            return Err(ClientError::NotKnown);
-        }
-        let is_written = groups::write(admin, group, &writes).await?;
-        if is_written {
-            self.state.borrow_mut().copied.on_written(group, writes);
-        }
-        Ok(is_written && is_equal)
-    }
+    leaders
 }

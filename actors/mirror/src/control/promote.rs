@@ -1,32 +1,44 @@
 //! Makes copies writable. A promotion is a failover that first checks that nothing is lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use ottla_client::admin::AbortMarker;
 use ottla_client::{ClientError, IsolationLevel};
 use ottla_metadata::ApiError;
 use ottla_metadata::mirror::{
-    AbortedTransaction, CutOver, MirrorChange, MirrorState, MirroredTopic, PromotedTopic,
-    Promotion, TopicState,
+    AbortedTransaction, Attention, CutOver, Difference, DifferenceKind, Effect, MirrorChange,
+    MirrorState, MirroredTopic, PromotedTopic, Promotion, TopicState,
 };
-use ottla_runtime::{monotonic_ms, sleep};
+use ottla_runtime::{monotonic_ms, sleep, timeout};
 use ottla_wire::base::TopicPartition;
 
 use super::local::{Local, partitions_of};
 use super::poll::{Discovered, Poller};
 use crate::machine::Offsets;
-use crate::machine::ends::Readiness;
 use crate::machine::filter::compile;
-use crate::machine::offsets::Snapshot;
 use crate::{abbreviate, groups, refusal};
 
 /// For how long a request waits for the leaders to begin their new epochs.
 const LEADER_WAIT_MS: u64 = 3_000;
 /// The pause before it asks them again.
 const LEADER_BACKOFF: Duration = Duration::from_millis(25);
+
+/// For how long a request waits for the source's topics to be quiet.
+const QUIET_WAIT_MS: u64 = 1_000;
+/// For how long a failover waits for the groups of this cluster, if no poll has read them.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One request to promote topics.
+pub(super) struct Attempt<'a> {
+    /// Regular expressions for the topics; empty for the whole mirror.
+    pub(super) patterns: &'a [String],
+    /// The names of the obstacles to override.
+    pub(super) ignore: &'a [String],
+    pub(super) is_dry_run: bool,
+}
 
 type Topics = Vec<Arc<MirroredTopic>>;
 
@@ -53,87 +65,118 @@ impl Poller {
         Ok(topics)
     }
 
-    pub(super) async fn promote(&self, patterns: &[String]) -> Result<Promotion, ApiError> {
+    pub(super) async fn promote(&self, attempt: &Attempt<'_>) -> Result<Promotion, ApiError> {
+        let patterns = attempt.patterns;
         match self.mirror()?.state {
             MirrorState::Running => {}
             MirrorState::Paused => {
                 return Err(refusal(format!("mirror {} is paused: resume it first", self.name)));
             }
-            MirrorState::Promoted => return self.fail_over(patterns).await,
+            MirrorState::Promoted if attempt.is_dry_run => return Ok(Promotion::default()),
+            MirrorState::Promoted => {
+                return self.end_copies(&self.choose(patterns)?, patterns).await;
+            }
         }
-        let discovered = self.discover().await.map_err(|error| {
+        if attempt.is_dry_run {
+            // A poll finds the groups whose offsets cannot be copied.
+            self.refresh().await;
+        }
+        let compiled = compile(patterns)?;
+        let is_chosen =
+            |name: &str| compiled.is_empty() || compiled.iter().any(|it| it.is_match(name));
+        let discovered = self.discover(&is_chosen).await.map_err(|error| {
             ApiError::new(error.code, format!("{error}; only a failover needs no source"))
         })?;
         let topics = self.choose(patterns)?;
-        let stopped = names_in(&topics, TopicState::Stopped);
-        if !stopped.is_empty() {
-            return Err(refusal(format!(
-                "stopped topics cannot catch up: {}; fail them over, or delete them",
-                abbreviate(&stopped)
-            )));
+        let differences = Box::pin(self.check(&discovered, &topics, attempt, &is_chosen)).await?;
+        let sentences = |is_obstacle: bool| -> Vec<String> {
+            let found = differences.iter().filter(|it| it.is_obstacle() == is_obstacle);
+            found.map(ToString::to_string).collect()
+        };
+        let mut promotion = Promotion { waiting_for: sentences(true), ..Promotion::default() };
+        if promotion.waiting_for.is_empty() && !attempt.is_dry_run {
+            promotion = self.end_copies(&topics, patterns).await?;
         }
-        let mut checked = self.check(&discovered, &topics).await.unwrap_or_else(|error| {
-            Promotion { waiting_for: vec![error.to_string()], ..Promotion::default() }
-        });
-        let gaps = topics.iter().filter_map(|it| Some((&it.name, it.reason.as_ref()?)));
-        checked.warnings.extend(gaps.map(|(name, gap)| format!("topic {name}: {gap}")));
-        for skipped in &self.state.borrow().skipped {
-            let sentence = format!("topic {} is not copied: {}", skipped.name, skipped.reason);
-            // The source may have given a chosen topic more partitions than its copy has.
-            if topics.iter().any(|it| *it.name == *skipped.name && it.state.is_copy()) {
-                checked.waiting_for.push(sentence);
-            } else if patterns.is_empty() {
-                checked.warnings.push(sentence);
-            }
-        }
-        if !checked.waiting_for.is_empty() {
-            return Ok(checked);
-        }
-        Ok(Promotion { warnings: checked.warnings, ..self.end_copies(&topics, patterns).await? })
+        Ok(Promotion { warnings: sentences(false), differences, ..promotion })
     }
 
-    /// Says what prevents the promotion of `topics`. If nothing does, applies the last offsets.
-    async fn check(&self, discovered: &Discovered, topics: &Topics) -> Result<Promotion, ApiError> {
-        let Discovered { source, brokers, .. } = discovered;
-        let copies = topics.iter().filter(|it| it.state.is_copy());
+    /// Compares `topics` with their source. If only their last offsets are missing, applies those.
+    async fn check(
+        &self,
+        found: &Discovered,
+        topics: &Topics,
+        attempt: &Attempt<'_>,
+        is_chosen: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<Difference>, ApiError> {
+        let copies = topics.iter().filter(|it| it.state == TopicState::Mirroring);
         let partitions = partitions_of(&self.local.host.image(), copies);
-        let source_before = self.read_ends(source, &partitions).await;
-        let idle_at_ms = self.state.borrow().ends.idle_at_ms(&partitions);
-        sleep(Duration::from_millis(idle_at_ms.saturating_sub(monotonic_ms()))).await;
-
-        let read_at_ms = monotonic_ms();
-        let is_wanted = |at: &TopicPartition| partitions.binary_search(at).is_ok();
-        let read = groups::read_source(source, brokers, &is_wanted).await?;
-        let readiness = Readiness {
-            source_before,
-            source: self.read_ends(source, &partitions).await,
-            high_watermarks: self.local.ends(&partitions, IsolationLevel::ReadUncommitted).await,
-            stable: self.local.ends(&partitions, IsolationLevel::ReadCommitted).await,
-        };
-        let mut waiting_for = readiness.obstacles(&partitions);
-        waiting_for.extend(read.error.map(|error| error.to_string()));
-        if !waiting_for.is_empty() {
-            return Ok(Promotion { waiting_for, ..Promotion::default() });
+        self.recall_groups().await;
+        let is_promotion = !attempt.is_dry_run;
+        let responding =
+            Vec::from_iter(self.read_ends(found, &partitions, is_promotion).await.into_keys());
+        self.await_quiet(&partitions).await;
+        let mut source = self.read_source(found, partitions.clone()).await?;
+        groups::add_states(&found.source, &mut source.groups).await;
+        if !attempt.ignore.is_empty() {
+            // A topic that is still written can only catch up with an earlier end.
+            self.await_quiet(&partitions).await;
         }
+        let local = self.local.offsets(&partitions).await;
+        let complete = responding.iter().filter(|at| local.ends.get(*at) >= source.ends.get(*at));
+        self.sample_timestamps(&Vec::from_iter(complete.cloned())).await;
 
-        self.state.borrow_mut().groups.extend(read.groups.iter().map(|group| group.id.clone()));
-        let snapshot = Snapshot { read_at_ms, groups: read.groups, ends: readiness.source };
-        let differing = self.apply(&snapshot).await?;
-        let active = snapshot.groups.iter().map(|group| async move {
-            groups::is_active(source, group).await.then(|| group.id.clone())
-        });
-        let active: Vec<_> = join_all(active).await.into_iter().flatten().collect();
-        let warnings = [
-            ("groups still have members at the source", active),
-            ("groups keep the offsets that they have in this cluster", differing),
-        ];
-        let warnings = warnings.into_iter().filter(|(_, ids)| !ids.is_empty());
-        let warnings = warnings.map(|(what, ids)| format!("{what}: {}", abbreviate(&ids)));
-        Ok(Promotion { warnings: warnings.collect(), ..Promotion::default() })
+        let promoted = BTreeSet::from_iter(names_in(topics, TopicState::Promoted));
+        let compare = || -> Result<Vec<Difference>, ApiError> {
+            let status = self.describe(Vec::new(), Some(&source), &local)?;
+            let mut differences = status.all_differences();
+            differences.retain(|it| it.concerns(is_chosen));
+            differences.extend(status.early_schemas(is_chosen));
+            for it in &mut differences {
+                if it.is_named_in(attempt.ignore)
+                    || !it.concerns(|name| is_chosen(name) && !promoted.contains(name))
+                {
+                    it.effect = Effect::Warns;
+                }
+            }
+            Ok(differences)
+        };
+        self.read_ends(found, &responding, is_promotion).await;
+        let mut differences = compare()?;
+        let is_ready =
+            differences.iter().all(|it| !it.is_obstacle() || it.kind == DifferenceKind::Offsets);
+        if attempt.is_dry_run || !is_ready {
+            // Offsets that are merely behind are copied as the last step.
+            differences.retain(|it| {
+                it.kind != DifferenceKind::Offsets
+                    || !it.is_obstacle()
+                    || it.attention > Attention::None
+            });
+            return Ok(differences);
+        }
+        for group in &source.groups {
+            self.state.borrow_mut().groups.entry(group.id.clone()).or_insert_with(|| group.clone());
+        }
+        self.apply(&source, &local).await;
+        // A producer may have written while the offsets were applied.
+        self.read_ends(found, &responding, true).await;
+        compare()
+    }
+
+    /// Waits until `partitions` can count as idle, but only briefly.
+    async fn await_quiet(&self, partitions: &[TopicPartition]) {
+        let topics = partitions.chunk_by(|a, b| a.topic == b.topic);
+        let remaining_ms =
+            topics.map(|it| self.state.borrow().writes.activity(it).remaining_ms).max();
+        sleep(Duration::from_millis(remaining_ms.unwrap_or(0).unsigned_abs().min(QUIET_WAIT_MS)))
+            .await;
     }
 
     pub(super) async fn fail_over(&self, patterns: &[String]) -> Result<Promotion, ApiError> {
-        self.end_copies(&self.choose(patterns)?, patterns).await
+        let topics = self.choose(patterns)?;
+        let recall = timeout(RECALL_TIMEOUT, self.recall_groups());
+        let (promotion, _) = join(self.end_copies(&topics, patterns), recall).await;
+        let positions = self.positions(&partitions_of(&self.local.host.image(), &topics));
+        Ok(Promotion { positions, ..promotion? })
     }
 
     /// Promotes `topics`, which `patterns` have chosen, as they are.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::IsolationLevel;
 use ottla_metadata::ApiError;
 use ottla_metadata::mirror::{
     MirrorState, MirrorStatus, PartitionProgress, TopicState, TopicStatus,
@@ -12,18 +11,33 @@ use ottla_wire::base::TopicPartition;
 
 use super::local::partitions_of;
 use super::poll::Poller;
+use crate::machine::ends::LocalOffsets;
+use crate::machine::offsets::Snapshot;
 
 impl Poller {
     pub(super) async fn status(&self) -> Result<MirrorStatus, ApiError> {
+        let topics = self.choose(&[])?;
+        let copies =
+            partitions_of(&self.local.host.image(), topics.iter().filter(|it| it.state.is_copy()));
+        let (reports, local) = futures_util::future::join(
+            self.local.progress(&self.name, &copies),
+            self.local.offsets(&copies),
+        )
+        .await;
+        let latest = self.state.borrow().latest.clone();
+        self.describe(reports, latest.as_deref(), &local)
+    }
+
+    /// The status with the fetchers' `reports`, and the differences between `source` and `local`.
+    pub(super) fn describe(
+        &self,
+        reports: Vec<PartitionProgress>,
+        source: Option<&Snapshot>,
+        local: &LocalOffsets,
+    ) -> Result<MirrorStatus, ApiError> {
         let mirror = self.mirror()?;
         let topics = self.choose(&[])?;
         let image = self.local.host.image();
-        let copies = partitions_of(&image, topics.iter().filter(|it| it.state.is_copy()));
-        let (reports, local_ends) = futures_util::future::join(
-            self.local.progress(&self.name, &copies),
-            self.local.ends(&copies, IsolationLevel::ReadUncommitted),
-        )
-        .await;
         let key = |it: &PartitionProgress| TopicPartition::new(it.topic.as_str(), it.partition);
         let mut reports: BTreeMap<_, _> = reports.into_iter().map(|it| (key(&it), it)).collect();
 
@@ -40,7 +54,7 @@ impl Poller {
                     source_end: report.source_end.max(polled.map(|it| it.offset)),
                     local_end: match &topic.cut_over {
                         Some(it) => it.end_offsets.get(at.partition as usize).copied(),
-                        None => local_ends.get(&at).copied().or(report.local_end),
+                        None => local.ends.get(&at).copied().or(report.local_end),
                     },
                     lag_ms: report.lag_ms.or(unfetched_since_ms.map(|since| now_ms - since)),
                     error: report.error,
@@ -65,7 +79,7 @@ impl Poller {
                 partitions: partitions.collect(),
             }
         });
-        Ok(MirrorStatus {
+        let mut status = MirrorStatus {
             name: mirror.name.clone(),
             state: mirror.state,
             options: mirror.options.clone(),
@@ -75,9 +89,12 @@ impl Poller {
                 MirrorState::Promoted => Vec::new(),
                 MirrorState::Running | MirrorState::Paused => state.skipped.clone(),
             },
-            groups: state.groups.iter().cloned().collect(),
+            groups: state.groups.keys().cloned().collect(),
             group_offsets_age_ms: self.offsets_age_ms(now_ms),
             topics: topics.collect(),
-        })
+            differences: None,
+        };
+        status.differences = Some(self.differences(&status, source, local));
+        Ok(status)
     }
 }

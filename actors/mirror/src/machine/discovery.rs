@@ -1,16 +1,21 @@
 //! Compares the source's topics with the local ones: which to copy, to leave out and to stop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::admin::{ConfigEntry, ConfigSource};
 use ottla_metadata::acl::Operation;
-use ottla_metadata::mirror::{MirrorChange, SkippedTopic, SourceTopic, TopicState};
+use ottla_metadata::mirror::{
+    Attention, Difference, DifferenceKind, MirrorChange, MirroredTopic, SkippedTopic, SourceTopic,
+    TopicState,
+};
 use ottla_metadata::{MetadataImage, SCHEMAS, SERVICE_TOPICS, is_internal_topic};
 use ottla_wire::base::{LeaderEpoch, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
+use super::Offsets;
 use super::filter::Filter;
 
 /// For how long the source must deny that it has a topic. A broker that has just started, or that
@@ -76,6 +81,46 @@ pub(crate) struct Comparison {
     pub(crate) stops: Vec<MirrorChange>,
     /// The partitions of promoted topics that the source still has.
     pub(crate) promoted: Vec<TopicPartition>,
+    /// The selected topics that were promoted and then deleted here.
+    pub(crate) deleted: Vec<Deleted>,
+    /// The topics of which the source keeps a part in remote storage.
+    pub(crate) tiered: BTreeSet<String>,
+}
+
+/// A promoted topic that only the source still has.
+#[derive(Debug)]
+pub(crate) struct Deleted {
+    pub(crate) entry: Arc<MirroredTopic>,
+    pub(crate) partitions: Vec<TopicPartition>,
+    is_recreated: bool,
+}
+
+impl Deleted {
+    /// Whether its application has returned to the source, which has these `ends`. Otherwise it
+    /// may be about to create the topic again here, and a read-only copy would be in its way.
+    pub(crate) fn is_rolled_back(&self, ends: &Offsets) -> bool {
+        let cut_over = self.entry.cut_over.as_ref().map_or(&[][..], |it| &it.end_offsets);
+        let has_grown =
+            |at: &TopicPartition| ends.get(at) > cut_over.get(at.partition as usize).or(Some(&0));
+        self.is_recreated || self.partitions.iter().any(has_grown)
+    }
+
+    pub(crate) fn difference(&self) -> Difference {
+        let MirroredTopic { name, mirror, .. } = &*self.entry;
+        let what = "was promoted and then deleted here, so only the source has it";
+        Difference::of_topic(DifferenceKind::MissingTopics, name, what)
+            .attention(Attention::Warning)
+            .advice(format!(
+                "copy it again with `ottla mirror resume {mirror} --topic {name}`, or leave it out \
+                 with `ottla mirror update {mirror} --exclude-topic`"
+            ))
+    }
+}
+
+/// Whether a setting turns on tiered storage, in Kafka or one of its vendors' brokers.
+pub(crate) fn enables_tiering(entry: &ConfigEntry) -> bool {
+    let names = ["remote.storage.enable", "confluent.tier.enable", "redpanda.remote.write"];
+    names.contains(&entry.name.as_str()) && entry.value.as_deref() == Some("true")
 }
 
 impl Comparison {
@@ -158,12 +203,22 @@ impl Discovery {
                     }
                 }
                 TopicState::Mirroring => out.copy(name, topic),
-                TopicState::Promoted if !is_recreated => {
+                TopicState::Promoted => {
                     let indexes = topic.partitions.iter().map(|it| it.partition_index);
-                    let partition = |index| TopicPartition::new(entry.name.clone(), index);
-                    out.promoted.extend(indexes.map(partition));
+                    let partitions = indexes.map(|it| TopicPartition::new(entry.name.clone(), it));
+                    if !is_recreated {
+                        out.promoted.extend(partitions.clone());
+                    }
+                    if image.topic_by_id(entry.id).is_none() && filter.selects(name) {
+                        let entry = Arc::clone(entry);
+                        out.deleted.push(Deleted {
+                            entry,
+                            partitions: partitions.collect(),
+                            is_recreated,
+                        });
+                    }
                 }
-                TopicState::Stopped | TopicState::Promoting | TopicState::Promoted => {}
+                TopicState::Stopped | TopicState::Promoting => {}
             }
         }
         out

@@ -1,9 +1,12 @@
 //! The decisions of a mirror. Time and all that is read from either cluster are inputs.
 
+pub(crate) mod compare;
 pub(crate) mod discovery;
 pub(crate) mod ends;
 pub(crate) mod filter;
 pub(crate) mod offsets;
+pub(crate) mod stalls;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 

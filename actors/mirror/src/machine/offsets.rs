@@ -2,13 +2,14 @@
 //!
 //! The offsets are read first, and then the source's high watermarks. Once every copy is stable up
 //! to those, no offset is ahead of the group's inputs or outputs. So a failover may repeat work,
-//! but skips none.
+//! but skips none. The exception is a partition that is [stuck](super::stalls).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_metadata::MetadataImage;
-use ottla_metadata::mirror::TopicState;
-use ottla_wire::base::{TopicName, TopicPartition};
+use ottla_metadata::mirror::{Difference, TopicState};
+use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
 use super::Offsets;
 
@@ -23,22 +24,71 @@ pub(crate) struct Position {
 pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
 
 /// A group of the source.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Group {
     pub(crate) id: String,
     pub(crate) is_share: bool,
     /// Its state; empty if the source is too old to list it.
     pub(crate) state: String,
+    /// The broker that has listed it.
+    pub(crate) coordinator: Option<BrokerId>,
     pub(crate) positions: Positions,
 }
 
-/// The source's groups at one time.
+impl Group {
+    /// Whether it is known to have members.
+    pub(crate) fn is_active(&self) -> bool {
+        !["", "Empty", "Dead"].iter().any(|idle| self.state.eq_ignore_ascii_case(idle))
+    }
+
+    /// This group without a position beyond an incomplete copy, where it would skip new records.
+    pub(crate) fn within(&self, targets: &Targets, source: &Offsets, local: &Offsets) -> Self {
+        let mut group = self.clone();
+        group.positions.retain(|at, position| {
+            if !targets.is_copy(at) {
+                return source.contains_key(at);
+            }
+            let Some(&end) = local.get(at) else { return false };
+            if source.get(at).is_none_or(|source_end| end < *source_end) {
+                position.offset = position.offset.min(end);
+            }
+            true
+        });
+        group
+    }
+}
+
+/// A group in this cluster, after the last attempt to copy its offsets.
 #[derive(Debug, Default)]
+pub(crate) struct LocalGroup {
+    pub(crate) offsets: Offsets,
+    /// Why some were not copied.
+    pub(crate) failure: Option<String>,
+}
+
+impl LocalGroup {
+    pub(crate) fn with(positions: &Positions) -> Self {
+        let offsets = positions.iter().map(|(at, it)| (at.clone(), it.offset)).collect();
+        Self { offsets, failure: None }
+    }
+}
+
+/// The source at one time.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) read_at_ms: u64,
+    /// The partitions that were asked for, sorted.
+    pub(crate) partitions: Vec<TopicPartition>,
+    /// The groups with positions in those.
     pub(crate) groups: Vec<Group>,
+    /// Says which groups could not be read.
+    pub(crate) unreadable: Vec<Difference>,
+    /// The known groups that the source no longer has.
+    pub(crate) absent: BTreeSet<String>,
     /// The source's high watermarks, read after the groups.
     pub(crate) ends: Offsets,
+    /// The offsets that the source has before the start of the copy.
+    pub(crate) expired: BTreeMap<TopicPartition, Range<i64>>,
 }
 
 /// How a topic takes the source's offsets.
@@ -83,11 +133,6 @@ impl Targets {
     pub(crate) fn is_copy(&self, partition: &TopicPartition) -> bool {
         matches!(self.0.get(&partition.topic), Some(Target::Copy))
     }
-
-    /// Whether the copies, with these last `stable` offsets, have all that the source had.
-    pub(crate) fn have_reached(&self, ends: &Offsets, stable: &Offsets) -> bool {
-        ends.iter().all(|(at, end)| !self.is_copy(at) || stable.get(at) >= Some(end))
-    }
 }
 
 /// Remembers the offsets on which both clusters last agreed. A local offset that differs from it
@@ -96,12 +141,6 @@ impl Targets {
 pub(crate) struct CopiedOffsets(BTreeMap<String, Offsets>);
 
 impl CopiedOffsets {
-    /// Whether all `local` positions of `group` are known to be copies.
-    pub(crate) fn explains(&self, group: &Group, local: &Positions) -> bool {
-        let copied = self.0.get(&group.id);
-        local.iter().all(|(at, it)| copied.and_then(|all| all.get(at)) == Some(&it.offset))
-    }
-
     /// Returns the positions of `group` to write, given its `local` ones.
     pub(crate) fn on_local(
         &mut self,

@@ -11,10 +11,15 @@ use ottla_wire::codec::text;
 use uuid::Uuid;
 
 use super::Offsets;
+use super::compare::Comparer;
 use super::discovery::{DELETION_DELAY_MS, Discovery, settings_to_copy};
-use super::ends::{IDLE_MS, Readiness, SourceEnds};
+use super::ends::LocalOffsets;
 use super::filter::Filter;
-use super::offsets::{CopiedOffsets, Group, Position, Positions, Target, Targets};
+use super::offsets::{
+    CopiedOffsets, Group, LocalGroup, Position, Positions, Snapshot, Target, Targets,
+};
+use super::stalls::{STALL_MS, Stalls};
+use super::writes::{MIN_QUIET_MS, Writes};
 
 const ID: Uuid = Uuid::from_u128(1);
 
@@ -137,32 +142,120 @@ fn a_late_commit_applies_only_while_neither_cluster_has_moved_on() {
     assert!(!is_written(&promoted(21), 15, 10));
 }
 
+fn local(end: i64, stable: i64) -> LocalOffsets {
+    LocalOffsets { ends: at(end), stable: at(stable) }
+}
+
 #[test]
 fn offsets_wait_until_the_copies_are_stable() {
-    let copy = targets(Target::Copy);
-    assert!(copy.have_reached(&at(5), &at(5)));
-    assert!(!copy.have_reached(&at(5), &at(4)) && !copy.have_reached(&at(0), &Offsets::new()));
+    let holds_up = |end, local| Stalls::default().holds_up(&partition(), &at(end), &local);
+    assert!(!holds_up(5, local(5, 5)));
+    assert!(holds_up(5, local(5, 4)) && holds_up(0, LocalOffsets::default()));
+}
+
+#[test]
+fn offsets_go_on_without_a_stuck_partition_but_not_without_a_slow_one() {
+    let holds_up = |source: Offsets, local: LocalOffsets| {
+        let mut stalls = Stalls::default();
+        [0, STALL_MS].map(|now_ms| {
+            stalls.on_poll(now_ms, &[partition()], &source, &local);
+            stalls.holds_up(&partition(), &source, &local)
+        })
+    };
+    assert_eq!(holds_up(at(5), local(5, 2)), [true, false], "a hanging transaction");
+    assert_eq!(holds_up(Offsets::new(), local(5, 5)), [true, false], "offline in the source");
+    assert_eq!(holds_up(at(5), LocalOffsets::default()), [true, false], "offline here");
+    assert_eq!(holds_up(at(5), local(4, 4)), [true, true]);
+}
+
+fn billing(offset: i64) -> Group {
+    let positions = [(partition(), Position { offset, ..Position::default() })].into();
+    Group { id: "billing".to_owned(), positions, ..Group::default() }
+}
+
+#[test]
+fn no_offset_is_set_beyond_an_incomplete_copy() {
+    assert_eq!(billing(8).within(&targets(Target::Copy), &at(9), &at(4)), billing(4));
 }
 
 #[test]
 fn a_partition_is_idle_some_time_after_it_last_grew() {
-    let mut ends = SourceEnds::default();
+    let mut writes = Writes::default();
     for (now_ms, offset) in [(0, 1), (100, 2), (200, 2)] {
-        ends.on_offsets(now_ms, &at(offset), false);
+        writes.on_ends(now_ms, &at(offset), false);
     }
-    assert_eq!(ends.idle_at_ms(&[partition()]), 100 + IDLE_MS);
+    assert_eq!(writes.activity(&[partition()]).remaining_ms, MIN_QUIET_MS - 100);
+}
+
+#[test]
+fn a_topic_must_be_quiet_for_longer_than_its_producers_pause() {
+    let activity = |seconds: &[i64], is_promotion| {
+        let mut writes = Writes::default();
+        for now in (0..=*seconds.last().unwrap()).step_by(2) {
+            let end = seconds.iter().map(|it| i64::from(*it <= now)).sum();
+            writes.on_ends(now * 1_000, &at(end), is_promotion);
+        }
+        writes.activity(&[partition()])
+    };
+    assert_eq!(activity(&[2, 4, 6, 8], false).quiet_ms, 4_000);
+    assert_eq!(activity(&[2, 4, 6, 8], true).quiet_ms, 10_000);
+    assert_eq!(activity(&[10, 20, 30], false).quiet_ms, 20_000);
+    assert_eq!(activity(&[2, 4, 50, 52], false).quiet_ms, 8_000, "one restart");
+    let rare = activity(&[300, 600, 900], false);
+    assert_eq!((rare.quiet_ms, rare.rare_pause_ms), (MIN_QUIET_MS, Some(300_000)));
+
+    let mut writes = Writes::default();
+    writes.on_ends(0, &at(3), false);
+    writes.on_timestamps(&partition(), &[-11_000, -6_000, -1_000]);
+    assert_eq!(writes.activity(&[partition()]).remaining_ms, 9_000);
+}
+
+/// The names of the obstacles, if the source ended at `before` and `billing` is at `committed` here.
+fn obstacles(
+    before: i64,
+    source: &Snapshot,
+    local: &LocalOffsets,
+    committed: Offsets,
+) -> Vec<String> {
+    let mut writes = Writes::default();
+    writes.on_ends(0, &at(before), false);
+    writes.on_ends(MIN_QUIET_MS, &at(5), false);
+    let comparer = Comparer {
+        copies: &[partition()],
+        source,
+        local,
+        local_groups: &[(
+            "billing".to_owned(),
+            LocalGroup { offsets: committed, ..LocalGroup::default() },
+        )]
+        .into(),
+        writes: &writes,
+        stalls: &Stalls::default(),
+    };
+    comparer.differences().iter().filter(|it| it.is_obstacle()).map(|it| it.name()).collect()
 }
 
 #[test]
 fn only_an_idle_complete_and_stable_copy_is_promoted() {
-    let obstacles = |offsets: [i64; 4]| {
-        let [source_before, source, high_watermarks, stable] = offsets.map(at);
-        Readiness { source_before, source, high_watermarks, stable }.obstacles(&[partition()])
-    };
-    assert!(obstacles([5, 5, 5, 5]).is_empty());
-    assert_eq!(obstacles([4, 5, 5, 5]), ["producers still write to the source: orders-0"]);
-    for offsets in [[5, 5, 4, 4], [5, 5, 6, 6], [5, 5, 5, 4]] {
-        assert_eq!(obstacles(offsets).len(), 1);
-    }
-    assert_eq!(Readiness::default().obstacles(&[partition()]).len(), 1);
+    let source = Snapshot { ends: at(5), ..Snapshot::default() };
+    let found = |before, local| obstacles(before, &source, &local, at(0));
+    assert!(found(5, local(5, 5)).is_empty());
+    assert_eq!(found(4, local(5, 5)), ["writes:orders"]);
+    assert_eq!(found(5, local(4, 4)), ["lag:orders"]);
+    assert_eq!(found(5, local(6, 6)), ["lag:orders"]);
+    assert_eq!(found(5, local(5, 4)), ["transactions:orders"]);
+    assert_eq!(found(5, LocalOffsets::default()), ["unavailable:orders"]);
+    assert_eq!(obstacles(5, &Snapshot::default(), &local(5, 5), at(0)), ["unavailable:orders"]);
+}
+
+#[test]
+fn a_group_that_would_skip_or_repeat_records_is_an_obstacle() {
+    let mut source = Snapshot { ends: at(5), groups: vec![billing(2)], ..Snapshot::default() };
+    let found = |source: &Snapshot, committed| obstacles(5, source, &local(5, 5), committed);
+    assert!(found(&source, at(2)).is_empty() && found(&source, at(3)).is_empty());
+    assert_eq!(found(&source, at(1)), ["offsets:billing"]);
+    assert_eq!(found(&source, Offsets::new()), ["offsets:billing"]);
+    source.expired.insert(partition(), 0..3);
+    assert_eq!(found(&source, at(2)), ["missing-records:orders"]);
+    assert!(found(&source, at(3)).is_empty(), "it has read them here");
 }

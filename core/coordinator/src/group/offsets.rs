@@ -18,7 +18,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
 };
-use ottla_wire::base::{Bug, HashSet, Tick, TopicId, TopicName};
+use ottla_wire::base::{Bug, COPIED_OFFSET_EPOCH, HashSet, Tick, TopicId, TopicName};
 
 use super::coordinator::wire_string;
 use super::writes::Completion;
@@ -183,6 +183,9 @@ impl GroupCoordinator {
         if request.group_id.len() > 32_000 || in_transaction && request.group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
+        if generation < 0 && self.is_unread_copy(request) {
+            return Ok(());
+        }
         if let Some(slot) = self.modern.get(request.group_id.as_str()) {
             return slot.group.check_commit(request, caller.version, in_transaction);
         }
@@ -214,6 +217,17 @@ impl GroupCoordinator {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether a mirror commits offsets of topics to which no member subscribes. Services that
+    /// share a group id may move to this cluster one after the other.
+    fn is_unread_copy(&self, request: &OffsetCommitRequest) -> bool {
+        let id = request.group_id.as_str();
+        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions).peekable();
+        partitions.peek().is_some()
+            && partitions.all(|it| it.committed_leader_epoch == COPIED_OFFSET_EPOCH)
+            && self.check_delete_offsets(id).is_ok()
+            && !request.topics.iter().any(|topic| self.is_subscribed(id, &topic.name))
     }
 
     /// Handles OffsetFetch for one group.

@@ -15,7 +15,7 @@ const MAX_BACKOFF_MS: u64 = 2_000;
 const REPORT_AFTER_MS: u64 = 5_000;
 
 /// How long a response shows that a copy is up to date.
-const FRESH_MS: i64 = 2_000;
+const FRESH_MS: i64 = 3_000;
 
 /// The least time that the first copy of a compacted partition may take. Otherwise a topic with a
 /// very short `delete.retention.ms` could never be copied.

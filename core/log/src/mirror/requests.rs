@@ -20,8 +20,11 @@ const EARLIEST: i64 = -2;
 const TOTAL_BYTES: u64 = 12 << 20;
 const RESPONSE_BYTES: u64 = 4 << 20;
 
-/// How long a fetch waits for the first record.
-const IDLE_WAIT_MS: i32 = 500;
+/// How long a fetch waits for the first record. Even an empty response lists every partition, so
+/// the wait grows with their number.
+const IDLE_WAIT_MS_PER_PARTITION: i32 = 10;
+const MIN_IDLE_WAIT_MS: i32 = 500;
+const MAX_IDLE_WAIT_MS: i32 = 2_000;
 
 /// While records keep arriving, a fetch waits this long for this many bytes, so that a trickle
 /// does not cost a request per batch.
@@ -65,7 +68,7 @@ impl MirrorMachine {
                 true => {
                     request.with_max_wait_ms(LINGER_MS).with_min_bytes(LINGER_BYTES.min(max_bytes))
                 }
-                false => request.with_max_wait_ms(IDLE_WAIT_MS).with_min_bytes(1),
+                false => request.with_max_wait_ms(idle_wait_ms(partitions.len())).with_min_bytes(1),
             };
             MirrorOutput::Fetch(exchange.broker.clone(), Box::new(request))
         };
@@ -76,6 +79,11 @@ impl MirrorMachine {
         exchange.is_busy = true;
         Some(output)
     }
+}
+
+fn idle_wait_ms(partitions: usize) -> i32 {
+    let count = i32::try_from(partitions).unwrap_or(i32::MAX);
+    count.saturating_mul(IDLE_WAIT_MS_PER_PARTITION).clamp(MIN_IDLE_WAIT_MS, MAX_IDLE_WAIT_MS)
 }
 
 /// Splits `partitions` into runs of one topic, each with its first partition.

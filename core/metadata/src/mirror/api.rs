@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientSettings, CutOver, MirrorOptions, MirrorState, NameFilter, TopicState};
+use super::{
+    ClientSettings, CutOver, Difference, MirrorOptions, MirrorState, NameFilter, TopicState,
+};
 
 /// A request to the broker that clients know as the controller. Each is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +40,23 @@ pub enum MirrorRequest {
         name: String,
         /// Regular expressions for the topics; empty for the whole mirror.
         topics: Vec<String>,
+        /// The obstacles to override, by [name](Difference::is_named_in). The commands of earlier
+        /// releases send no list, and get an error instead of an obstacle that cannot pass.
+        ignore: Option<Vec<String>>,
+    },
+    /// The dry run of `Promote`. As a field of that, earlier releases would ignore it.
+    CheckPromotion {
+        /// The mirror's name.
+        name: String,
+        /// Regular expressions for the topics; empty for the whole mirror.
+        topics: Vec<String>,
+        /// The obstacles to override.
+        ignore: Vec<String>,
+    },
+    /// Like `Describe`, but reads the source first.
+    Compare {
+        /// The mirror's name.
+        name: String,
     },
     /// Makes topics writable as they are. The response is a [`Promotion`].
     Failover {
@@ -78,6 +97,15 @@ pub struct MirrorUpdate {
     pub throttle: Option<u64>,
     /// Selects the topics to add from now on.
     pub topics: Option<NameFilter>,
+    /// Selects the groups whose offsets are copied from now on.
+    pub groups: Option<NameFilter>,
+    /// Whether ACLs are copied from now on.
+    pub acls: Option<bool>,
+    /// The replication factor of later copies; 0 for the source's.
+    pub replication_factor: Option<i16>,
+    /// The names of topics to copy on with, although they lack records or tombstones, or were
+    /// deleted after their promotion.
+    pub resumed_topics: Vec<String>,
 }
 
 /// What a new mirror copies.
@@ -150,6 +178,8 @@ pub struct MirrorStatus {
     pub group_offsets_age_ms: Option<u64>,
     /// Its topics, by name.
     pub topics: Vec<TopicStatus>,
+    /// How it differs from its source; see [`Self::all_differences`].
+    pub differences: Option<Vec<Difference>>,
 }
 
 /// A topic of a mirror and its progress.
@@ -204,6 +234,23 @@ pub struct Promotion {
     pub topics: Vec<PromotedTopic>,
     /// Sentences about what the operator should check, such as groups that still use the source.
     pub warnings: Vec<String>,
+    /// How the chosen topics differ from their source.
+    pub differences: Vec<Difference>,
+    /// After a failover, where the groups continue. They may repeat what follows.
+    pub positions: Vec<GroupPosition>,
+}
+
+/// Where a group continues in a partition of this cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupPosition {
+    /// The group's id.
+    pub group: String,
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The next offset that it reads; `None` if none is known to be copied.
+    pub offset: Option<i64>,
 }
 
 /// A topic that has become writable.

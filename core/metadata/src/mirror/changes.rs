@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, ProducerId, TopicId};
-use uuid::Uuid;
 
+use super::acls::sync_acls;
 use super::recovered::{self, SavedTopic};
 use super::topics::{SourceTopic, sync_topics};
 use super::{
     CutOver, Mirror, MirrorRecord, MirrorState, MirrorUpdate, MirroredTopic, PlannedTopic,
     SkippedTopic, TopicState,
 };
-use crate::acl::{Acl, ResourceKind};
+use crate::acl::Acl;
 use crate::{
     ApiError, Decision, DecisionContext, MetadataImage, MetadataLevel, MetadataRecord,
     PRODUCER_ID_BLOCK, raise_leader_epoch, skip_producer_ids, validate_topic_name,
@@ -193,7 +193,7 @@ pub fn change_mirror(
             let records = if *dry_run { Vec::new() } else { records };
             return Decision { records, response: Ok(response) };
         }
-        MirrorChange::SyncAcls { mirror, acls } => Ok(sync_acls(context, mirror, acls)),
+        MirrorChange::SyncAcls { mirror, acls } => Ok(sync_acls(image, mirror, acls)),
         MirrorChange::RaiseEpochs(epochs) => {
             Ok(epochs.iter().filter_map(|epoch| stay_above(image, *epoch)).collect())
         }
@@ -292,21 +292,50 @@ impl Mirror {
         if let Some(topics) = &update.topics {
             mirror.options.topics.clone_from(topics);
         }
+        if let Some(groups) = &update.groups {
+            mirror.options.groups.clone_from(groups);
+        }
+        mirror.options.acls = update.acls.unwrap_or(self.options.acls);
+        match update.replication_factor {
+            Some(..0) => return Err(invalid("the replication factor cannot be negative")),
+            Some(factor) => mirror.options.replication_factor = (factor > 0).then_some(factor),
+            None => {}
+        }
         Ok(mirror)
     }
 }
 
+/// Whether a topic has stopped for this `reason` because deleted keys could stay visible. The
+/// metadata holds only the sentence, also from earlier releases.
+#[must_use]
+pub fn may_lack_tombstones(reason: &str) -> bool {
+    reason.contains("tombstones")
+}
+
 fn apply_update(image: &MetadataImage, name: &str, update: &MirrorUpdate, wall_ms: i64) -> Records {
-    let mut records = vec![MetadataRecord::from(image.require_mirror(name)?.updated(update)?)];
-    if update.paused == Some(false) {
-        let all = image.topics_of_mirror(name);
-        for topic in all.filter_map(|it| image.entry_in(it.id, TopicState::Stopped)) {
-            let state = TopicState::Mirroring;
-            records.push(MirroredTopic { state, reason: None, since_ms: wall_ms, ..topic }.into());
-        }
-        let with_gaps = image.topics_of_mirror(name).filter(|it| it.reason.is_some());
-        for topic in with_gaps.filter_map(|it| image.entry_in(it.id, TopicState::Mirroring)) {
-            records.push(MirroredTopic { reason: None, ..topic }.into());
+    let mirror = image.require_mirror(name)?;
+    let mut records = vec![MetadataRecord::from(mirror.updated(update)?)];
+    let resumes_all = update.paused == Some(false) && update.resumed_topics.is_empty();
+    for entry in image.topics_of_mirror(name) {
+        let is_named = update.resumed_topics.iter().any(|it| **it == *entry.name);
+        if let Some(topic) = image.entry_in(entry.id, TopicState::Stopped) {
+            let is_damaged = topic.reason.as_deref().is_some_and(may_lack_tombstones);
+            if is_named || resumes_all && !is_damaged {
+                // A new start time makes the fetcher accept that tombstones may be gone.
+                let since_ms = if is_named { wall_ms } else { topic.since_ms };
+                let state = TopicState::Mirroring;
+                records.push(MirroredTopic { state, reason: None, since_ms, ..topic }.into());
+            }
+        } else if let Some(topic) = image.entry_in(entry.id, TopicState::Mirroring) {
+            // The end of a pause does not show that the operator has seen a gap.
+            let is_seen = is_named || resumes_all && mirror.state == MirrorState::Running;
+            if is_seen && topic.reason.is_some() {
+                records.push(MirroredTopic { reason: None, ..topic }.into());
+            }
+        } else if is_named && image.topic_by_id(entry.id).is_none() {
+            // The mirror now takes the source's topic for a new one.
+            let released = MirroredTopic { id: entry.id, state: entry.state, ..Default::default() };
+            records.push(MirroredTopic { name: entry.name.clone(), ..released }.into());
         }
     }
     Ok(records)
@@ -353,34 +382,4 @@ fn begin_promotion(
         }
     }
     Ok(records)
-}
-
-/// The id of a copied ACL starts with the first half of its mirror's id. That tells it from the
-/// ACLs that were created here, which stay.
-fn sync_acls(
-    context: &mut DecisionContext<'_>,
-    mirror: &Mirror,
-    acls: &BTreeSet<Acl>,
-) -> Vec<MetadataRecord> {
-    let (prefix, _) = mirror.id.as_u64_pair();
-    // An application that has moved keeps its rights when it is locked out of the source.
-    let topics = context.image.topics_of_mirror(&mirror.name);
-    let (copies, promoted): (Vec<_>, Vec<_>) = topics.partition(|it| it.state.is_copy());
-    let has_moved = |acl: &Acl| {
-        acl.kind == ResourceKind::Topic
-            && promoted.iter().any(|topic| acl.covers(&topic.name))
-            && !copies.iter().any(|topic| acl.covers(&topic.name))
-    };
-    let mut missing = acls.clone();
-    let mut records = Vec::new();
-    for (id, acl) in context.image.acls().sorted() {
-        if !missing.remove(&**acl) && id.as_u64_pair().0 == prefix && !has_moved(acl) {
-            records.push(MetadataRecord::RemoveAcl { id });
-        }
-    }
-    for acl in missing.into_iter().filter(|acl| !has_moved(acl)) {
-        let id = Uuid::from_u64_pair(prefix, context.rng.topic_id().as_u64_pair().1);
-        records.push(MetadataRecord::Acl { id, acl: Arc::new(acl) });
-    }
-    records
 }

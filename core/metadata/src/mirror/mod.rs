@@ -6,22 +6,29 @@
 //! | `codec` | The bytes of those records |
 //! | `changes` | The decisions from a mirror's creation to its promotion |
 //! | `topics` | The decisions that keep topics like their sources |
+//! | `acls` | The same for ACLs |
+//! | `difference` | The results of comparing both clusters |
 //! | `recovered` | The decisions about copies whose source is a restore point |
 //! | `api` | The admin requests and their responses |
 
+mod acls;
 mod api;
 mod changes;
 mod codec;
+mod difference;
 mod recovered;
 mod state;
 mod topics;
 
+pub use acls::AclComparison;
 pub use api::{
-    MirrorPlan, MirrorRequest, MirrorStatus, MirrorUpdate, PartitionProgress, PlannedTopic,
-    PromotedTopic, Promotion, SkippedTopic, TopicStatus,
+    GroupPosition, MirrorPlan, MirrorRequest, MirrorStatus, MirrorUpdate, PartitionProgress,
+    PlannedTopic, PromotedTopic, Promotion, SkippedTopic, TopicStatus,
 };
-pub use changes::{MirrorChange, MirrorOutcome, SourceEpoch, change_mirror};
+pub use changes::{MirrorChange, MirrorOutcome, SourceEpoch, change_mirror, may_lack_tombstones};
 pub(crate) use codec::RECORD_TYPES;
+pub use difference::{Attention, Difference, DifferenceKind, Effect};
+pub use ottla_wire::base::COPIED_OFFSET_EPOCH;
 pub use recovered::{BackupSource, SavedPartition, SavedTopic};
 pub(crate) use state::Mirrors;
 pub use state::{
@@ -32,7 +39,3 @@ pub use topics::SourceTopic;
 
 #[cfg(test)]
 mod tests;
-
-/// The leader epoch with which a mirror commits group offsets, so that they can be told from those
-/// committed here. OffsetFetch shows it only for a group that is tagged [`MirrorRequest::TAG`].
-pub const COPIED_OFFSET_EPOCH: i32 = -1040;

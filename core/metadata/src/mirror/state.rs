@@ -140,7 +140,7 @@ pub struct MirroredTopic {
     pub source_id: TopicId,
     /// Its state.
     pub state: TopicState,
-    /// When it was created, or last resumed after a stop, in milliseconds since the Unix epoch.
+    /// When it was created, or last resumed by name, in milliseconds since the Unix epoch.
     pub since_ms: i64,
     /// Why it is stopped; or while it is copied, the first records that it has missed.
     pub reason: Option<String>,
@@ -200,7 +200,7 @@ impl MetadataImage {
     }
 
     /// The topics of a mirror. A promoted one is listed even after its deletion, so that it is not
-    /// copied again.
+    /// taken for a new topic of the source.
     pub fn topics_of_mirror<'a>(
         &'a self,
         name: &'a str,
@@ -213,6 +213,17 @@ impl MetadataImage {
     pub fn fetching_mirror(&self, id: TopicId) -> Option<&Arc<Mirror>> {
         let topic = self.mirrored_topic(id).filter(|it| it.state == TopicState::Mirroring)?;
         self.mirror(&topic.mirror).filter(|it| it.state == MirrorState::Running && !self.is_drill())
+    }
+
+    /// The limit that a topic's log applies for the retention setting `key`, whose value is
+    /// `limit`. A copy deletes only what its source has deleted, unless the setting was changed
+    /// here: the source may have raised its own while it was out of reach.
+    #[must_use]
+    pub fn applied_retention(&self, id: TopicId, key: &str, limit: i64) -> i64 {
+        let copy = self.mirrored_topic(id).filter(|it| it.state.is_copy() && it.backup.is_none());
+        let follows_source = copy
+            .is_some_and(|it| self.topic_config(&it.name).get(key) == it.source_settings.get(key));
+        if follows_source { -1 } else { limit }
     }
 
     /// Whether a topic has or had this id. An absent broker or a bucket may still hold the logs of

@@ -1,6 +1,6 @@
 //! A mirror's life in the metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
@@ -76,6 +76,13 @@ impl Cluster {
 
     fn update(&mut self, update: MirrorUpdate) -> Result<MirrorOutcome, ApiError> {
         self.change(MirrorChange::Update { name: "old".to_owned(), update: Box::new(update) })
+    }
+
+    fn promote(&mut self) {
+        let name = "old".to_owned();
+        self.change(MirrorChange::BeginPromotion { name, topics: [ORDERS].into(), is_whole: true })
+            .unwrap();
+        self.change(MirrorChange::EndPromotion(vec![ORDERS])).unwrap();
     }
 
     fn epoch(&self) -> LeaderEpoch {
@@ -172,9 +179,8 @@ fn a_promotion_fences_the_fetcher_and_keeps_its_first_cut_over() {
     assert_eq!(cluster.image.topic_count(), 1);
 }
 
-#[test]
-fn only_copied_acls_are_deleted_with_those_of_the_source() {
-    let acl = |user: &str| Acl {
+fn acl(user: &str) -> Acl {
+    Acl {
         kind: ResourceKind::Topic,
         name: "orders".to_owned(),
         pattern: PatternType::Literal,
@@ -182,7 +188,59 @@ fn only_copied_acls_are_deleted_with_those_of_the_source() {
         host: "*".to_owned(),
         operation: Operation::Read,
         permission: Permission::Allow,
-    };
+    }
+}
+
+#[test]
+fn a_later_mirror_revokes_the_acls_of_a_rehearsal_but_not_of_a_moved_topic() {
+    for is_rehearsal in [true, false] {
+        let mut cluster = Cluster::with_mirror();
+        cluster.sync(&orders());
+        let acls = [acl("early"), acl("late")].into();
+        cluster.change(MirrorChange::SyncAcls { mirror: mirror(), acls }).unwrap();
+        cluster.promote();
+        cluster.change(MirrorChange::Remove("old".to_owned())).unwrap();
+        if is_rehearsal {
+            cluster.apply(&[MetadataRecord::RemoveTopic { topic_id: ORDERS }]);
+        }
+        let second = Arc::new(Mirror { id: Uuid::from_u64_pair(7, 8), ..Mirror::clone(&mirror()) });
+        cluster.change(MirrorChange::Create(Arc::clone(&second))).unwrap();
+        for source in [[acl("late")].into(), BTreeSet::new()] {
+            let sync = MirrorChange::SyncAcls { mirror: Arc::clone(&second), acls: source.clone() };
+            cluster.change(sync).unwrap();
+            let count = cluster.image.acls().count();
+            assert_eq!(count, if is_rehearsal { source.len() } else { 2 });
+            let comparison = AclComparison::of(&cluster.image, &second, &source);
+            assert!(comparison.is_synced());
+            assert_eq!(comparison.only_here.len(), count - source.len());
+        }
+    }
+}
+
+#[test]
+fn lost_tombstones_are_accepted_only_by_name() {
+    let mut cluster = Cluster::with_mirror();
+    cluster.sync(&orders());
+    let reason = "the source may have removed tombstones".to_owned();
+    cluster.change(MirrorChange::StopTopic { topic_id: ORDERS, reason }).unwrap();
+    let resume = MirrorUpdate { paused: Some(false), ..MirrorUpdate::default() };
+    cluster.update(resume.clone()).unwrap();
+    assert!(cluster.image.fetching_mirror(ORDERS).is_none());
+    cluster.update(MirrorUpdate { resumed_topics: vec!["orders".to_owned()], ..resume }).unwrap();
+    assert!(cluster.image.fetching_mirror(ORDERS).is_some());
+}
+
+#[test]
+fn a_copy_applies_the_retention_of_its_source_only_once_it_is_promoted() {
+    let mut cluster = Cluster::with_mirror();
+    cluster.sync(&orders());
+    assert_eq!(cluster.image.applied_retention(ORDERS, "retention.ms", 5), -1);
+    cluster.promote();
+    assert_eq!(cluster.image.applied_retention(ORDERS, "retention.ms", 5), 5);
+}
+
+#[test]
+fn only_copied_acls_are_deleted_with_those_of_the_source() {
     let mut cluster = Cluster::with_mirror();
     let id = Uuid::from_u128(99);
     cluster.apply(&[MetadataRecord::Acl { id, acl: Arc::new(acl("local")) }]);

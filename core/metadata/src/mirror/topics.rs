@@ -42,7 +42,14 @@ impl SourceTopic {
     pub fn is_synced(&self, image: &MetadataImage) -> bool {
         let Some(local) = image.topic(&self.name) else { return false };
         image.mirrored_topic(local.id).is_some_and(|it| it.source_settings == self.settings)
-            && local.partitions.len() >= self.epochs.len()
+            && self.has_synced_partitions(image)
+    }
+
+    /// Whether `image` has a copy that needs no new partitions or leader epochs.
+    #[must_use]
+    pub fn has_synced_partitions(&self, image: &MetadataImage) -> bool {
+        let Some(local) = image.topic(&self.name) else { return false };
+        local.partitions.len() >= self.epochs.len()
             && local.partitions.iter().zip(&self.epochs).all(|(it, epoch)| it.leader_epoch > *epoch)
     }
 }

@@ -28,3 +28,7 @@ pub use thread::{allow_blocking, may_block, without_blocking};
 pub use tick::Tick;
 pub use validation::{enable_validation, is_validating};
 pub use wheel::{TimerId, TimerWheel};
+
+/// The leader epoch with which a mirror commits group offsets, so that they can be told from those
+/// committed in its own cluster. OffsetFetch shows it only to a mirror.
+pub const COPIED_OFFSET_EPOCH: i32 = -1040;

@@ -95,6 +95,8 @@ pub enum Bug {
     ShareAckNotStored,
     /// A share partition delivers a delayed record at once.
     DelayIgnored,
+    /// A mirror is promoted while a producer of its source only pauses.
+    EarlyPromotion,
     /// A dead letter counts as written although the write failed.
     DeadLetterNotWritten,
     /// The collector deletes a pack that a log still uses.
@@ -107,7 +109,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 49] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -152,6 +154,7 @@ impl Bug {
         Self::AssignedBeforeRevoked,
         Self::ShareAckNotStored,
         Self::DelayIgnored,
+        Self::EarlyPromotion,
         Self::DeadLetterNotWritten,
         Self::LivePackCollected,
         Self::SegmentDeletedBeforeUpload,

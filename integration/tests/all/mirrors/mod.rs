@@ -4,6 +4,7 @@ mod bad_input;
 mod clients;
 mod cut_over;
 mod groups;
+mod obstacles;
 mod producers;
 mod sources;
 mod storage;

@@ -40,3 +40,13 @@ pub async fn describe(admin: &Admin, name: &str) -> Result<MirrorStatus, Error> 
     let mut found: Vec<MirrorStatus> = request(admin, &describe).await?;
     found.pop().ok_or_else(|| Error::NotFound(format!("there is no mirror {name}")))
 }
+
+/// Describes one mirror after its controller has read the source again, if it can do that.
+pub async fn compare_now(admin: &Admin, name: &str) -> Result<MirrorStatus, Error> {
+    let compare = MirrorRequest::Compare { name: name.to_owned() };
+    match request::<[MirrorStatus; 1]>(admin, &compare).await {
+        Ok([status]) => Ok(status),
+        Err(Error::Refused(_)) => describe(admin, name).await,
+        Err(error) => Err(error),
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_log::storage::check::Severity;
 use ottla_metadata::mirror::{
-    MirrorState, MirrorStatus, PartitionProgress, TopicState, TopicStatus,
+    Attention, MirrorState, MirrorStatus, PartitionProgress, TopicState, TopicStatus,
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -116,7 +116,7 @@ impl From<MirrorStatus> for Mirror {
     fn from(status: MirrorStatus) -> Self {
         let mut section = Section::default();
         check_mirror(&status, &mut section);
-        check_topics(&status, &mut section);
+        check_differences(&status, &mut section);
         check_partitions(&status, &mut section);
         let lag = total_lag(copies(&status));
         let lag_seconds = longest_lag(copies(&status));
@@ -168,51 +168,22 @@ fn check_mirror(status: &MirrorStatus, section: &mut Section) {
                 section.add(Severity::Warning, place, format!("is {lag:.0} s behind"), advice);
             } else if let Some(age) = status.group_offsets_age_ms.map(seconds).filter(is_late) {
                 let what = format!("its group offsets are {age:.0} s old");
-                let advice = "they wait for all topics, and for transactions open in the source";
+                let advice = "they wait for the topics that are catching up";
                 section.add(Severity::Warning, place, what, advice);
             }
         }
     }
 }
 
-fn check_topics(status: &MirrorStatus, section: &mut Section) {
-    let mirror = &status.name;
-    for skipped in status.skipped.iter().filter(|it| it.is_error) {
-        let what = format!("is not copied: {}", skipped.reason);
-        let advice = format!(
-            "remove the cause, or leave it out with `ottla mirror update {mirror} --exclude-topic`"
-        );
-        section.add(Severity::Error, format!("topic {}", skipped.name), what, advice);
-    }
-    for topic in &status.topics {
-        let name = &topic.name;
-        let place = format!("topic {name}");
-        let lag = total_lag(topic.partitions.iter().filter(|it| it.lag().is_some()));
-        match (topic.state, lag) {
-            (TopicState::Stopped, _) => {
-                let what = format!("is stopped: {}", topic.reason.as_deref().unwrap_or_default());
-                let advice = format!(
-                    "keep it with `ottla mirror failover {mirror} --topic {name}`, or delete it \
-                     here to copy it afresh"
-                );
-                section.add(Severity::Error, place, what, advice);
-            }
-            (TopicState::Mirroring, _) => {
-                let Some(gap) = &topic.reason else { continue };
-                let advice = format!(
-                    "consumers here have missed them, and maybe more; raise the source's retention \
-                     or the throttle, and clear this with `ottla mirror resume {mirror}`"
-                );
-                section.add(Severity::Warning, place, gap, advice);
-            }
-            (TopicState::Promoted, Some(lag @ 1..)) => {
-                let what = format!("is promoted, but only the source has its last {lag} offsets");
-                let advice = "move the producers that still write there, and send those records \
-                              again";
-                section.add(Severity::Warning, place, what, advice);
-            }
-            _ => {}
-        }
+fn check_differences(status: &MirrorStatus, section: &mut Section) {
+    for difference in status.all_differences() {
+        let severity = match difference.attention {
+            Attention::None => continue,
+            Attention::Note => Severity::Note,
+            Attention::Warning => Severity::Warning,
+            Attention::Error => Severity::Error,
+        };
+        section.add(severity, difference.place, difference.what, difference.advice);
     }
 }
 

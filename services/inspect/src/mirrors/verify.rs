@@ -9,7 +9,7 @@ use kafka_protocol::messages::MetadataRequest;
 use ottla_client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, Route};
-use ottla_metadata::mirror::{MirrorStatus, TopicState, TopicStatus};
+use ottla_metadata::mirror::{Attention, DifferenceKind, MirrorStatus, TopicStatus};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 
@@ -17,6 +17,7 @@ use super::compare::{Comparison, Reader};
 use crate::{Error, counted};
 
 const PARTITIONS_AT_ONCE: usize = 4;
+const GROUPS_AT_ONCE: usize = 48;
 /// How often a partition is begun again because retention has overtaken the comparison.
 const MAX_RESTARTS: usize = 3;
 
@@ -50,18 +51,9 @@ pub async fn verify(
     let counts = partition_counts(source, status).await?;
     let compacted = compacted_topics([source, copy], &status.topics).await?;
     let mut result = Verification::default();
-    for skipped in status.skipped.iter().filter(|it| it.is_error) {
-        result.differences.push(format!("{}: is not copied: {}", skipped.name, skipped.reason));
-    }
+    add_known_differences(status, &mut result);
     let mut pairs = Vec::new();
-    for TopicStatus { name, state, reason, cut_over, partitions, .. } in &status.topics {
-        match (state, reason) {
-            (_, None) => {}
-            (TopicState::Stopped, Some(why)) => {
-                result.differences.push(format!("{name}: is stopped: {why}"));
-            }
-            (_, Some(gap)) => result.notes.push(format!("{name}: {gap}")),
-        }
+    for TopicStatus { name, cut_over, partitions, .. } in &status.topics {
         let copied = cut_over.as_ref().map_or(partitions.len(), |it| it.end_offsets.len());
         let original = counts.get(name).copied().unwrap_or(0);
         if original != copied {
@@ -94,6 +86,22 @@ pub async fn verify(
     }
     compare_groups(source, copy, status, &mut result).await;
     Ok(result)
+}
+
+/// Adds what the mirror's own comparison has found.
+fn add_known_differences(status: &MirrorStatus, result: &mut Verification) {
+    for found in status.all_differences() {
+        let is_difference = match found.kind {
+            _ if found.attention == Attention::None => continue,
+            // Both sides have the same open transactions.
+            DifferenceKind::Transactions => false,
+            DifferenceKind::MissingRecords | DifferenceKind::Settings => found.is_obstacle(),
+            _ => found.attention >= Attention::Warning,
+        };
+        let place = found.place.strip_prefix("topic ").unwrap_or(&found.place);
+        let list = if is_difference { &mut result.differences } else { &mut result.notes };
+        list.push(format!("{place}: {}", found.what));
+    }
 }
 
 /// The partition count of each topic of the source.
@@ -147,8 +155,11 @@ async fn compare_groups(
 ) {
     let copies = status.topics.iter().filter(|it| it.state.is_copy());
     let topics: BTreeSet<&str> = copies.map(|it| it.name.as_str()).collect();
-    for group in &status.groups {
-        let both = (source.group_offsets(group).await, copy.group_offsets(group).await);
+    let reads = status.groups.iter().map(|group| async move {
+        (group, (source.group_offsets(group).await, copy.group_offsets(group).await))
+    });
+    let mut reads = stream::iter(reads).buffered(GROUPS_AT_ONCE);
+    while let Some((group, both)) = reads.next().await {
         let (mut original, copied) = match both {
             (Ok(original), Ok(copied)) => (original, copied),
             (Err(error), _) | (_, Err(error)) => {

@@ -2,6 +2,7 @@
 //! where the decision was made. A writer that loses a race decides again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError::{NotEnoughReplicas, TopicAuthorizationFailed};
 use ottla_client::producer::Rejections;
@@ -13,6 +14,9 @@ use super::topic;
 use crate::error::{FORBIDDEN, NOT_PERMITTED, Result, STORE_FAILED, fail};
 use crate::record::Record;
 use crate::state::State;
+
+/// Long enough for a promotion that has begun to finish.
+const COPY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Writer {
@@ -26,6 +30,16 @@ impl Writer {
     /// Why the broker has made the last append wait, for example because the topic is mirrored.
     pub(super) fn last_rejection(&self) -> Option<String> {
         self.rejections.borrow().last_with(topic::NAME, NotEnoughReplicas)
+    }
+
+    /// Returns once the topic turns out to be a mirror's copy, which a producer would wait for.
+    async fn rejected_as_copy(&self) -> String {
+        loop {
+            tokio::time::sleep(COPY_CHECK_INTERVAL).await;
+            if let Some(why) = self.last_rejection().filter(|it| it.contains("read-only mirror")) {
+                return why;
+            }
+        }
     }
 
     /// Runs without a time limit. Dropping it is safe: a late append still has its condition.
@@ -54,10 +68,16 @@ impl Writer {
             self.rejections.send_replace(producer.rejections().clone());
             let count = records.len() as i64;
             let records = records.into_iter().map(to_new_record).collect();
-            let (end, response) = match producer
-                .append_at(&topic::partition(), Offset(position), records)
-                .await
-            {
+            let partition = topic::partition();
+            let appended = tokio::select! {
+                biased;
+                appended = producer.append_at(&partition, Offset(position), records) => appended,
+                why = self.rejected_as_copy() => {
+                    self.rejections.send_replace(Rejections::default());
+                    return fail(STORE_FAILED, format!("cannot write _schemas: {why}"));
+                }
+            };
+            let (end, response) = match appended {
                 Ok(_) => (position + count, Some(response)),
                 Err(AppendAtError::Mismatch { end, .. }) => (end.0, None),
                 Err(AppendAtError::Unsupported) => {

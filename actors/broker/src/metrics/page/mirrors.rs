@@ -17,7 +17,7 @@ impl Page<'_> {
     pub(super) fn mirrors(
         &mut self,
         mirrors: &[MirrorReport],
-        offsets_ages_ms: &[(String, u64)],
+        health: &[ottla_mirror::Health],
     ) -> fmt::Result {
         let mut topics = BTreeMap::<_, TopicTotals>::new();
         for mirror in mirrors {
@@ -56,7 +56,14 @@ impl Page<'_> {
         self.gauges(
             "ottla_mirror_group_offsets_age_seconds",
             "Age of the group offsets that were copied last.",
-            offsets_ages_ms.iter().map(|(name, ms)| ([("mirror", name.as_str())], seconds(*ms))),
+            health.iter().filter_map(|it| {
+                Some(([("mirror", it.name.as_str())], seconds(it.offsets_age_ms?)))
+            }),
+        )?;
+        self.gauges(
+            "ottla_mirror_problems",
+            "Differences from the source that need attention; `ottla mirror status` lists them.",
+            health.iter().map(|it| ([("mirror", it.name.as_str())], it.problems)),
         )?;
         self.counters(
             "ottla_mirror_fetched_bytes",

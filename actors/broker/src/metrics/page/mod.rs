@@ -57,7 +57,7 @@ impl Collector for MetricsSnapshot {
         page.partitions(broker)?;
         page.tier(&broker.tier)?;
         page.replication(broker)?;
-        page.mirrors(&broker.mirrors, &broker.mirrored_offsets_ages_ms)?;
+        page.mirrors(&broker.mirrors, &broker.mirror_health)?;
         page.transactions(broker)?;
         page.cleaner(broker)?;
         page.repair(&broker.repair)?;
