@@ -72,18 +72,22 @@ pub(crate) enum Room {
 /// The replicas, or the leaders, of each broker that may receive replicas.
 #[derive(Default)]
 pub(crate) struct Totals {
-    /// Their number, by broker and topic.
-    pub(crate) counts: Vec<Vec<i32>>,
+    /// Their number, in one row of all brokers for each topic.
+    counts: Vec<i32>,
     /// Their weight, by broker.
     pub(crate) loads: Vec<i64>,
 }
 
 impl Totals {
+    pub(crate) fn count(&self, topic: usize, broker: usize) -> i32 {
+        self.counts[topic * self.loads.len() + broker]
+    }
+
     /// Adds a partition to a broker's totals, or subtracts it if `sign` is -1.
     pub(crate) fn add(&mut self, partition: &Partition, broker: usize, sign: i32) {
         if let Some(load) = self.loads.get_mut(broker) {
             *load += i64::from(sign) * i64::from(partition.weight);
-            self.counts[broker][partition.topic] += sign;
+            self.counts[partition.topic * self.loads.len() + broker] += sign;
         }
     }
 }
@@ -231,7 +235,7 @@ impl<'a> Layout<'a> {
     pub(crate) fn count(&mut self, depth: usize) {
         self.totals.loads = vec![0; self.receivers];
         self.totals.counts.clear();
-        self.totals.counts.resize(self.receivers, vec![0; self.topics.len()]);
+        self.totals.counts.resize(self.receivers * self.topics.len(), 0);
         for partition in &self.partitions {
             for replica in partition.replicas.iter().take(depth) {
                 self.totals.add(partition, replica.broker, 1);

@@ -70,7 +70,7 @@ impl Layout<'_> {
         let partition = &self.partitions[index];
         let mut best = None;
         for broker in 0..self.receivers {
-            let load = (self.totals.counts[broker][partition.topic], self.totals.loads[broker]);
+            let load = (self.totals.count(partition.topic, broker), self.totals.loads[broker]);
             // The load alone rules out most brokers, and is the cheapest to compare.
             if best.is_some_and(|(rank, _)| (0, false, load) >= rank)
                 || partition.on(broker).is_some()
@@ -137,7 +137,7 @@ impl Layout<'_> {
                 let mut crowded = self.crowded_replicas(index);
                 crowded.retain(|it| it.broker < self.receivers);
                 crowded.sort_by_key(|it| {
-                    (self.totals.counts[it.broker][topic], self.totals.loads[it.broker])
+                    (self.totals.count(topic, it.broker), self.totals.loads[it.broker])
                 });
                 let found = crowded.iter().rev().find_map(|replica| {
                     let from = Some(replica.broker);

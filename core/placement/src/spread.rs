@@ -15,6 +15,8 @@ use crate::{Obstacle, Reason};
 const TOLERANCE_DIVISOR: i64 = 20;
 /// How many possible moves a step compares.
 const CANDIDATES: usize = 8;
+/// While a broker lacks more partitions than this, any will do: later steps make up for the choice.
+const BULK: usize = 200;
 
 /// What is being balanced. Moving a replica copies data; moving a leader only reorders replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +88,7 @@ pub(crate) fn balance(layout: &mut Layout, role: Role) -> Vec<Obstacle> {
 
 impl Search<'_, '_> {
     fn count(&self, topic: usize, broker: usize) -> i32 {
-        self.layout.totals.counts[broker][topic]
+        self.layout.totals.count(topic, broker)
     }
 
     fn load(&self, broker: usize) -> i64 {
@@ -223,7 +225,7 @@ impl Search<'_, '_> {
         let ideal = (shares.mean_weight - shares.weights[to]) / missing;
         let possible = self.held(from, Some(topic)).filter_map(|it| self.transfer(it, from, to));
         possible
-            .take(CANDIDATES)
+            .take(if missing > BULK as i64 { 1 } else { CANDIDATES })
             .min_by_key(|it| (self.copies(it), self.weight(it.partition).abs_diff(ideal)))
     }
 
@@ -296,11 +298,12 @@ impl Search<'_, '_> {
         // Shifting about as much as the gap would only reverse the imbalance.
         let helps = |weight: i64| gap - weight >= tolerance;
         let is_uneven = |topic| self.count(topic, from) > self.count(topic, to);
+        let is_bulk = self.held[from].len() > self.held[to].len() + BULK;
         let single = self
             .held(from, None)
             .filter(|it| helps(self.weight(*it)) && is_uneven(self.topic(*it)))
             .filter_map(|it| self.transfer(it, from, to))
-            .take(CANDIDATES)
+            .take(if is_bulk { 1 } else { CANDIDATES })
             .min_by_key(|it| {
                 // Preferring heavy replicas would fill a new broker with more than its share of
                 // the bytes, so all that leave it the lighter of the two are equally good.
