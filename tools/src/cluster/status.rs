@@ -1,6 +1,6 @@
 //! `cluster status`: the nodes of a cluster, and a verdict on its health.
 
-use ottla_inspect::status::{Assessment, NodeStatus, Verdict, assess};
+use ottla_inspect::status::{Assessment, BalancerStatus, NodeStatus, Verdict, assess};
 use serde_json::json;
 
 use crate::kit::{Out, ParsedArgs, Spec, Stop, aligned, block_on};
@@ -35,12 +35,33 @@ fn to_text(status: &Assessment) -> String {
         format!("Active controller: {}", or_else(status.active_controller, "none")),
         format!("Metadata level:    {}", level_text(status)),
         format!("Partitions:        {}", status.partitions),
-        String::new(),
     ];
+    lines.extend(status.balancer.iter().flat_map(balancer_lines));
+    lines.push(String::new());
     lines.extend(table(&status.nodes));
     lines.push(format!("\nStatus: {}", status.verdict.name()));
     lines.extend(status.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")
+}
+
+/// The balancer's mode, its obstacles and the moves in progress.
+fn balancer_lines(balancer: &BalancerStatus) -> Vec<String> {
+    let BalancerStatus { mode, moving, moves, queued, obstacles } = balancer;
+    let mut lines = vec![format!("Balancer:          {mode}, {moving} moving, {queued} queued")];
+    lines.extend(obstacles.iter().map(|obstacle| format!("  {obstacle}")));
+    let rows = moves.iter().map(|it| {
+        let progress = it.copied_bytes.zip(it.bytes).map(|(copied, bytes)| {
+            let percent = (copied * 100).checked_div(bytes).unwrap_or(100).min(100);
+            format!("{percent}% of {} MB", bytes.div_ceil(1_000_000))
+        });
+        let name = format!("{}-{}", it.topic, it.partition);
+        [name, it.from.clone(), it.to.clone(), it.reason.clone(), or_else(progress, "unknown")]
+    });
+    if !moves.is_empty() {
+        lines.push(String::new());
+        lines.extend(aligned(["PARTITION", "FROM", "TO", "REASON", "COPIED"], rows));
+    }
+    lines
 }
 
 /// The finalized level, and how to raise it if every node supports a higher one.
