@@ -17,9 +17,9 @@ use ottla_wire::base::TopicPartition;
 use super::load::{Load, megabytes, report_wait};
 use super::moves::{self, Waiter};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, left, widest};
+use crate::reassignment::command_rate::CommandRate;
 use crate::reassignment::log_dir_moves::Dirs;
 use crate::reassignment::placement_file::{PlacementFile, print_plan};
-use crate::reassignment::temporary_throttle::TemporaryThrottle;
 use crate::reassignment::throttles;
 
 /// How often the state is read again before a move counts as failed, because the broker that
@@ -66,7 +66,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let load = Load::measure(admin, &mut state, window).await?;
     let mut planner = state.planner(&excluded);
     check_brokers(&planner, &state)?;
-    let mut throttle = TemporaryThrottle::new(admin);
+    let mut throttle = CommandRate::new(admin);
     planner.replicas = replication_factors(admin, given, &planner, &state).await?;
     planner.weights = load.weights();
     let plan = plan(&state, planner, &excluded).map_err(Stop::error)?;

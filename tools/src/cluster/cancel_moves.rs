@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::load::report_wait;
 use crate::kit::{Out, ParsedArgs, Stop, counted, exception};
-use crate::reassignment::temporary_throttle::TemporaryThrottle;
+use crate::reassignment::command_rate::CommandRate;
 
 /// Cancels what it can, and then fails if a move remains.
 pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -40,7 +40,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             }
         }
     }
-    TemporaryThrottle::new(admin).undo(&state.moving_topics(), out).await?;
+    CommandRate::new(admin).undo(&state.moving_topics(), out).await?;
     let text = match cancelled.len() {
         0 if failures.is_empty() => "No replica is moving.".to_owned(),
         count => format!(

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::load::{Load, report_wait};
 use super::moves::{self, Waiter};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, counted};
-use crate::reassignment::temporary_throttle::TemporaryThrottle;
+use crate::reassignment::command_rate::CommandRate;
 use crate::reassignment::throttles::Reassignment;
 
 /// Adds the options of `decommission` to the connection options.
@@ -209,7 +209,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     if state.brokers.get(&id).is_some_and(|it| !it.is_fenced && !it.is_cordoned) {
         cordon(admin, id, out).await?;
     }
-    let mut throttle = TemporaryThrottle::new(admin);
+    let mut throttle = CommandRate::new(admin);
     let (requested_rate, mut is_drained) = (rate, false);
     loop {
         if matches!(step, Step::Reassign(_) | Step::AwaitMoves) {
@@ -302,7 +302,7 @@ fn print_dry_run(
 
 /// Throttles the moves off the broker: those in progress, and the `new` ones.
 async fn set_throttles(
-    throttle: &mut TemporaryThrottle<'_>,
+    throttle: &mut CommandRate<'_>,
     state: &ClusterState,
     id: i32,
     new: &Placement,

@@ -1,4 +1,5 @@
-//! A throttle for the duration of one command, after which the operator's own throttles return.
+//! The `--throttle` of a command against Kafka, or a cluster below metadata level 8. It sets
+//! Kafka's throttles, and afterwards restores the operator's own.
 //!
 //! The replaced values are saved in a cluster-wide setting before anything changes, so that a
 //! repeated command restores them after an interrupted one.
@@ -22,18 +23,18 @@ struct Saved {
 }
 
 /// Sets a reassignment throttle and undoes it.
-pub(crate) struct TemporaryThrottle<'a> {
+pub(super) struct LegacyThrottle<'a> {
     admin: &'a Admin,
     saved: Option<Saved>,
 }
 
-impl<'a> TemporaryThrottle<'a> {
-    pub(crate) fn new(admin: &'a Admin) -> Self {
+impl<'a> LegacyThrottle<'a> {
+    pub(super) fn new(admin: &'a Admin) -> Self {
         Self { admin, saved: None }
     }
 
     /// Throttles the reassignment to `rate` bytes per second.
-    pub(crate) async fn set(
+    pub(super) async fn set(
         &mut self,
         reassignment: Reassignment<'_>,
         rate: i64,
@@ -54,7 +55,7 @@ impl<'a> TemporaryThrottle<'a> {
 
     /// Restores the throttles of all topics that are not `moving`, and those of the brokers unless
     /// such a topic still needs them.
-    pub(crate) async fn undo(
+    pub(super) async fn undo(
         &mut self,
         moving: &BTreeSet<String>,
         out: &mut Out,
