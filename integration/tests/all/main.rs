@@ -10,6 +10,8 @@ mod alerts;
 mod applications;
 mod backups;
 mod bad_input;
+#[cfg(test)]
+mod balancer;
 mod bench;
 #[cfg(test)]
 mod bucket_owner;
