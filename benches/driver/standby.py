@@ -1,4 +1,4 @@
-"""The traffic of an idle mirror, and the age of group offsets from a distant source."""
+"""The traffic of an idle or returning mirror, and the age of offsets from a distant source."""
 
 import json
 import queue
@@ -20,6 +20,7 @@ class Link:
 
     def __init__(self, server: socket.socket, target: int) -> None:
         self.target = target
+        self.address = f"127.0.0.1:{server.getsockname()[1]}"
         self.delay = 0.0
         self.downloaded = 0
         threading.Thread(target=self.accept, args=[server], daemon=True).start()
@@ -77,10 +78,8 @@ def age(target: Cluster) -> float:
 
 
 @contextmanager
-def mirrored(
-    run: Run, topics: int, groups: int, delay: float
-) -> Iterator[tuple[Cluster, Cluster, Link]]:
-    """A source, a target that has copied its offsets, and the link between them."""
+def linked(run: Run) -> Iterator[tuple[Cluster, Cluster, Link]]:
+    """A source, a target, and the link over which the target reaches the source."""
     inner = free_port()
     outer = free_port()
     source = Cluster("ottla", run.ottla, run.ottla, run.scratch / f"source-{inner}", Setup())
@@ -92,13 +91,21 @@ def mirrored(
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,FAR:PLAINTEXT"""
     server = socket.create_server(("127.0.0.1", outer))
     with server, source.running(), run.cluster(Setup()) as target:
-        link = Link(server, inner)
+        yield source, target, Link(server, inner)
+
+
+@contextmanager
+def mirrored(
+    run: Run, topics: int, groups: int, delay: float
+) -> Iterator[tuple[Cluster, Cluster, Link]]:
+    """A source, a target that has copied its offsets, and the link between them."""
+    with linked(run) as (source, target, link):
         link.delay = delay
         for topic in range(topics):
             source.call(f"produce topic-{topic}", "record\n" * 100)
         source.call("consume topic-0 --group group-0 --max-messages 1")
         commit(source, groups, topics, 1)
-        target.call(f"mirror create old --from 127.0.0.1:{outer}")
+        target.call(f"mirror create old --from {link.address}")
         wait("the offsets", lambda: age(target) < float("inf"), pause=1)
         yield source, target, link
 
@@ -130,7 +137,31 @@ def distant(run: Run, groups: int, _: str) -> Figures:
     return {"max_age_seconds": max(ages)}
 
 
-def standby(run: Run, groups: int = 3000) -> None:
-    """The traffic of an idle mirror, and the age of the offsets of --groups at 150 ms."""
+def way_back(run: Run, megabytes: int, _: str) -> Figures:
+    """Counts all bytes that a former source downloads until it is promoted again."""
+
+    def write(cluster: Cluster, kilobytes: int) -> None:
+        cluster.call(
+            f"producer-perf-test --topic load --num-records {kilobytes} --record-size 1000 "
+            "--throughput -1 --command-property batch.size=1000000 --command-property linger.ms=50"
+        )
+
+    with linked(run) as (other, home, link):
+        home.call("topics create load --partitions 8")
+        write(home, megabytes * 1000)
+        other.call(f"mirror create home --from {home.address}")
+        other.call("mirror promote home")
+        write(home, 100)
+        write(other, megabytes * 10)
+        home.call(f"mirror create other --from {link.address} --adopt --yes")
+        home.call("mirror promote other")
+        percent = link.downloaded / megabytes / 1e4
+        home.call(f"mirror verify other --from {other.address}")
+        return {"transferred_percent": percent}
+
+
+def standby(run: Run, groups: int = 3000, megabytes: int = 100) -> None:
+    """Idle traffic, the age of the offsets of --groups at 150 ms, and a return of --megabytes."""
     run.turns("idle, 200 topics and 200 groups", ["ottla"], partial(idle, run), rounds=1)
     run.turns(f"distant, {groups} groups", ["ottla"], partial(distant, run, groups), rounds=1)
+    run.turns("return, 1 % new data", ["ottla"], partial(way_back, run, megabytes), rounds=1)

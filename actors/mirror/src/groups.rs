@@ -1,6 +1,7 @@
 //! Lists groups, and reads and writes their positions.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -17,11 +18,12 @@ use kafka_protocol::messages::{
     ShareGroupDescribeRequest,
 };
 use ottla_client::{Admin, ClientError, Route};
+use ottla_coordinator::share_state::{Progress, RANGES_TAG};
 use ottla_metadata::ApiError;
 use ottla_metadata::mirror::{
     Attention, COPIED_OFFSET_EPOCH, Difference, DifferenceKind, Effect, MirrorRequest,
 };
-use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use ottla_wire::codec::text;
 use ottla_wire::messages::consumer_protocol::Subscription;
 use ottla_wire::messages::describe_share_group_offsets_request as describe;
@@ -30,6 +32,7 @@ use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupO
 use crate::machine::compare::topics_of;
 use crate::machine::filter::{Filter, compile};
 use crate::machine::offsets::{Group, Position, Positions, Snapshot};
+use crate::machine::queues::QueueState;
 use crate::offset_fetch::{ByGroup, Fetched, fetch_all};
 use crate::promptly;
 use crate::source::Source;
@@ -197,28 +200,61 @@ async fn read_share_group(admin: &Admin, id: &str, is_local: bool) -> Result<Fet
     let positions = read_share(admin, id, false).await?;
     let mut copied = if is_local { read_share(admin, id, true).await? } else { Positions::new() };
     // A share group's marks are read before its offsets, which a new member may move.
-    copied.retain(|at, it| positions.get(at).is_some_and(|before| before.offset == it.offset));
+    copied.retain(|at, it| {
+        positions.get(at).is_some_and(|before| before.progress() == it.progress())
+    });
     Ok(Fetched { positions, copied })
 }
 
-async fn read_share(admin: &Admin, id: &str, only_copied: bool) -> Result<Positions, ClientError> {
+/// Describes the state of a share group in `topics`, or in all.
+async fn describe_share(
+    admin: &Admin,
+    id: &str,
+    topics: Option<Vec<describe::DescribeShareGroupOffsetsRequestTopic>>,
+    only_copied: bool,
+) -> Result<DescribeShareGroupOffsetsResponse, ClientError> {
     let group = describe::DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(text(id).into())
-        .with_topics(None);
-    let request =
-        DescribeShareGroupOffsetsRequest { groups: vec![group], only_copied, is_forwarded: false };
+        .with_topics(topics);
+    let request = DescribeShareGroupOffsetsRequest {
+        groups: vec![group],
+        only_copied,
+        with_state: true,
+        is_forwarded: false,
+    };
     let code =
         |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);
     let route = Route::Coordinator(id.to_owned());
     let response = admin.request_with(route, i16::MAX, move |_| request.clone(), code).await?;
-    ClientError::check(code(&response))?;
+    ClientError::check(code(&response)).map(|()| response)
+}
+
+pub(crate) async fn read_dead_letter_owner(
+    admin: &Admin,
+    id: &str,
+) -> Result<Option<String>, ClientError> {
+    let group = describe_share(admin, id, Some(Vec::new()), false).await?.groups.pop();
+    let owner = group.map(|it| it.dead_letter_owner).filter(|it| !it.is_empty());
+    Ok(owner.map(|it| String::from_utf8_lossy(&it).into_owned()))
+}
+
+pub(crate) async fn read_share(
+    admin: &Admin,
+    id: &str,
+    only_copied: bool,
+) -> Result<Positions, ClientError> {
+    let response = describe_share(admin, id, None, only_copied).await?;
     let mut positions = Positions::new();
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
         for it in &topic.partitions {
             ClientError::check(it.error_code)?;
             if it.start_offset >= 0 {
                 let at = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
-                positions.insert(at, Position { offset: it.start_offset, metadata: String::new() });
+                let offset = it.start_offset;
+                let progress = Progress::decode(Offset(offset), &it.ranges).map(Arc::new);
+                let lag = (progress.is_none() && it.lag >= 0).then_some(it.lag);
+                let queue = QueueState { progress, lag };
+                positions.insert(at, Position { offset, metadata: String::new(), queue });
             }
         }
     }
@@ -231,9 +267,19 @@ pub(crate) async fn write(
     group: &Group,
     positions: &Positions,
 ) -> Result<bool, ClientError> {
+    write_as(local, group, positions, true).await
+}
+
+/// Like [`write()`]. Unless the positions are marked as a copy, they count as progress made here.
+pub(crate) async fn write_as(
+    local: &Admin,
+    group: &Group,
+    positions: &Positions,
+    is_copy: bool,
+) -> Result<bool, ClientError> {
     let code = match group.is_share {
-        true => write_share(local, &group.id, positions).await?,
-        false => commit(local, &group.id, positions).await?,
+        true => write_share(local, &group.id, positions, is_copy).await?,
+        false => commit(local, &group.id, positions, is_copy).await?,
     };
     match ResponseError::try_from_code(code) {
         None => Ok(true),
@@ -242,7 +288,10 @@ pub(crate) async fn write(
     }
 }
 
-fn by_topic<T>(positions: &Positions, entry: fn(i32, &Position) -> T) -> BTreeMap<&str, Vec<T>> {
+fn by_topic<T>(
+    positions: &Positions,
+    entry: impl Fn(i32, &Position) -> T,
+) -> BTreeMap<&str, Vec<T>> {
     let mut topics: BTreeMap<&str, Vec<T>> = BTreeMap::new();
     for (at, position) in positions {
         topics.entry(&at.topic).or_default().push(entry(at.partition, position));
@@ -251,12 +300,17 @@ fn by_topic<T>(positions: &Positions, entry: fn(i32, &Position) -> T) -> BTreeMa
 }
 
 /// Commits without the source's leader epochs, in which it may have written nothing.
-async fn commit(local: &Admin, id: &str, positions: &Positions) -> Result<i16, ClientError> {
+async fn commit(
+    local: &Admin,
+    id: &str,
+    positions: &Positions,
+    is_copy: bool,
+) -> Result<i16, ClientError> {
     let topics = by_topic(positions, |index, position| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(index)
             .with_committed_offset(position.offset)
-            .with_committed_leader_epoch(COPIED_OFFSET_EPOCH)
+            .with_committed_leader_epoch(if is_copy { COPIED_OFFSET_EPOCH } else { -1 })
             .with_committed_metadata(Some(text(&position.metadata)))
     });
     let topics = topics.into_iter().map(|(name, partitions)| {
@@ -275,19 +329,26 @@ async fn commit(local: &Admin, id: &str, positions: &Positions) -> Result<i16, C
     Ok(code(&local.request_with(route, 9, move |_| request.clone(), code).await?))
 }
 
-async fn write_share(local: &Admin, id: &str, positions: &Positions) -> Result<i16, ClientError> {
+async fn write_share(
+    local: &Admin,
+    id: &str,
+    positions: &Positions,
+    is_copy: bool,
+) -> Result<i16, ClientError> {
     let topics = by_topic(positions, |index, position| {
         AlterShareGroupOffsetsRequestPartition::default()
             .with_partition_index(index)
             .with_start_offset(position.offset)
+            .with_unknown_tagged_field(RANGES_TAG, position.progress().encode_ranges())
     });
     let topics = topics.into_iter().map(|(name, partitions)| {
         AlterShareGroupOffsetsRequestTopic::default()
             .with_topic_name(text(name).into())
             .with_partitions(partitions)
     });
+    let mark = is_copy.then(|| (MirrorRequest::TAG, Default::default()));
     let request = AlterShareGroupOffsetsRequest::default()
-        .with_unknown_tagged_field(MirrorRequest::TAG, Default::default())
+        .with_unknown_tagged_fields(mark.into_iter().collect())
         .with_group_id(text(id).into())
         .with_topics(topics.collect());
     let code = |response: &AlterShareGroupOffsetsResponse| {

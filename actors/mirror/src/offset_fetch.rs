@@ -38,7 +38,8 @@ impl Fetched {
         if offset < 0 {
             return;
         }
-        let position = Position { offset, metadata: metadata.unwrap_or_default().to_owned() };
+        let metadata = metadata.unwrap_or_default().to_owned();
+        let position = Position { offset, metadata, ..Position::default() };
         if epoch == COPIED_OFFSET_EPOCH {
             self.copied.insert(at.clone(), position.clone());
         }

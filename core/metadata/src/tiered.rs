@@ -12,7 +12,8 @@ use super::image::{ConfigResource, MetadataImage, PartitionKey, ResourceType};
 use super::level::MetadataLevel;
 use super::record::MetadataRecord;
 
-/// The offsets of a partition that can be read from the bucket. Both bounds only rise.
+/// The offsets of a partition that can be read from the bucket. Both bounds only rise, unless a
+/// mirror adopts the topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TieredRange {
     /// The records below this offset are deleted from both tiers.

@@ -54,3 +54,9 @@ fn seeded_sequences_lose_only_what_was_announced() {
         Err(_) => (1..=20).for_each(|seed| run(seed, "")),
     }
 }
+
+#[test]
+#[ignore = "full"]
+fn the_shop_moves_to_a_standby_and_back() {
+    run(1, "planned_move_and_return failover_and_return");
+}

@@ -32,6 +32,18 @@ impl ParsedArgs {
         self.prompt(admin, what, false, "changed").await
     }
 
+    /// Asks on every cluster, and takes only `--yes` from a script.
+    ///
+    /// # Errors
+    /// Fails as `confirm` does.
+    pub(crate) async fn require_consent(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
+        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+        if !is_interactive && !self.has("yes") {
+            return Err(Stop::error("nothing was changed: pass --yes to confirm"));
+        }
+        self.prompt(admin, what, true, "changed").await
+    }
+
     async fn prompt(
         &self,
         admin: &Admin,

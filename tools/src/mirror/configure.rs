@@ -3,8 +3,8 @@
 use ottla_client::Security;
 use ottla_inspect::mirrors::{self, Capacity};
 use ottla_metadata::mirror::{
-    ClientSettings, DifferenceKind, MirrorOptions, MirrorPlan, MirrorRequest, MirrorUpdate,
-    NameFilter,
+    AdoptAction, AdoptRequest, ClientSettings, DifferenceKind, MirrorOptions, MirrorPlan,
+    MirrorRequest, MirrorUpdate, NameFilter,
 };
 use serde_json::json;
 
@@ -28,6 +28,13 @@ impl Command<'_> {
         };
         let client_settings = self.client_settings()?.unwrap_or_default();
         await_local_start(&options.from).await;
+        if given.has("adopt") {
+            let action = AdoptAction::Create { dry_run };
+            let name = self.name.to_owned();
+            return Box::pin(self.adopt(AdoptRequest { name, options, client_settings, action }))
+                .await;
+        }
+        given.exclude("create", &["timeout"])?;
         let request =
             MirrorRequest::Create { name: self.name.to_owned(), options, client_settings, dry_run };
         let plan: MirrorPlan = mirrors::request(admin, &request).await.map_err(explained)?;
@@ -131,7 +138,7 @@ impl Command<'_> {
     }
 }
 
-fn describe_plan(plan: &MirrorPlan) -> Vec<String> {
+pub(super) fn describe_plan(plan: &MirrorPlan) -> Vec<String> {
     let rows = plan.topics.iter().map(|topic| {
         let size = topic.bytes.and_then(|bytes| i64::try_from(bytes).ok());
         [
@@ -159,7 +166,7 @@ fn describe_plan(plan: &MirrorPlan) -> Vec<String> {
     lines
 }
 
-fn describe_capacity(capacity: &Capacity) -> String {
+pub(super) fn describe_capacity(capacity: &Capacity) -> String {
     let verdict = if capacity.fits == Some(true) { "It fits" } else { "It does not fit" };
     match (capacity.needed_bytes.map(format_bytes), capacity.free_bytes.map(format_bytes)) {
         (Some(needed), Some(free)) => {

@@ -78,7 +78,7 @@ impl Command<'_> {
         Ok(report)
     }
 
-    fn timeout(&self) -> Result<Duration, Stop> {
+    pub(super) fn timeout(&self) -> Result<Duration, Stop> {
         let Some(text) = self.given.value("timeout")? else { return Ok(DEFAULT_TIMEOUT) };
         let with_unit = times::age_ms(text).map(|ms| Duration::from_millis(ms.unsigned_abs()));
         with_unit.or_else(|| text.parse().ok().map(Duration::from_secs)).ok_or_else(|| {

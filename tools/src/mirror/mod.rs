@@ -3,10 +3,12 @@
 //! | file | actions |
 //! |---|---|
 //! | `configure` | `create`, `update`, `pause` and `resume` |
+//! | `adopt` | `create --adopt` |
 //! | `status` | `list` and `status` |
 //! | `verify` | `verify` |
 //! | `cut_over` | `promote`, `failover` and `delete` |
 
+mod adopt;
 mod configure;
 mod cut_over;
 mod status;
@@ -32,7 +34,7 @@ const ACTIONS: &[&str] = &[
 ];
 
 /// The options that only some actions take.
-const OPTIONS: [(&str, &[&str]); 13] = [
+const OPTIONS: [(&str, &[&str]); 14] = [
     ("from", &["create", "update", "verify"]),
     ("from-config", &["create", "update", "verify"]),
     ("topic", &["create", "update", "verify", "resume", "promote", "failover"]),
@@ -45,7 +47,8 @@ const OPTIONS: [(&str, &[&str]); 13] = [
     ("throttle", &["create", "update"]),
     ("dry-run", &["create", "promote"]),
     ("ignore", &["promote"]),
-    ("timeout", &["promote", "failover", "delete"]),
+    ("adopt", &["create"]),
+    ("timeout", &["create", "promote", "failover", "delete"]),
 ];
 
 fn spec() -> Spec {
@@ -72,6 +75,7 @@ fn spec() -> Spec {
         .value("exclude-topic", Kind::Text, "regex", "Not these topics; repeatable.")
         .value("group", Kind::Text, "regex", "Only the offsets of these groups; repeatable.")
         .value("exclude-group", Kind::Text, "regex", "Not those of these groups; repeatable.")
+        .flag("adopt", "Continue the topics here that share the source's history.")
         .flag("acls", "Copy ACLs too.")
         .flag("no-acls", "Stop copying ACLs.")
         .value("replication-factor", Kind::Integer, "count", "Instead of the source's.")

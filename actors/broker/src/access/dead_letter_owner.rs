@@ -4,14 +4,11 @@
 //! So the owner is stored among the group's settings, and needs Read at each write.
 
 use ottla_metadata::acl::{Operation, Resource, Subject};
+pub(crate) use ottla_metadata::mirror::DEAD_LETTER_OWNER;
 use ottla_metadata::{ConfigAlteration, ConfigOperation, MetadataImage};
 use ottla_wire::base::Principal;
 
 use super::{AccessControl, Attempt};
-
-/// The group key with the owner's address and principal. Clients can neither see nor set it. It is
-/// absent if no ACL restricted whoever made the change.
-pub(crate) const DEAD_LETTER_OWNER: &str = "ottla.share.dead.letter.owner";
 
 /// Makes `by` the owner if `change`, of a group's settings, sets anything about dead letters.
 pub(crate) fn record_dead_letter_owner(change: &mut ConfigAlteration, by: Option<Subject<'_>>) {

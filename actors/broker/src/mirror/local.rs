@@ -24,7 +24,8 @@ pub(super) fn assignments(
     mirror: &Mirror,
 ) -> Vec<Assignment> {
     let mut assignments = Vec::new();
-    for topic in image.topics_of_mirror(&mirror.name).filter(|it| it.state.is_copy()) {
+    let topics = image.topics_of_mirror(&mirror.name);
+    for topic in topics.filter(|it| it.state.is_copy() && it.adoption.is_none()) {
         let count = image.topic_by_id(topic.id).map_or(0, |it| it.partitions.len());
         let is_paused = image.fetching_mirror(topic.id).is_none();
         let specs = (0..).take(count).filter_map(|index| {

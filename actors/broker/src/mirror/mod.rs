@@ -2,11 +2,12 @@
 //! leads from the source cluster.
 //!
 //! `fetcher.rs` runs the state machine of `ottla_log::mirror`, against the source (`source.rs`) and
-//! this broker (`local.rs`).
+//! this broker (`local.rs`). `truncate.rs` prepares the logs of adopted topics.
 
 mod fetcher;
 mod local;
 mod source;
+mod truncate;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -21,6 +22,7 @@ use ottla_metadata::mirror::{Mirror, MirrorState, PartitionProgress, TopicState}
 use ottla_runtime::{Child, LastResort, Supervisor, now, tell};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
+pub(crate) use truncate::truncate_adopted;
 use uuid::Uuid;
 
 use crate::controller::ControllerHandle;

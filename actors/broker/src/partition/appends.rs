@@ -42,7 +42,6 @@ impl Handler<Append> for PartitionActor {
         {
             return msg.reply.send(Err(fenced(fence)));
         }
-        // A topic is mirrored from its creation on, so an append that passes needs no later check.
         match (self.machine.writers(), msg.origin) {
             (Writers::All, _) | (Writers::Markers, AppendOrigin::Coordinator) => {}
             (Writers::Mirror | Writers::Markers, _) => return msg.reply.send(Err(not_promoted())),
@@ -91,7 +90,10 @@ impl PartitionActor {
             self.machine.admit_client()?;
         }
         let epoch = self.machine.admit(msg.acks)?;
-        if msg.conditions.leader_epoch.is_some_and(|required| required != epoch) {
+        // A mirror may have adopted the topic while the append waited for a check.
+        if msg.conditions.leader_epoch.is_some_and(|required| required != epoch)
+            || self.machine.is_mirrored()
+        {
             return Err(PartitionError::LEADER_UNKNOWN);
         }
         self.log().map(|_| epoch)

@@ -11,7 +11,7 @@ use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_metadata::reports::ReportedStall;
 use ottla_metadata::{TieredChange, TieredRange};
 use ottla_runtime::{OfferError, ReplyPort, monotonic_ms, offer_to};
-use ottla_wire::base::{TopicName, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
 use super::messages::{ListOffsetReply, Read};
@@ -28,6 +28,7 @@ pub(crate) struct TieredLog {
     pub(crate) partition: TopicPartition,
     pub(crate) key: LogKey,
     pub(crate) range: TieredRange,
+    pub(crate) leader_epoch: LeaderEpoch,
 }
 
 /// Sent by the partition actor to the remote reader: serve an admitted read from the bucket.

@@ -118,7 +118,12 @@ impl PartitionActor {
         let range = self.machine.tiered()?;
         let spec = self.cell.spec.load();
         let key = LogKey { topic_id: spec.topic_id, partition: spec.partition.partition };
-        Some(TieredLog { partition: spec.partition.clone(), key, range })
+        Some(TieredLog {
+            partition: spec.partition.clone(),
+            key,
+            range,
+            leader_epoch: self.machine.leader_epoch(),
+        })
     }
 
     /// Whether the local copy of the tiered records is damaged anywhere from `from` on.

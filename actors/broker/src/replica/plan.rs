@@ -161,7 +161,9 @@ impl Planner<'_> {
             log.retention_bytes = applied("retention.bytes", log.retention_bytes);
         }
         spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
-        if self.image.is_merging(topic.id, index) {
+        if self.image.is_merging(topic.id, index)
+            || self.image.truncating_adoption(topic.id).is_some()
+        {
             spec.leadership.leader = BrokerId(-1);
         }
         if !image.adding_replicas.is_empty() {

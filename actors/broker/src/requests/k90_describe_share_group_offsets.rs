@@ -18,7 +18,8 @@ use ottla_coordinator::group::{Caller, ClientLibrary, ShareRequest};
 use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::Isolation;
-use ottla_metadata::acl::Resource;
+use ottla_metadata::acl::{Operation, Resource};
+use ottla_metadata::mirror::DEAD_LETTER_OWNER;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, HashSet, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::messages::describe_share_group_offsets_request::{
@@ -69,9 +70,44 @@ async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {
         let Some(reserved) = request.reserve(count * PARTITION_BYTES) else { return };
         request = reserved;
         fill(&request.node, &mut group, body.is_forwarded).await;
+        if body.with_state && group.error_code == 0 {
+            let bytes = add_state(&request, &mut group).await;
+            let Some(reserved) = request.reserve(bytes) else { return };
+            request = reserved;
+        }
         groups.push(group);
     }
     request.respond(&DescribeShareGroupOffsetsResponse::default().with_groups(groups));
+}
+
+/// Adds what a mirror copies besides the start offsets, and returns the size of the ranges.
+async fn add_state(request: &Request, group: &mut GroupResult) -> usize {
+    let id: Arc<str> = group.group_id.as_str().into();
+    // A mirror asks for the owner without any topic.
+    if group.topics.is_empty()
+        && let Some(owner) = request.node.image.load().group_config(&id).get(DEAD_LETTER_OWNER)
+        && request.check(Operation::DescribeConfigs, Resource::group(&id)).is_ok()
+    {
+        group.dead_letter_owner = owner.clone().into();
+    }
+    let mut reads = Vec::new();
+    for topic in &mut group.topics {
+        for result in topic.partitions.iter_mut().filter(|it| it.start_offset >= 0) {
+            let partition = result.partition_index;
+            let key = ShareKey { group: Arc::clone(&id), topic_id: topic.topic_id, partition };
+            reads.push(async move {
+                match request.node.persister.progress(&key).await {
+                    Ok(progress) => {
+                        result.start_offset = progress.start_offset().0;
+                        result.ranges = progress.encode_ranges();
+                    }
+                    Err(error) => result.error_code = error.code(),
+                }
+                result.ranges.len()
+            });
+        }
+    }
+    stream::iter(reads).buffer_unordered(WINDOW).collect::<Vec<_>>().await.into_iter().sum()
 }
 
 /// The response's partitions, without offsets. A denied or unknown topic has no id.
@@ -193,7 +229,7 @@ async fn ask_leaders(node: &Node, group: &GroupResult) -> Results {
     let calls = queries.into_iter().map(|(leader, topics)| {
         let groups = vec![GroupQuery { group_id: group.group_id.clone(), topics: Some(topics) }];
         let request =
-            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, only_copied: false };
+            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, ..Default::default() };
         node.brokers.call(leader, 1..=1, request, LEADER_TIMEOUT)
     });
     let groups = future::join_all(calls).await.into_iter().flatten().flat_map(|it| it.groups);

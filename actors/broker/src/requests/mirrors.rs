@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::Operation;
-use ottla_metadata::mirror::MirrorRequest;
+use ottla_metadata::mirror::{AdoptAction, MirrorRequest};
 use ottla_mirror::MirrorResponse;
 
 use super::{Request, operations};
+use crate::mirror::truncate_adopted;
 
 /// How long a report of progress waits for the latest metadata.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,8 +20,9 @@ pub(super) fn handle(request: Request, json: &[u8]) {
 fn right(body: &MirrorRequest) -> Operation {
     match body {
         MirrorRequest::Describe { .. } | MirrorRequest::Compare { .. } => Operation::Describe,
-        MirrorRequest::Progress { .. } => Operation::ClusterAction,
+        MirrorRequest::Progress { .. } | MirrorRequest::Truncate { .. } => Operation::ClusterAction,
         MirrorRequest::Create { .. }
+        | MirrorRequest::Adopt(_)
         | MirrorRequest::Update { .. }
         | MirrorRequest::Promote { .. }
         | MirrorRequest::CheckPromotion { .. }
@@ -35,6 +37,14 @@ async fn execute(request: &Request, body: MirrorRequest) -> Result<MirrorRespons
         // So the response also tells the sender that its last change is in effect here.
         ottla_runtime::timeout(CATCH_UP_TIMEOUT, node.controller.catch_up()).await;
         return Ok(MirrorResponse::Progress(node.mirror_fetchers.progress(name)));
+    }
+    if let MirrorRequest::Truncate { topic } = &body {
+        // In an older image, an adoption that has finished could still be truncating.
+        let replicas = match node.controller.catch_up().await {
+            true => truncate_adopted(&node.partitions, &node.image.load_full(), topic).await,
+            false => Vec::new(),
+        };
+        return Ok(MirrorResponse::Truncated(replicas));
     }
     let response = node.mirror_control.call(body.clone()).await?;
     if !matches!(&response, MirrorResponse::Promotion(it) if !it.waiting_for.is_empty()) {
@@ -51,6 +61,15 @@ fn audit(request: &Request, body: &MirrorRequest) {
         MirrorRequest::Create { name, options, dry_run: false, .. } => {
             log("mirror created", name, &[format!("from {}", options.from)]);
         }
+        MirrorRequest::Adopt(it) => match &it.action {
+            AdoptAction::Create { dry_run: false } => {
+                log("mirror created", &it.name, &[format!("from {}", it.options.from)]);
+            }
+            AdoptAction::Begin(topics) => {
+                log("mirror adopts topics", &it.name, &Vec::from_iter(topics.keys().cloned()));
+            }
+            AdoptAction::Create { .. } | AdoptAction::Compare { .. } => {}
+        },
         MirrorRequest::Update { name, update } => match update.paused {
             Some(true) => log("mirror paused", name, &[]),
             Some(false) => log("mirror resumed", name, &update.resumed_topics),
@@ -66,6 +85,7 @@ fn audit(request: &Request, body: &MirrorRequest) {
         | MirrorRequest::Describe { .. }
         | MirrorRequest::Compare { .. }
         | MirrorRequest::CheckPromotion { .. }
+        | MirrorRequest::Truncate { .. }
         | MirrorRequest::Progress { .. } => {}
     }
 }

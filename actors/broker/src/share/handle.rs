@@ -88,14 +88,14 @@ impl Shares {
         let topic = &image.topic_by_id(key.topic_id)?.name;
         let leader = image.partition(topic, key.partition).filter(|it| it.has_leader())?.leader;
         if leader == self.host().broker_id {
-            self.prepare(key, &TopicPartition::new(topic.clone(), key.partition));
+            self.route_without_member(key, &TopicPartition::new(topic.clone(), key.partition));
             return Some(());
         }
         let topic_name = TopicName(topic.to_string().into());
         let topics = Some(vec![TopicQuery { topic_name, partitions: vec![key.partition] }]);
         let groups = vec![GroupQuery { group_id: GroupId(key.group.to_string().into()), topics }];
         let request =
-            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, only_copied: false };
+            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, ..Default::default() };
         self.host().brokers.send(leader, 1..=1, request, 2 * INSPECT_TIMEOUT, drop);
         Some(())
     }
@@ -187,6 +187,19 @@ impl Shares {
         })
     }
 
+    /// Only a member starts a share partition of a mirrored topic. Its actor changes the copied
+    /// state, and writes the dead letters that the source writes too.
+    fn route_without_member(
+        &self,
+        key: &ShareKey,
+        partition: &TopicPartition,
+    ) -> Option<Arc<Route<SharePartitionActor>>> {
+        match self.host().image.load().mirrored_topic(key.topic_id) {
+            Some(_) => self.0.routes.get(key),
+            None => self.route_or_start(key, partition),
+        }
+    }
+
     fn start(&self, key: ShareKey, partition: TopicPartition) {
         let core = self.0.supervisor.cores().core_of(&partition);
         let name = format!("share-partition {} {partition}", key.group.escape_debug());
@@ -256,7 +269,8 @@ impl Shares {
         state_epoch: i32,
     ) -> Option<QueueStatistics> {
         let (reply, statistics) = ReplyPort::oneshot();
-        offer(&self.route_or_start(key, partition)?.addr, Inspect { state_epoch, reply }).ok()?;
+        offer(&self.route_without_member(key, partition)?.addr, Inspect { state_epoch, reply })
+            .ok()?;
         timeout(INSPECT_TIMEOUT, statistics).await?
     }
 }

@@ -7,7 +7,7 @@ use arc_swap::ArcSwapOption;
 use futures_util::{FutureExt, StreamExt, stream};
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_state::{
-    Call, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, ShareState, StateChange,
+    Call, IF_ABSENT, Operation, PAGE_RANGES, Progress, Response, ShareKey, ShareState, StateChange,
     StateSummary, StateWrite, Stored, TopicsDeleted,
 };
 use ottla_metadata::{ImageDelta, MetadataImage, SHARE_GROUP_STATE};
@@ -119,6 +119,49 @@ impl Persister {
         Ok(ShareState { state_epoch, start_offset, ranges })
     }
 
+    /// Reads the state without disturbing its leader, which may advance it between two pages.
+    pub(crate) async fn progress(&self, key: &ShareKey) -> Outcome<Progress> {
+        let leader_epoch = LeaderEpoch::NONE;
+        let page = |from| self.ask(key, Operation::Read { leader_epoch, from: Some(from) });
+        let Stored { mut summary, mut ranges } = page(Offset::ZERO).await?;
+        let mut count = ranges.len();
+        while count == PAGE_RANGES {
+            let next = page(ranges[ranges.len() - 1].last.plus(1)).await?;
+            if next.summary.state_epoch != summary.state_epoch {
+                return Err(UNAVAILABLE);
+            }
+            summary = next.summary;
+            count = next.ranges.len();
+            ranges.extend(next.ranges);
+        }
+        Ok(Progress::new(summary.start_offset, ranges))
+    }
+
+    /// Replaces the state by `wanted`. Unless that undoes progress, the old ranges stay meanwhile,
+    /// so an interruption makes no finished record available again.
+    async fn import(&self, key: &ShareKey, wanted: &Progress) -> Outcome {
+        let old = self.ask(key, Operation::Summary).await?.summary;
+        let exists = old != StateSummary::default();
+        let start_offset = wanted.start_offset();
+        let initialize = Operation::Initialize {
+            state_epoch: if exists { old.state_epoch.saturating_add(1) } else { IF_ABSENT },
+            start_offset,
+            keeps_progress: exists && wanted.covers(&self.progress(key).await?),
+        };
+        self.ask(key, initialize).await?;
+        let state_epoch = self.ask(key, Operation::Summary).await?.summary.state_epoch;
+        for part in wanted.changes_since(&self.progress(key).await?).chunks(PAGE_RANGES) {
+            let leader_epoch = LeaderEpoch::NONE;
+            let write =
+                StateWrite { state_epoch, leader_epoch, start_offset, ranges: part.to_vec() };
+            self.ask(key, Operation::Write(Arc::new(write))).await?;
+        }
+        // A leader may have loaded the state before the last write.
+        let state_epoch = state_epoch.saturating_add(1);
+        let reload = Operation::Initialize { state_epoch, start_offset, keeps_progress: true };
+        self.ask(key, reload).await.map(drop)
+    }
+
     /// Merges a delta of any size, and succeeds once it is committed. `FencedStateEpoch` means that
     /// the state was reset or deleted, and `FencedLeaderEpoch` that a newer leader has read it.
     pub fn write(
@@ -172,6 +215,7 @@ impl Persister {
     async fn change_one(self, key: ShareKey, change: StateChange) -> Outcome {
         let (state_epoch, start_offset, if_fenced) = match change {
             StateChange::Delete => return self.ask(&key, Operation::Delete).await.map(drop),
+            StateChange::Import(wanted) => return Box::pin(self.import(&key, &wanted)).await,
             StateChange::Create(start) => (IF_ABSENT, start, Ok(())),
             // Naming the epoch keeps a late copy of the call from resetting the state again.
             StateChange::Reset(start) => match self.ask(&key, Operation::Summary).await?.summary {
@@ -179,7 +223,8 @@ impl Persister {
                 old => (old.state_epoch.saturating_add(1), start, Err(UNAVAILABLE)),
             },
         };
-        match self.ask(&key, Operation::Initialize { state_epoch, start_offset }).await {
+        let initialize = Operation::Initialize { state_epoch, start_offset, keeps_progress: false };
+        match self.ask(&key, initialize).await {
             Err(ResponseError::FencedStateEpoch) => if_fenced,
             response => response.map(drop),
         }

@@ -240,6 +240,7 @@ impl Slot {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
             | FollowerAction::StartAfterTiered(_)
+            | FollowerAction::Rewind(_)
             | FollowerAction::AddPending { .. }
             | FollowerAction::Merge(..) => true,
             FollowerAction::Append(records) => {
@@ -273,6 +274,10 @@ impl Slot {
         let lost_end = self.log.log().lost_tail_start().filter(|_| !is_merge);
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
+        let begun = begun.and_then(|()| match message.is_mirrored {
+            true => self.log.forget_unused_epochs(message.records()),
+            false => Ok(()),
+        });
         let result = begun.and_then(|()| match &message.action {
             FollowerAction::ReportPosition if self.distrusts_tail(&message) => {
                 let mark = self.high_watermark.get().unwrap_or_default();
@@ -305,6 +310,11 @@ impl Slot {
             }
             FollowerAction::Mirror(write) => {
                 self.log.write_mirrored(dir, now, write).map(|done| rolled = done.rolled)
+            }
+            FollowerAction::Rewind(fork) => {
+                self.log.rewind(dir, now, fork)?;
+                self.commits.truncated(self.log.log().log_end_offset());
+                Ok(())
             }
             FollowerAction::Truncate(epoch, end) => {
                 let common = self.log.truncation_offset(*epoch, *end);

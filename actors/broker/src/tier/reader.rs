@@ -97,6 +97,9 @@ enum Refresh {
 struct Source {
     partition: TopicPartition,
     saved: Arc<SavedLog>,
+    /// The end of the tiered range.
+    end: Offset,
+    leader_epoch: LeaderEpoch,
 }
 
 /// A downloaded extent.
@@ -105,6 +108,8 @@ struct Contents {
     aborted: Vec<AbortedTxn>,
     /// The offset below which `aborted` is complete. Later transactions were still undecided.
     stable: Offset,
+    /// The epoch of the download. A mirror that adopts the log may end transactions differently.
+    leader_epoch: LeaderEpoch,
     /// The response memory for the whole extent, while any response shares `batches`.
     permit: Mutex<Weak<OwnedSemaphorePermit>>,
 }
@@ -229,13 +234,18 @@ impl RemoteReader {
         let (Some(saved), Some(extent)) = (&saved, extents.first()) else {
             return Ok(Attempt::Gap(limit));
         };
-        let source = Source { partition: log.partition.clone(), saved: Arc::clone(saved) };
+        let source = Source {
+            partition: log.partition.clone(),
+            saved: Arc::clone(saved),
+            end: log.range.end,
+            leader_epoch: log.leader_epoch,
+        };
         let previous = saved.extents.iter().rev().nth(saved.extents_from(from).len());
         let Some(contents) = self.cache.read(now_ms, &source, previous, extents).transpose()?
         else {
             return Ok(Attempt::Pending);
         };
-        if from >= contents.stable {
+        if from >= contents.stable || contents.leader_epoch < log.leader_epoch {
             // The cached list may lack a transaction that was aborted after the download.
             self.cache.invalidate(extent);
             self.cache.read(now_ms, &source, previous, extents);
@@ -327,14 +337,15 @@ impl RemoteReader {
     }
 
     fn download(&mut self, source: Source, extent: Extent, ctx: &mut Context<Self>) {
-        let Source { partition, saved } = source;
+        let Source { partition, saved, end, leader_epoch } = source;
         let bucket = self.handles.bucket.clone();
         let download = async move {
             let both = try_join(bucket.read(&extent), bucket.aborted(&saved, &extent)).await;
             both.map(|(batches, aborted)| Contents {
                 batches,
                 aborted,
-                stable: saved.stable,
+                stable: saved.stable.min(end),
+                leader_epoch,
                 permit: Mutex::default(),
             })
         };

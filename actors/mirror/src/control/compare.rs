@@ -122,6 +122,7 @@ impl Poller {
         }
         let state = self.state.borrow();
         all.extend(state.discovered.iter().cloned());
+        all.extend(state.queue_settings.values().flat_map(|it| it.differences.clone()));
         let Some(source) = source else {
             let what = "this broker has not read the source yet, so records and the offsets of \
                         groups may be missing";

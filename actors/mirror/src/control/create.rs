@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::mirror::{
-    ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan, MirrorUpdate,
+    ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan, MirrorUpdate, SkippedTopic,
 };
 use ottla_metadata::{ApiError, MetadataImage, SCHEMAS, TRANSACTION_STATE};
 use ottla_runtime::{monotonic_ms, new_id};
@@ -18,12 +18,14 @@ use crate::machine::offsets::Group;
 use crate::{abbreviate, groups, refusal};
 
 impl Local {
+    /// If the mirror `adopts`, the topics that exist here are left to a later request.
     pub(super) async fn create(
         &self,
         name: String,
         options: MirrorOptions,
         client_settings: ClientSettings,
         dry_run: bool,
+        adopts: bool,
     ) -> Result<MirrorPlan, ApiError> {
         let mut mirror =
             Mirror { name, id: new_id(), options, client_settings, ..Mirror::default() };
@@ -45,12 +47,17 @@ impl Local {
             &filter,
             &metadata.topics,
         );
+        let image = self.host.image();
+        let is_adopted =
+            |it: &mut SkippedTopic| adopts && it.is_error && image.topic(&it.name).is_some();
+        let adopted: BTreeSet<_> =
+            found.skipped.extract_if(.., is_adopted).map(|it| it.name).collect();
         source.add_settings(&mut found).await?;
         let outcome = self.sync_topics(&mirror, &found.topics, true).await?;
         let brokers: Vec<_> = metadata.brokers.iter().map(|it| BrokerId(it.node_id.0)).collect();
         let names: BTreeSet<_> = found.topics.iter().map(|it| &it.name).collect();
         let read = groups::read_source(&source, &brokers, &BTreeMap::new(), &|at| {
-            names.contains(&at.topic)
+            names.contains(&at.topic) || adopted.contains(&*at.topic)
         })
         .await?;
         let acls = if mirror.options.acls { source.acls().await? } else { BTreeSet::new() };
@@ -170,13 +177,16 @@ fn check_complete(plan: &MirrorPlan) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
     }
-    Err(refusal(format!("cannot copy {}: fix that, or exclude these topics", abbreviate(&errors))))
+    Err(refusal(format!(
+        "cannot copy {}: fix that, or exclude these topics; --adopt continues existing ones",
+        abbreviate(&errors)
+    )))
 }
 
 fn notes(image: &MetadataImage, options: &MirrorOptions, plan: &MirrorPlan) -> Vec<String> {
     let mut notes = vec![
         "The source hides the topics and groups that its user may not describe.",
-        "Users, quotas, group settings and transactional ids are not copied.",
+        "Users, quotas, transactional ids and the settings of consumer groups are not copied.",
         "min.insync.replicas, unclean elections, throttles and tiering follow this cluster.",
         match options.acls {
             true => "ACLs on the cluster itself are not copied.",

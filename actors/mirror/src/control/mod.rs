@@ -4,12 +4,14 @@
 //! clients know as the controller, and never blocks. All that must last is in the metadata, so
 //! after a panic or an election the next one just polls again.
 
+mod adopt;
 mod compare;
 mod create;
 mod local;
 mod offsets;
 mod poll;
 mod promote;
+mod queues;
 mod status;
 
 use std::collections::BTreeMap;
@@ -19,12 +21,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
-use futures_util::future::LocalBoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, join};
 use kafka_protocol::error::ResponseError;
 use ottla_client::Transport;
 use ottla_metadata::mirror::{
-    Effect, MirrorChange, MirrorOutcome, MirrorPlan, MirrorRequest, MirrorStatus,
-    PartitionProgress, Promotion,
+    AdoptionPlan, Effect, MirrorChange, MirrorOutcome, MirrorPlan, MirrorRequest, MirrorStatus,
+    PartitionProgress, Promotion, TruncatedReplica,
 };
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{
@@ -82,6 +85,10 @@ pub enum MirrorResponse {
     Updated,
     /// What a new mirror copies.
     Plan(MirrorPlan),
+    /// The local topics that it takes over.
+    Adoption(AdoptionPlan),
+    /// The replicas that one broker has truncated.
+    Truncated(Vec<TruncatedReplica>),
     /// The described mirrors.
     Status(Vec<MirrorStatus>),
     /// Whether topics have become writable.
@@ -222,7 +229,9 @@ impl MirrorControlActor {
         for mirror in image.mirrors().filter(|_| is_controller) {
             let polling = obsolete.remove(&mirror.id).unwrap_or_else(|| {
                 let poller = Rc::new(Poller::new(&self.local, &mirror.name));
-                let task = ctx.spawn(actix::fut::wrap_future(Rc::clone(&poller).run()));
+                let adoptions = Rc::clone(&self.local).finish_adoptions(mirror.name.clone());
+                let both = join(Rc::clone(&poller).run(), adoptions).map(drop);
+                let task = ctx.spawn(actix::fut::wrap_future(both));
                 Polling { poller, task }
             });
             self.polling.insert(mirror.id, polling);
@@ -263,9 +272,10 @@ async fn serve(
         found.ok_or(ApiError::bare(ResponseError::NotController))
     };
     Ok(match request {
-        MirrorRequest::Create { name, options, client_settings, dry_run } => {
-            MirrorResponse::Plan(local.create(name, options, client_settings, dry_run).await?)
-        }
+        MirrorRequest::Create { name, options, client_settings, dry_run } => MirrorResponse::Plan(
+            local.create(name, options, client_settings, dry_run, false).await?,
+        ),
+        MirrorRequest::Adopt(request) => Box::pin(local.adopt(*request)).await?,
         MirrorRequest::Describe { name: Some(name) } => {
             MirrorResponse::Status(vec![poller(&name)?.status().await?])
         }
@@ -309,6 +319,7 @@ async fn serve(
             }
             MirrorResponse::Promotion(promotion)
         }
+        MirrorRequest::Truncate { .. } => return Err(refusal("only replicas truncate")),
         MirrorRequest::Progress { .. } => return Err(refusal("only fetchers know their progress")),
     })
 }

@@ -51,6 +51,9 @@ impl Poller {
                 let group = group.within(targets, &snapshot.ends, &local.ends);
                 async move {
                     let here = match fetched {
+                        Ok(fetched) if group.is_share => {
+                            self.apply_queue(&group, fetched, targets, is_latest).await
+                        }
                         Ok(fetched) => self.apply_group(&group, fetched, targets, is_latest).await,
                         Err(error) => LocalGroup {
                             failure: Some(format!("its offsets here cannot be read: {error}")),

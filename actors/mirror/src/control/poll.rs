@@ -17,6 +17,7 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::Health;
 use super::local::Local;
+use super::queues::SettingsSync;
 use crate::abbreviate;
 use crate::list_offsets::LATEST;
 use crate::machine::discovery::{Comparison, Discovery};
@@ -61,6 +62,8 @@ pub(super) struct State {
     settings_due_ms: u64,
     /// The differences in topics, settings and ACLs.
     pub(super) discovered: Vec<Difference>,
+    /// By share group.
+    pub(super) queue_settings: BTreeMap<String, SettingsSync>,
     pub(super) copied: CopiedOffsets,
     pub(super) latest: Option<Rc<Snapshot>>,
     /// The snapshot that waits for the copies. A newer one would have to wait longer.
@@ -193,6 +196,7 @@ impl Poller {
         if snapshot.ends.is_empty() && copies.iter().any(|at| found.leaders.contains_key(at)) {
             return Err(found.source.error("read the partitions of", "no leader responds"));
         }
+        Box::pin(self.sync_queue_settings(&found.source, &snapshot, false)).await;
         self.remember(&snapshot, &found.source.mirror)?;
 
         let local = self.local.offsets(&copies).await;

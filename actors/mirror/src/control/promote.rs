@@ -116,6 +116,7 @@ impl Poller {
             Vec::from_iter(self.read_ends(found, &partitions, is_promotion).await.into_keys());
         self.await_quiet(&partitions).await;
         let mut source = self.read_source(found, partitions.clone()).await?;
+        Box::pin(self.sync_queue_settings(&found.source, &source, true)).await;
         groups::add_states(&found.source, &mut source.groups).await;
         if !attempt.ignore.is_empty() {
             // A topic that is still written can only catch up with an earlier end.

@@ -10,6 +10,7 @@ use ottla_wire::base::{Bug, TopicPartition};
 use super::Offsets;
 use super::ends::LocalOffsets;
 use super::offsets::{Group, LocalGroup, Snapshot};
+use super::queues;
 use super::stalls::{STALL_MS, Stalls};
 use super::writes::Writes;
 use crate::abbreviate;
@@ -156,11 +157,15 @@ impl Comparer<'_> {
                 what,
             ));
         }
+        out.extend(queues::untold_jobs(group, local, &there, &self.source.ends));
         let mut by_cause: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (at, offset) in &there {
             let cause = match here(at) {
                 None => (Effect::Waits, "has no offsets here, and would skip or repeat records"),
                 Some(here) if here < offset => (Effect::Waits, "would repeat records"),
+                Some(_) if queues::lacks_progress(group, local, at) => {
+                    (Effect::Waits, "would run finished jobs again")
+                }
                 Some(here) if here > offset => (Effect::Warns, "keeps its later offsets here"),
                 Some(_) => continue,
             };

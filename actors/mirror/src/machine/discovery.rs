@@ -47,13 +47,16 @@ const NEVER_COPIED: [&str; 6] = [
     "unclean.leader.election.enable",
 ];
 
+pub(crate) fn is_local_setting(name: &str) -> bool {
+    NEVER_COPIED.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// The settings that a copy gets, given all effective settings of its source.
 pub(crate) fn settings_to_copy(mut entries: Vec<ConfigEntry>) -> BTreeMap<String, String> {
     split_timestamp_limit(&mut entries);
     let is_copied = |entry: &ConfigEntry| {
-        let is_local = NEVER_COPIED.iter().any(|prefix| entry.name.starts_with(prefix));
         ALWAYS_COPIED.contains(&entry.name.as_str())
-            || entry.source != ConfigSource::DEFAULT && !is_local
+            || entry.source != ConfigSource::DEFAULT && !is_local_setting(&entry.name)
     };
     entries.into_iter().filter(is_copied).filter_map(|it| Some((it.name, it.value?))).collect()
 }
@@ -226,7 +229,7 @@ impl Discovery {
 }
 
 /// Whether a topic holds the state of the source's own brokers. Copied connectors would run twice.
-fn is_reserved(name: &str) -> bool {
+pub(crate) fn is_reserved(name: &str) -> bool {
     is_internal_topic(name)
         || name == "__remote_log_metadata"
         || name != SCHEMAS && SERVICE_TOPICS.contains(&name)

@@ -4,7 +4,9 @@ pub(crate) mod compare;
 pub(crate) mod discovery;
 pub(crate) mod ends;
 pub(crate) mod filter;
+pub(crate) mod history;
 pub(crate) mod offsets;
+pub(crate) mod queues;
 pub(crate) mod stalls;
 pub(crate) mod writes;
 

@@ -12,6 +12,7 @@ use ottla_metadata::mirror::{Difference, TopicState};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
 use super::Offsets;
+use super::queues::QueueState;
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +20,7 @@ pub(crate) struct Position {
     pub(crate) offset: i64,
     /// Kafka Streams keeps its stream time here.
     pub(crate) metadata: String,
+    pub(crate) queue: QueueState,
 }
 
 pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
@@ -50,7 +52,7 @@ impl Group {
             }
             let Some(&end) = local.get(at) else { return false };
             if source.get(at).is_none_or(|source_end| end < *source_end) {
-                position.offset = position.offset.min(end);
+                position.truncate(end);
             }
             true
         });
@@ -62,6 +64,8 @@ impl Group {
 #[derive(Debug, Default)]
 pub(crate) struct LocalGroup {
     pub(crate) offsets: Offsets,
+    /// The positions of a share group whose ranges are known.
+    pub(crate) queue: Positions,
     /// Why some were not copied.
     pub(crate) failure: Option<String>,
 }
@@ -69,7 +73,9 @@ pub(crate) struct LocalGroup {
 impl LocalGroup {
     pub(crate) fn with(positions: &Positions) -> Self {
         let offsets = positions.iter().map(|(at, it)| (at.clone(), it.offset)).collect();
-        Self { offsets, failure: None }
+        let known = positions.iter().filter(|(_, it)| it.queue.progress.is_some());
+        let queue = known.map(|(at, it)| (at.clone(), it.clone())).collect();
+        Self { offsets, queue, failure: None }
     }
 }
 

@@ -119,7 +119,7 @@ fn targets(target: Target) -> Targets {
 /// Whether the `source` offset replaces the `local` one, after both clusters had offset 10.
 fn is_written(targets: &Targets, source: i64, local: i64) -> bool {
     let positions =
-        |offset| Positions::from([(partition(), Position { offset, metadata: String::new() })]);
+        |offset| Positions::from([(partition(), Position { offset, ..Position::default() })]);
     let group = |offset| Group { positions: positions(offset), ..Group::default() };
     let mut copied = CopiedOffsets::default();
     assert!(copied.on_local(&group(10), &positions(10), targets).is_empty());

@@ -149,8 +149,12 @@ impl ShareCoordinator {
             _ if key.partition >= (self.partition_counts)(key.topic_id) => {
                 return Err(ResponseError::UnknownTopicOrPartition);
             }
-            Operation::Initialize { state_epoch, start_offset } => {
-                if let Some(value) = self.initial_value(now, state, state_epoch, start_offset)? {
+            Operation::Initialize { state_epoch, start_offset, keeps_progress } => {
+                if let Some(mut value) =
+                    self.initial_value(now, state, state_epoch, start_offset)?
+                {
+                    value.snapshot =
+                        value.snapshot.map(|it| Snapshot { is_partial: keeps_progress, ..it });
                     self.store(now, Record { key, value: Some(value) }, out)?;
                 }
             }
@@ -160,7 +164,9 @@ impl ShareCoordinator {
                 let (state_epoch, start_offset) = (ANY_EPOCH, Offset::NONE);
                 let fence =
                     StateWrite { state_epoch, leader_epoch, start_offset, ranges: Vec::new() };
-                self.write(now, &key, &fence, out)?;
+                if leader_epoch != LeaderEpoch::NONE || from.is_none() || state.is_none() {
+                    self.write(now, &key, &fence, out)?;
+                }
                 let (state, limit) =
                     (&self.partitions[&key], from.map_or(usize::MAX, |_| PAGE_RANGES));
                 let ranges = state.ranges.starting_at(from.unwrap_or_default()).take(limit);

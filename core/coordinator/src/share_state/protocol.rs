@@ -1,7 +1,8 @@
 //! The bodies of API keys 83–87, in all versions.
 //!
 //! All five carry one group's calls by topic and partition, and differ only in the fields of a
-//! partition. A read has Ottla's tagged field if it asks for one page.
+//! partition. A read has Ottla's tagged field if it asks for one page, and an initialisation if it
+//! keeps the progress.
 
 use std::sync::Arc;
 
@@ -42,9 +43,10 @@ pub fn encode_request(calls: &[Call], version: i16) -> Bytes {
     out.string(calls.first().map_or("", |call| &call.key.group));
     write_partitions(&mut out, calls, |out, index| {
         match &calls[index].operation {
-            Operation::Initialize { state_epoch, start_offset } => {
+            Operation::Initialize { state_epoch, start_offset, keeps_progress } => {
                 out.i32(*state_epoch);
                 out.i64(start_offset.0);
+                return write_own_field(out, keeps_progress.then_some(1));
             }
             Operation::Read { leader_epoch, from } => {
                 out.i32(leader_epoch.0);
@@ -88,7 +90,11 @@ fn read_operation(
 ) -> Result<Operation, FormatError> {
     let operation = match api {
         ApiKey::InitializeShareGroupState => {
-            Operation::Initialize { state_epoch: from.i32()?, start_offset: Offset(from.i64()?) }
+            return Ok(Operation::Initialize {
+                state_epoch: from.i32()?,
+                start_offset: Offset(from.i64()?),
+                keeps_progress: read_own_field(from)?.is_some(),
+            });
         }
         ApiKey::ReadShareGroupState => {
             let leader_epoch = LeaderEpoch(from.i32()?);

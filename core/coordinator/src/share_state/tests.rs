@@ -27,7 +27,7 @@ fn range(first: i64, last: i64, state: DeliveryState) -> StateRange {
 }
 
 fn init(state_epoch: i32, start: i64) -> Operation {
-    Operation::Initialize { state_epoch, start_offset: Offset(start) }
+    Operation::Initialize { state_epoch, start_offset: Offset(start), keeps_progress: false }
 }
 
 fn read(leader: i32) -> Operation {

@@ -8,6 +8,8 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
 
+use super::Progress;
+
 /// A topic partition as one share group consumes it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
@@ -134,10 +136,12 @@ pub enum Operation {
         state_epoch: i32,
         /// The new start offset.
         start_offset: Offset,
+        /// Whether the progress stays, and leaders only have to read it again.
+        keeps_progress: bool,
     },
     /// Reads the state, and fences earlier leaders.
     Read {
-        /// The reader's leader epoch of the topic partition.
+        /// The reader's leader epoch of the topic partition; -1 if it is no leader.
         leader_epoch: LeaderEpoch,
         /// Limits the response to one page that starts at this offset.
         from: Option<Offset>,
@@ -173,12 +177,14 @@ pub struct Stored {
 pub type Response = Result<Stored, ResponseError>;
 
 /// What a group coordinator wants done to the state of a share partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateChange {
     /// Creates the state with this start offset, unless it exists.
     Create(Offset),
     /// Replaces the state by this start offset.
     Reset(Offset),
+    /// Replaces the state by that of a mirror's source.
+    Import(Arc<Progress>),
     /// Deletes the state.
     Delete,
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use ottla_metadata::PendingMerge;
+use ottla_metadata::mirror::Fork;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
@@ -105,6 +106,8 @@ pub enum FollowerAction {
     Merge(Box<PendingMerge>, BTreeSet<Offset>),
     /// Apply a write of the mirror fetcher to the log of a leader, which follows another cluster.
     Mirror(MirrorWrite),
+    /// Remove the records that the source of an adopted topic does not have.
+    Rewind(Box<Fork>),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

@@ -7,11 +7,8 @@ use super::StopReason;
 
 /// Whether `theirs`, the source's first batch from the last offset of `ours` on, shows that the
 /// source still has the history that was copied.
-pub(super) fn is_same_history(
-    ours: &BatchHeader,
-    theirs: &BatchHeader,
-    is_compacted: bool,
-) -> bool {
+#[must_use]
+pub fn is_same_history(ours: &BatchHeader, theirs: &BatchHeader, is_compacted: bool) -> bool {
     if theirs.base_offset > ours.last_offset() {
         // Ottla does not send a consumer an empty batch alone.
         return is_compacted || ours.records_count == 0;

@@ -22,7 +22,13 @@ mod responses;
 mod tests;
 mod types;
 
+pub use batches::is_same_history;
 pub use machine::MirrorMachine;
+pub use partition::FIRST_COPY_MS;
 pub use types::{
     Assignment, LogEnd, MirrorCommand, MirrorOutput, MirrorWrite, SourceBroker, StopReason, Ticket,
 };
+
+/// The tagged field of a partition in Fetch that asks for only the header of the first batch. Other
+/// brokers than Ottla's ignore it, and send whole batches.
+pub const HEADER_ONLY_TAG: u16 = 1041;

@@ -19,7 +19,7 @@ const FRESH_MS: i64 = 3_000;
 
 /// The least time that the first copy of a compacted partition may take. Otherwise a topic with a
 /// very short `delete.retention.ms` could never be copied.
-const FIRST_COPY_MS: i64 = 60 * 60 * 1_000;
+pub const FIRST_COPY_MS: i64 = 60 * 60 * 1_000;
 
 /// How many responses must show that the source has no batch between the same two offsets.
 const EMPTY_RESPONSES: u32 = 8;

@@ -10,7 +10,7 @@ use ottla_wire::base::BrokerId;
 use ottla_wire::codec::text;
 
 use super::partition::{Partition, State};
-use super::{MirrorMachine, MirrorOutput, Ticket};
+use super::{HEADER_ONLY_TAG, MirrorMachine, MirrorOutput, Ticket};
 
 /// The timestamp with which ListOffsets asks for the log start offset.
 const EARLIEST: i64 = -2;
@@ -30,6 +30,9 @@ const MAX_IDLE_WAIT_MS: i32 = 2_000;
 /// does not cost a request per batch.
 const LINGER_MS: i32 = 100;
 const LINGER_BYTES: i32 = 256 << 10;
+
+/// The size from which a batch is compared by its header alone, which costs a round trip.
+const LARGE_BATCH_BYTES: usize = 4 << 10;
 
 impl MirrorMachine {
     /// Asks for the topics in which a partition has no known leader.
@@ -101,7 +104,13 @@ fn fetch(partitions: &[&Partition], max_bytes: i32) -> FetchRequest {
         let compared = it.last_batch.filter(|_| !it.is_verified && it.is_compacted());
         // An empty batch may have been added here, with the epoch of its predecessor.
         let compared = compared.filter(|last| last.records_count > 0);
-        FetchPartition::default()
+        let mut requested = FetchPartition::default();
+        if it.fetch_offset() < it.end()
+            && it.last_batch.is_some_and(|last| last.size_in_bytes() >= LARGE_BATCH_BYTES)
+        {
+            requested.unknown_tagged_fields.insert(HEADER_ONLY_TAG.into(), Default::default());
+        }
+        requested
             .with_partition(it.assignment.partition.partition)
             .with_current_leader_epoch(it.leader.map_or(-1, |leader| leader.epoch.0))
             .with_fetch_offset(it.fetch_offset().0)

@@ -6,7 +6,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataResponse};
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicId};
 use ottla_wire::codec::reason;
-use ottla_wire::record::BatchIter;
+use ottla_wire::record::{BatchHeader, BatchIter};
 
 use super::batches::{Rejection, find_new, is_same_history};
 use super::machine::{Exchange, command};
@@ -330,8 +330,10 @@ impl Partition {
             // If the source has a batch there after all, the next comparison stops the copy.
             self.is_verified = false;
         } else if let Some(ours) = self.last_batch.filter(|_| !self.is_verified) {
-            let mut batches = BatchIter::new(&records).map_while(Result::ok);
-            let theirs = batches.find(|it| it.header.next_offset() >= end);
+            // The source may have sent nothing but the first header.
+            let first = BatchHeader::parse_any(&records).ok();
+            let whole = BatchIter::new(&records).map_while(Result::ok).map(|it| it.header);
+            let theirs = first.into_iter().chain(whole).find(|it| it.next_offset() >= end);
             let Some(theirs) = theirs.filter(|_| has_last_batch) else {
                 // Compaction may have left nothing to compare with until the next write.
                 if self.is_compacted() && self.source_end == self.end {
@@ -339,7 +341,7 @@ impl Partition {
                 }
                 return Ok(Step::Nothing);
             };
-            if !is_same_history(&ours, &theirs.header, self.is_compacted()) {
+            if !is_same_history(&ours, &theirs, self.is_compacted()) {
                 return Err(Rejection::Stop(StopReason::Diverged(ours.last_offset())));
             }
             self.is_verified = true;

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClientSettings, CutOver, Difference, MirrorOptions, MirrorState, NameFilter, TopicState,
+    AdoptRequest, ClientSettings, CutOver, Difference, MirrorOptions, MirrorState, NameFilter,
+    TopicState,
 };
 
 /// A request to the broker that clients know as the controller. Each is safe to repeat.
@@ -21,6 +22,8 @@ pub enum MirrorRequest {
         /// Only makes the plan. Its errors then do not fail the request.
         dry_run: bool,
     },
+    /// Creates a mirror that takes over local topics.
+    Adopt(Box<AdoptRequest>),
     /// The response is a list of [`MirrorStatus`].
     Describe {
         /// One mirror, or all.
@@ -69,6 +72,12 @@ pub enum MirrorRequest {
     Delete {
         /// The mirror's name.
         name: String,
+    },
+    /// Has a broker truncate its replicas of a topic that is being adopted. Only brokers send it.
+    /// The response is a list of [`TruncatedReplica`](super::TruncatedReplica).
+    Truncate {
+        /// The topic's name.
+        topic: String,
     },
     /// Asks any broker about the partitions that it fetches. Only brokers send it. The response is
     /// a list of [`PartitionProgress`].

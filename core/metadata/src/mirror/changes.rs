@@ -7,6 +7,8 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, ProducerId, TopicId};
 
 use super::acls::sync_acls;
+use super::adoption::{self, AdoptionStep};
+use super::queues::{self, QueueSettings};
 use super::recovered::{self, SavedTopic};
 use super::topics::{SourceTopic, sync_topics};
 use super::{
@@ -64,6 +66,15 @@ pub enum MirrorChange {
         mirror: Arc<Mirror>,
         /// All ACLs to have.
         acls: BTreeSet<Acl>,
+    },
+    /// Applies the changed settings of a share group. The outcome lists the rejected ones.
+    SyncQueue(Arc<QueueSettings>),
+    /// Takes a local topic one step towards being a copy.
+    Adopt {
+        /// Its entry before the step, or the new one.
+        topic: Arc<MirroredTopic>,
+        /// The step.
+        step: AdoptionStep,
     },
     /// Keeps the leader epochs of copies above those of their sources.
     RaiseEpochs(Vec<SourceEpoch>),
@@ -166,9 +177,10 @@ impl MetadataImage {
         current.is_some_and(|it| it.id == mirror.id && it.state == MirrorState::Running)
     }
 
-    /// A copy of a topic's entry to change, if it is in `state`.
+    /// A copy of a topic's entry to change, if it is in `state` and is not being adopted.
     fn entry_in(&self, id: TopicId, state: TopicState) -> Option<MirroredTopic> {
-        self.mirrored_topic(id).filter(|it| it.state == state).map(|it| MirroredTopic::clone(it))
+        let entry = self.mirrored_topic(id).filter(|it| it.state == state && it.adoption.is_none());
+        entry.map(|it| MirroredTopic::clone(it))
     }
 }
 
@@ -194,6 +206,11 @@ pub fn change_mirror(
             return Decision { records, response: Ok(response) };
         }
         MirrorChange::SyncAcls { mirror, acls } => Ok(sync_acls(image, mirror, acls)),
+        MirrorChange::SyncQueue(settings) => {
+            let Decision { records, response } = queues::sync(context, settings);
+            return Decision { records, response: Ok(response) };
+        }
+        MirrorChange::Adopt { topic, step } => adoption::advance(context, topic, step, wall_ms),
         MirrorChange::RaiseEpochs(epochs) => {
             Ok(epochs.iter().filter_map(|epoch| stay_above(image, *epoch)).collect())
         }
@@ -373,6 +390,7 @@ fn begin_promotion(
         let mut promoting = MirroredTopic::clone(topic);
         promoting.state = TopicState::Promoting;
         promoting.reason = None;
+        promoting.adoption = None;
         promoting.source_settings.clear();
         records.push(promoting.into());
         let partitions = image.topic_by_id(topic.id).into_iter().flat_map(|it| &it.partitions);

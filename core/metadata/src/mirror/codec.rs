@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::{
-    AbortedTransaction, BackupSource, ClientSettings, CutOver, Mirror, MirrorOptions, MirrorRecord,
-    MirrorState, MirroredTopic, NameFilter, TopicState,
+    AbortedTransaction, Adoption, BackupSource, ClientSettings, CutOver, Mirror, MirrorOptions,
+    MirrorRecord, MirrorState, MirroredTopic, NameFilter, QueueSettings, TopicState,
 };
 use crate::codec::{CodecError, Reader, Writer};
 use crate::reports::ReportedPoint;
@@ -16,9 +16,12 @@ const TOPIC: u32 = 10_102;
 const DELETED_TOPIC_IDS: u32 = 10_103;
 /// The fields of `TOPIC` and a [`BackupSource`], from metadata level 8 on.
 const RECOVERED_TOPIC: u32 = 10_104;
+/// The fields of `TOPIC` and an [`Adoption`], from metadata level 8 on.
+const ADOPTED_TOPIC: u32 = 10_110;
+const QUEUE: u32 = 10_111;
 
 /// The type numbers of all mirror records.
-pub(crate) const RECORD_TYPES: RangeInclusive<u32> = MIRROR..=RECOVERED_TOPIC;
+pub(crate) const RECORD_TYPES: RangeInclusive<u32> = MIRROR..=QUEUE;
 
 impl MirrorRecord {
     pub(crate) fn record_type(&self) -> u32 {
@@ -26,7 +29,9 @@ impl MirrorRecord {
             Self::Mirror(_) => MIRROR,
             Self::Remove(_) => REMOVE,
             Self::Topic(topic) if topic.backup.is_some() => RECOVERED_TOPIC,
+            Self::Topic(topic) if topic.adoption.is_some() => ADOPTED_TOPIC,
             Self::Topic(_) => TOPIC,
+            Self::Queue(_) => QUEUE,
             Self::DeletedTopicIds(_) => DELETED_TOPIC_IDS,
         }
     }
@@ -36,6 +41,7 @@ impl MirrorRecord {
             Self::Mirror(mirror) => write_mirror(w, mirror),
             Self::Remove(name) => w.string(name),
             Self::Topic(topic) => write_topic(w, topic),
+            Self::Queue(settings) => settings.encode(w),
             Self::DeletedTopicIds(ids) => w.list(ids, |w, id| w.uuid(*id)),
         }
         w.no_tagged();
@@ -50,6 +56,11 @@ impl MirrorRecord {
                 let topic = read_topic(r)?;
                 Self::Topic(MirroredTopic { backup: Some(read_backup(r)?), ..topic }.into())
             }
+            ADOPTED_TOPIC => {
+                let topic = read_topic(r)?;
+                Self::Topic(MirroredTopic { adoption: Some(Adoption::decode(r)?), ..topic }.into())
+            }
+            QUEUE => Self::Queue(QueueSettings::decode(r)?.into()),
             DELETED_TOPIC_IDS => Self::DeletedTopicIds(r.list(Reader::uuid)?),
             _ => return Err(CodecError::UnknownRecord(record_type)),
         };
@@ -129,6 +140,8 @@ fn write_topic(w: &mut Writer, topic: &MirroredTopic) {
         w.i64(backup.point.time_ms);
         w.i32(backup.point.timeline.cast_signed());
         w.i64(backup.bytes.cast_signed());
+    } else if let Some(adoption) = &topic.adoption {
+        adoption.encode(w);
     }
 }
 
@@ -162,6 +175,7 @@ fn read_topic(r: &mut Reader<'_>) -> Result<MirroredTopic, CodecError> {
         source_settings: read_settings(r)?,
         cut_over: if r.bool()? { Some(read_cut_over(r)?) } else { None },
         backup: None,
+        adoption: None,
     })
 }
 
@@ -186,13 +200,13 @@ fn read_filter(r: &mut Reader<'_>) -> Result<NameFilter, CodecError> {
     Ok(NameFilter { include: r.list(Reader::string)?, exclude: r.list(Reader::string)? })
 }
 
-fn write_settings(w: &mut Writer, settings: &BTreeMap<String, String>) {
+pub(super) fn write_settings(w: &mut Writer, settings: &BTreeMap<String, String>) {
     w.list(&Vec::from_iter(settings), |w, (key, value)| {
         w.string(key);
         w.string(value);
     });
 }
 
-fn read_settings(r: &mut Reader<'_>) -> Result<BTreeMap<String, String>, CodecError> {
+pub(super) fn read_settings(r: &mut Reader<'_>) -> Result<BTreeMap<String, String>, CodecError> {
     Ok(r.list(|r| Ok((r.string()?, r.string()?)))?.into_iter().collect())
 }

@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MirrorStatus, PartitionProgress, TopicState, TopicStatus, may_lack_tombstones};
+use super::{
+    BEING_ADOPTED, MirrorStatus, PartitionProgress, TopicState, TopicStatus, may_lack_tombstones,
+};
 use crate::SCHEMAS;
 
 /// What a [`Difference`] is about.
@@ -246,6 +248,10 @@ impl TopicStatus {
         match self.state {
             TopicState::Stopped => {
                 let reason = self.reason.as_deref().unwrap_or_default();
+                if reason.starts_with(BEING_ADOPTED) {
+                    let adopted = Difference::of_topic(DifferenceKind::Stopped, name, reason);
+                    return Some(adopted.effect(Effect::Waits).attention(Attention::Warning));
+                }
                 let keep = match may_lack_tombstones(reason) {
                     true => "accept that deleted keys may be visible with `ottla mirror resume",
                     false => "keep it with `ottla mirror failover",

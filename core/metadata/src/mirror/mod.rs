@@ -8,19 +8,27 @@
 //! | `topics` | The decisions that keep topics like their sources |
 //! | `acls` | The same for ACLs |
 //! | `difference` | The results of comparing both clusters |
+//! | `queues` | The same for the settings of share groups |
+//! | `adoption` | The decisions that turn local topics into copies |
 //! | `recovered` | The decisions about copies whose source is a restore point |
 //! | `api` | The admin requests and their responses |
 
 mod acls;
+mod adoption;
 mod api;
 mod changes;
 mod codec;
 mod difference;
+mod queues;
 mod recovered;
 mod state;
 mod topics;
 
 pub use acls::AclComparison;
+pub use adoption::{
+    AdoptAction, AdoptRequest, AdoptedPartition, AdoptedTopic, Adoption, AdoptionPlan,
+    AdoptionStep, BEING_ADOPTED, Fork, TruncatedReplica,
+};
 pub use api::{
     GroupPosition, MirrorPlan, MirrorRequest, MirrorStatus, MirrorUpdate, PartitionProgress,
     PlannedTopic, PromotedTopic, Promotion, SkippedTopic, TopicStatus,
@@ -29,6 +37,7 @@ pub use changes::{MirrorChange, MirrorOutcome, SourceEpoch, change_mirror, may_l
 pub(crate) use codec::RECORD_TYPES;
 pub use difference::{Attention, Difference, DifferenceKind, Effect};
 pub use ottla_wire::base::COPIED_OFFSET_EPOCH;
+pub use queues::{DEAD_LETTER_OWNER, QueueSettings};
 pub use recovered::{BackupSource, SavedPartition, SavedTopic};
 pub(crate) use state::Mirrors;
 pub use state::{

@@ -8,7 +8,7 @@ use ottla_wire::base::{Offset, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::BackupSource;
+use super::{Adoption, BackupSource, QueueSettings};
 use crate::{ImageDelta, MetadataImage, MetadataLevel, MetadataRecord};
 
 /// How many ids of deleted topics the metadata remembers.
@@ -150,6 +150,8 @@ pub struct MirroredTopic {
     pub cut_over: Option<CutOver>,
     /// The source of a recovered topic, whose `cut_over` is known from the start.
     pub backup: Option<BackupSource>,
+    /// Set while a local topic is being turned into a copy. It is stopped until then.
+    pub adoption: Option<Adoption>,
 }
 
 /// A record about mirrors, from metadata level 7 on.
@@ -163,6 +165,8 @@ pub enum MirrorRecord {
     Topic(Arc<MirroredTopic>),
     /// The ids of the last deleted topics, oldest first. Only in snapshots.
     DeletedTopicIds(Vec<TopicId>),
+    /// The settings of a share group were copied; from metadata level 8 on.
+    Queue(Arc<QueueSettings>),
 }
 
 /// The part of an image that concerns mirrors.
@@ -171,6 +175,8 @@ pub(crate) struct Mirrors {
     by_name: BTreeMap<String, Arc<Mirror>>,
     pub(super) topics: BTreeMap<TopicId, Arc<MirroredTopic>>,
     pub(super) deleted_ids: VecDeque<TopicId>,
+    /// By mirror and group.
+    pub(super) queues: BTreeMap<(String, String), Arc<QueueSettings>>,
 }
 
 impl MetadataImage {
@@ -242,6 +248,7 @@ impl MetadataImage {
             }
             MirrorRecord::Remove(name) => {
                 mirrors.by_name.remove(name);
+                mirrors.queues.retain(|_, it| it.mirror != *name);
                 let mut topics = std::mem::take(&mut mirrors.topics);
                 topics.retain(|id, it| it.mirror != *name || self.topic_by_id(*id).is_some());
                 for topic in topics.values_mut().filter(|it| it.mirror == *name) {
@@ -255,6 +262,7 @@ impl MetadataImage {
                     changed.push(topic.id);
                 }
             }
+            MirrorRecord::Queue(it) => _ = mirrors.queues.insert(it.key(), Arc::clone(it)),
             MirrorRecord::DeletedTopicIds(ids) => mirrors.deleted_ids = ids.clone().into(),
         }
         for topic in changed.into_iter().filter_map(|id| self.topic_by_id(id)) {
@@ -280,12 +288,13 @@ impl MetadataImage {
 
     /// The records for a snapshot.
     pub(crate) fn mirror_records(&self) -> impl Iterator<Item = MetadataRecord> {
-        let Mirrors { by_name, topics, deleted_ids } = &*self.mirrors;
+        let Mirrors { by_name, topics, deleted_ids, queues } = &*self.mirrors;
         let deleted = (!deleted_ids.is_empty())
             .then(|| MirrorRecord::DeletedTopicIds(deleted_ids.clone().into()));
         let mirrors = by_name.values().cloned().map(MirrorRecord::Mirror);
         let topics = topics.values().cloned().map(MirrorRecord::Topic);
-        mirrors.chain(topics).chain(deleted).map(MetadataRecord::Mirror)
+        let queues = queues.values().cloned().map(MirrorRecord::Queue);
+        mirrors.chain(topics).chain(queues).chain(deleted).map(MetadataRecord::Mirror)
     }
 }
 

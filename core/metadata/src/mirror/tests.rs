@@ -91,6 +91,39 @@ impl Cluster {
 }
 
 #[test]
+fn only_its_own_steps_move_an_adoption_on() {
+    let mut cluster = Cluster::with_mirror();
+    cluster.sync(&orders());
+    let copy = MirroredTopic::clone(cluster.image.mirrored_topic(ORDERS).unwrap());
+    let promoted = MirroredTopic { state: TopicState::Promoted, ..copy.clone() };
+    let range = crate::TieredRange { start: Offset(0), end: Offset(9) };
+    let tiered = MetadataRecord::TieredRange { topic_id: ORDERS, partition: 0, range };
+    cluster.apply(&[promoted.into(), tiered]);
+    let forks = vec![Fork { common_end: Offset(5), settled_end: Offset(3), ..Fork::default() }];
+    let adoption = Some(Adoption { forks, source_partitions: 1, ..Adoption::default() });
+    let topic = Arc::new(MirroredTopic { adoption, ..copy });
+    let begin = MirrorChange::Adopt { topic, step: AdoptionStep::Begin };
+    assert!(cluster.change(begin.clone()).is_err(), "the level is too low");
+    cluster.apply(&[MetadataLevel::LATEST.record()]);
+    cluster.change(begin).unwrap();
+    let next = |cluster: &Cluster, step| {
+        let topic = Arc::clone(cluster.image.mirrored_topic(ORDERS).unwrap());
+        MirrorChange::Adopt { topic, step }
+    };
+
+    let earlier_epoch = cluster.epoch();
+    let truncate = next(&cluster, AdoptionStep::Truncate);
+    cluster.change(truncate.clone()).unwrap();
+    assert_eq!(cluster.image.tiered_range(ORDERS, 0).unwrap().end, Offset(3));
+    cluster.update(MirrorUpdate { paused: Some(false), ..MirrorUpdate::default() }).unwrap();
+    cluster.change(next(&cluster, AdoptionStep::Finish(vec![earlier_epoch]))).unwrap();
+    assert!(cluster.image.fetching_mirror(ORDERS).is_none());
+    cluster.change(next(&cluster, AdoptionStep::Finish(vec![cluster.epoch()]))).unwrap();
+    cluster.change(truncate).unwrap();
+    assert!(cluster.image.fetching_mirror(ORDERS).is_some());
+}
+
+#[test]
 fn a_copy_follows_the_partitions_and_epochs_of_its_source() {
     let mut cluster = Cluster::with_mirror();
     let planned = cluster.sync(&orders()).topics.remove(0);

@@ -9,6 +9,8 @@ crate::flexible_structs! {
         is_forwarded: bool, tag 1000;
         // Set by a mirror, which asks for the start offsets that it has set itself.
         only_copied: bool, tag 1040;
+        // Set by a mirror, which also copies the ranges and the owner of the dead letters.
+        with_state: bool, tag 1041;
     }
 
     pub struct DescribeShareGroupOffsetsRequestGroup {

@@ -16,6 +16,8 @@ crate::flexible_structs! {
         topics: Vec<DescribeShareGroupOffsetsResponseTopic>;
         error_code: i16;
         error_message: Option<StrBytes>;
+        // On whose behalf dead letters are written, if the request asks for the state.
+        dead_letter_owner: Bytes, tag 1041;
     }
 
     pub struct DescribeShareGroupOffsetsResponseTopic {
@@ -33,5 +35,7 @@ crate::flexible_structs! {
         error_message: Option<StrBytes>;
         // The encoded queue statistics, if the leader has any.
         statistics: Bytes, tag 1000;
+        // The encoded ranges after the start offset, if the request asks for them.
+        ranges: Bytes, tag 1041;
     }
 }

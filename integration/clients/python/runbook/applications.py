@@ -1,7 +1,7 @@
 """The shop's applications, on confluent-kafka: `applications.py BOOTSTRAP LEDGER`.
 
-They run until their standard input closes. One that gets an error starts again with new clients,
-as under a process supervisor.
+They run until their standard input closes, and then stop cleanly. One that gets an error starts
+again with new clients, as under a process supervisor.
 """
 
 import json
@@ -33,6 +33,7 @@ BUSY_TOPICS = ["orders", "visits", "jobs", "payments"]
 # librdkafka can hang while it destroys a producer whose `send_offsets_to_transaction` has timed
 # out, so these are kept. Each is fenced by the next.
 TELLERS: list[Producer] = []
+STOPPING = threading.Event()
 
 
 def new_key(prefix: str) -> str:
@@ -88,7 +89,7 @@ class Clients:
 
 def write(clients: Clients, topic: str) -> None:
     producer = clients.producer()
-    while True:
+    while not STOPPING.is_set():
         clients.send(producer, topic, [new_key(topic) for _ in range(2)])
         time.sleep(random.uniform(0.3, 0.7))
 
@@ -101,7 +102,7 @@ def book_orders(clients: Clients) -> None:
     producer.init_transactions(TIMEOUT)
     with closing(clients.consumer("tellers", {})) as source:
         source.assign([TopicPartition("orders", 0)])
-        while True:
+        while not STOPPING.is_set():
             orders: list[Any] = [it for it in source.consume(500, 0.3) if not it.error()]
             if not orders:
                 continue
@@ -125,7 +126,7 @@ def count_visits(clients: Clients) -> None:
     session = {"session.timeout.ms": 6_000, "heartbeat.interval.ms": 1_000}
     with closing(clients.consumer("counters", session)) as consumer:
         consumer.subscribe(["visits"])
-        while True:
+        while not STOPPING.is_set():
             if visits := [it for it in consumer.consume(500, 0.3) if not it.error()]:
                 clients.note("processed", visits)
                 results = consumer.commit(asynchronous=False)
@@ -138,7 +139,7 @@ def run_jobs(clients: Clients) -> None:
     settings = {"group.id": "workers", "share.acknowledgement.mode": "explicit"}
     with ShareConsumer({**clients.settings, **settings}) as worker:
         worker.subscribe(["jobs"])
-        while True:
+        while not STOPPING.is_set():
             jobs: list[Any] = [it for it in worker.poll(0.5) if not it.error()]
             clients.note("processed", jobs)
             accepted = []
@@ -153,7 +154,7 @@ def run_jobs(clients: Clients) -> None:
 
 
 def supervise(application: Callable[[Clients], None], clients: Clients) -> None:
-    while True:
+    while not STOPPING.is_set():
         try:
             application(clients)
         # A fatal error that coincides with a delivery report is raised as a `SystemError`.
@@ -168,6 +169,10 @@ def main() -> None:
     for application in [*writers, book_orders, count_visits, run_jobs]:
         threading.Thread(target=supervise, args=[application, clients], daemon=True).start()
     sys.stdin.read()
+    STOPPING.set()
+    for thread in threading.enumerate():
+        if thread is not threading.current_thread():
+            thread.join(TIMEOUT)
     os._exit(0)
 
 

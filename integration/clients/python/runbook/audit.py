@@ -114,6 +114,7 @@ class Audit:
             self.found.add(event.key)
         else:
             is_undone = self.ledger.is_rolled_back(event) and event.key not in self.found
+            is_undone |= any(it.loses(event) for it in self.ledger.failovers)
             assert is_undone or self.ledger.is_in_gap(event), f"lost without notice: {event}"
             self.lost.add(event.key)
 
@@ -133,17 +134,19 @@ class Audit:
             if event.kind == "processed":
                 assert event.key not in finished, f"repeated without notice: {event}"
                 assert event.time >= self.shop.due.get(event.key, 0), f"before its time: {event}"
-            elif not self.ledger.is_rolled_back(event):
+            elif not self.ledger.is_rolled_back(event) and not self.ledger.may_be_repeated(event):
                 finished.add(event.key)
         skipped = keys - self.ledger.keys(topic, "processed")
         expect(not skipped, f"never processed: {skipped}")
 
     def check_journal(self, orders: set[str]) -> None:
         journal = read(self.shop.clients(), ["journal"])["journal"]
+        processed = self.ledger.events("orders", "processed")
+        announced = {it.key for it in processed if self.ledger.may_be_repeated(it)}
         for partition in (0, 1):
             entries = Counter(it.key for it in journal if it.partition == partition)
             wrong = [key for key, count in entries.items() if count > 1 or key in self.lost]
-            assert not wrong, f"booked twice, or without an order: {wrong}"
+            assert set(wrong) <= announced, f"booked twice, or without an order: {wrong}"
             expect(orders <= entries.keys(), f"not booked: {orders - entries.keys()}")
 
     def check_dead_letters(self, jobs: set[str]) -> None:

@@ -178,7 +178,7 @@ class Cluster:
                 response = connection.getresponse()
                 content = response.read()
             expect(response.status < 300, f"{path}: {content!r}")
-            return json.loads(content)
+            return json.loads(content or "null")
 
         return eventually(request)
 

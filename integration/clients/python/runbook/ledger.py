@@ -40,6 +40,25 @@ class Gap:
     offsets: range
 
 
+@dataclass(frozen=True)
+class Failover:
+    """What a failover has printed, by topic and partition. It concerns only recent events."""
+
+    since: float
+    until: float
+    end_offsets: dict[tuple[str, int], int]
+    positions: dict[tuple[str, int], int]
+
+    def loses(self, event: Event) -> bool:
+        # A schema's event has its id instead of an offset.
+        end = 0 if event.topic == "_schemas" else self.end_offsets[event.topic, event.partition]
+        return self.since <= event.time <= self.until and event.offset >= end
+
+    def repeats(self, event: Event) -> bool:
+        position = self.positions.get((event.topic, event.partition), 0)
+        return self.since <= event.time <= self.until and event.offset >= position
+
+
 class Ledger:
     """All processes append their events to one file. Only the test itself reads it."""
 
@@ -50,6 +69,7 @@ class Ledger:
         self.parsed: list[Event] = []
         self.rollbacks: list[Rollback] = []
         self.gaps: list[Gap] = []
+        self.failovers: list[Failover] = []
 
     def note(self, kind: Kind, topic: str, key: str, partition: int = 0, offset: int = -1) -> None:
         event = Event(kind, topic, key, partition, offset, time.time())
@@ -68,6 +88,9 @@ class Ledger:
             it.topic in (None, event.topic) and it.since <= event.time <= it.until
             for it in self.rollbacks
         )
+
+    def may_be_repeated(self, event: Event) -> bool:
+        return any(it.repeats(event) for it in self.failovers)
 
     def is_in_gap(self, event: Event) -> bool:
         return any(

@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 import growth  # noqa: F401 (registers its procedure)
+import standby  # noqa: F401 (registers its procedures)
 from audit import Audit
 from cluster import Host
 from procedures import PROCEDURES

@@ -110,6 +110,11 @@ class Shop:
         command = [sys.executable, "-B", script, cluster.bootstrap, "ledger"]
         self.applications = self.host.spawn(command, self.host.home / "applications.log")
 
+    def stop_applications(self) -> None:
+        """They finish their work, and leave their groups."""
+        assert self.applications
+        self.applications.communicate(timeout=LIMIT_SECONDS)
+
     def clients(self, cluster: Cluster | None = None) -> Clients:
         return Clients((cluster or self.cluster).bootstrap, self.ledger)
 

@@ -1,11 +1,13 @@
 //! `ottla mirror`, with real sources and clients. The mirror of every test is named `old`.
 
+mod adoption;
 mod bad_input;
 mod clients;
 mod cut_over;
 mod groups;
 mod obstacles;
 mod producers;
+mod queues;
 mod sources;
 mod storage;
 

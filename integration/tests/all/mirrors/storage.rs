@@ -43,13 +43,13 @@ fn a_copy_is_repaired_and_reassigned_while_it_follows() {
     copy.succeed("replica-verification --once --topic t");
 }
 
-fn with_bucket(bucket: &Path, backs_up: bool) -> OttlaOptions {
+pub(super) fn with_bucket(bucket: &Path, backs_up: bool) -> OttlaOptions {
     let url = format!("file://{}", bucket.display());
     options().set("ottla.remote.url", url).set("ottla.backup.enable", backs_up)
 }
 
 /// Restores the newest point into `data`, and starts the node. Unless it `backs_up`, it is a drill.
-fn restore(bucket: &Path, data: &Path, backs_up: bool) -> OttlaProcess {
+pub(super) fn restore(bucket: &Path, data: &Path, backs_up: bool) -> OttlaProcess {
     let options = with_bucket(bucket, backs_up).data_dir(data);
     let url = options.get("ottla.remote.url").expect("a URL");
     let file = tempfile::NamedTempFile::new().expect("a file");

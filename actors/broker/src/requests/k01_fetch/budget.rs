@@ -3,6 +3,9 @@
 use ottla_log::storage::LogSlice;
 use ottla_wire::record::BatchHeader;
 
+/// The byte limit of a partition for which a mirror wants only the header of the first batch.
+pub(super) const HEADER_ONLY: i32 = i32::MIN;
+
 /// The bytes still available in a fetch response.
 pub(super) struct Budget {
     left: u32,
@@ -20,6 +23,10 @@ impl Budget {
     /// a prefix or nothing. As in Kafka, the prefix may end in the middle of a batch, but not of
     /// the range's first batch, which would give the client nothing to read.
     pub(super) fn take(&mut self, mut slice: LogSlice, partition_max: i32) -> Option<LogSlice> {
+        if partition_max == HEADER_ONLY {
+            slice.length = slice.length.min(BatchHeader::SIZE as u32);
+            return Some(slice).filter(|it| !it.is_empty());
+        }
         let partition_max = u32::try_from(partition_max).unwrap_or(0);
         let limit = self.left.min(partition_max);
         if slice.length > limit && !self.empty {

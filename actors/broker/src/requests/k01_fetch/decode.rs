@@ -1,11 +1,13 @@
 //! Decodes a fetch request in one pass, straight into the types that serve it.
 
+use ottla_log::mirror::HEADER_ONLY_TAG;
 use ottla_log::partition::{FetchRequestPartition, SessionRequest, TopicRef, dedup_partitions};
 use ottla_wire::base::fields::{FieldError, Reader};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicName};
 use ottla_wire::codec::{LONGEST_TEXT, MAX_COUNT, WireError};
 
 use super::TOPIC_IDS;
+use super::budget::HEADER_ONLY;
 
 /// The first version with fetch sessions.
 const SESSIONS: i16 = 7;
@@ -103,7 +105,7 @@ impl Decoder<'_> {
             let (reader, version) = (&mut self.reader, self.version);
             partitions.reserve(count.min(reader.remaining() / MIN_PARTITION_BYTES));
             for _ in 0..count {
-                partitions.push(FetchRequestPartition {
+                let mut requested = FetchRequestPartition {
                     topic: topic.clone(),
                     partition: reader.i32()?,
                     current_leader_epoch: LeaderEpoch(if version >= 9 {
@@ -115,8 +117,14 @@ impl Decoder<'_> {
                     last_fetched_epoch: LeaderEpoch(if version >= 12 { reader.i32()? } else { -1 }),
                     log_start: Offset(if version >= 5 { reader.i64()? } else { -1 }),
                     max_bytes: reader.i32()?,
-                });
-                reader.no_tagged()?;
+                };
+                reader.tagged(|tag, _| {
+                    if tag == u32::from(HEADER_ONLY_TAG) {
+                        requested.max_bytes = HEADER_ONLY;
+                    }
+                    Ok(())
+                })?;
+                partitions.push(requested);
             }
             reader.no_tagged()?;
         }

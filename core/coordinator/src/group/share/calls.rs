@@ -5,8 +5,10 @@ use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_wire::base::{Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::group::coordinator::wire_string;
+use crate::share_state::Progress;
 
 /// A request about one share group.
 #[derive(Clone, Debug)]
@@ -19,8 +21,13 @@ pub enum ShareRequest {
     ListTopics,
     /// AlterShareGroupOffsets, for existing partitions only.
     Reset(BTreeMap<(TopicId, i32), Offset>),
-    /// A reset by a mirror, which marks the start offsets as copies.
-    Copy(BTreeMap<(TopicId, i32), Offset>),
+    /// A reset by a mirror.
+    Import {
+        /// The new state of each partition.
+        states: BTreeMap<(TopicId, i32), Arc<Progress>>,
+        /// Whether to mark the states as copies, because they include no work that was done here.
+        is_copy: bool,
+    },
     /// Lists the partitions whose start offsets are copies.
     ListCopied,
     /// DeleteShareGroupOffsets.
@@ -44,7 +51,7 @@ impl ShareRequest {
     pub(crate) fn creates_group(&self) -> bool {
         match self {
             Self::Heartbeat(request) => request.member_epoch == 0,
-            Self::Reset(_) | Self::Copy(_) => true,
+            Self::Reset(_) | Self::Import { .. } => true,
             Self::Describe | Self::ListTopics | Self::ListCopied | Self::DeleteTopics(_) => false,
         }
     }
@@ -71,7 +78,7 @@ impl ShareRequest {
             Self::ListTopics
             | Self::ListCopied
             | Self::Reset(_)
-            | Self::Copy(_)
+            | Self::Import { .. }
             | Self::DeleteTopics(_) => ShareResponse::Topics(Err(error)),
         }
     }

@@ -18,6 +18,7 @@ use crate::group::modern::{
 };
 use crate::group::{Caller, GroupCoordinator, GroupId, GroupType, Outputs, Response};
 use crate::runtime::Waiter;
+use crate::share_state::StateChange;
 
 const LEAVE_EPOCH: i32 = -1;
 
@@ -130,9 +131,13 @@ fn serve(
             let copied = group.kind.topics.iter().map(|(id, topic)| (*id, topic.copied.clone()));
             Some(ShareResponse::Copied(copied.collect()))
         }
-        ShareRequest::Reset(offsets) | ShareRequest::Copy(offsets) => {
-            let is_copy = matches!(request, ShareRequest::Copy(_));
-            group.reset_state(cx, offsets, is_copy, waiter).map(|()| None)?
+        ShareRequest::Reset(offsets) => {
+            let changes = offsets.iter().map(|(at, start)| (*at, StateChange::Reset(*start)));
+            group.reset_state(cx, changes.collect(), false, waiter).map(|()| None)?
+        }
+        ShareRequest::Import { states, is_copy } => {
+            let changes = states.iter().map(|(at, it)| (*at, StateChange::Import(Arc::clone(it))));
+            group.reset_state(cx, changes.collect(), *is_copy, waiter).map(|()| None)?
         }
         ShareRequest::DeleteTopics(topics) => {
             group.delete_state(cx, Some(topics), Requester::Offsets(waiter)).map(|()| None)?

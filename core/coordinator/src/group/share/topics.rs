@@ -143,7 +143,7 @@ impl Group<Share> {
     pub(super) fn reset_state(
         &mut self,
         cx: &mut Context<'_>,
-        offsets: &BTreeMap<Partition, Offset>,
+        changes: Vec<(Partition, StateChange)>,
         is_copy: bool,
         waiter: Waiter,
     ) -> Result<(), ResponseError> {
@@ -151,7 +151,7 @@ impl Group<Share> {
         if self.is_being_altered() {
             return Err(BUSY);
         }
-        for (id, index) in offsets.keys() {
+        for ((id, index), _) in &changes {
             let Some(topic) = cx.cluster.topic_by_id(*id) else { continue };
             let new = TopicState::new(topic.name, topic.partitions);
             let state = self.kind.topics.entry(*id).or_insert(new);
@@ -162,7 +162,6 @@ impl Group<Share> {
             }
         }
         self.store_topics(cx);
-        let changes = offsets.iter().map(|(at, start)| (*at, StateChange::Reset(*start))).collect();
         self.start_job(cx, Job { changes, requester: Requester::Offsets(waiter) });
         Ok(())
     }
@@ -188,7 +187,7 @@ impl Group<Share> {
     }
 
     fn start_job(&mut self, cx: &mut Context<'_>, job: Job) {
-        let changes = job.changes.iter().map(|&((topic_id, partition), change)| {
+        let changes = job.changes.iter().cloned().map(|((topic_id, partition), change)| {
             (ShareKey { group: Arc::clone(&self.id), topic_id, partition }, change)
         });
         cx.effects.push(Effect::ChangeShareState(Arc::clone(&self.id), changes.collect()));

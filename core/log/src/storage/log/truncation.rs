@@ -34,6 +34,8 @@ pub enum TruncationReason {
     BelowLogStart,
     /// A mirror's source has deleted all records up to an offset beyond this log's end.
     BehindSource,
+    /// A mirror adopts the log, and has saved the records that its source lacks in another topic.
+    Adopted,
 }
 
 impl fmt::Display for TruncationReason {
@@ -54,6 +56,7 @@ impl fmt::Display for TruncationReason {
             Self::BehindSnapshot => "a snapshot replaces all of it",
             Self::RecordsLost => "records before its last segments were lost",
             Self::BehindSource => "the log of the mirror's source starts after its end",
+            Self::Adopted => "a mirror adopts it, and has saved the records that its source lacks",
             Self::BelowLogStart => "it ends below its log start offset",
         })
     }

@@ -3,16 +3,52 @@
 //! No local epoch ends the source's last one. So a follower or a consumer may know an epoch that
 //! this log has not reached, where an ordinary leader always has the newest.
 
+use ottla_metadata::mirror::Fork;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::record::BatchHeader;
 
 use super::{PartitionLog, Replicated, StorageError};
 use crate::mirror::MirrorWrite;
-use crate::storage::{LogDir, TruncationReason};
+use crate::storage::{Checkpoint, LogDir, TruncationReason};
 
 impl PartitionLog {
     /// Takes the place of [`Self::begin_epoch`] while the partition is mirrored.
     pub fn begin_mirroring(&mut self) {
         self.is_mirrored = true;
+    }
+
+    /// Before the source's `records` are appended to an adopted log, forgets the higher epochs in
+    /// which this broker has led it without writing. They would displace the earlier entries.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn forget_unused_epochs(&mut self, records: &[u8]) -> Result<(), StorageError> {
+        if let Ok(next) = BatchHeader::parse_any(records)
+            && self.epochs.latest_epoch() > Some(next.partition_leader_epoch)
+            && self.epochs.truncate_from_end(self.log.log_end_offset())
+        {
+            self.write_epochs()?;
+        }
+        Ok(())
+    }
+
+    /// Makes an adopted log a prefix of its source's. It stays as it is if compaction may have used
+    /// its tail, because the earlier values of those keys are gone. Blocks on fsync.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn rewind(&mut self, dir: &LogDir, now: Tick, fork: &Fork) -> Result<(), StorageError> {
+        let cause = TruncationReason::Adopted;
+        if let Some(start) = fork.restart_at {
+            return self.truncate_fully_and_start_at(dir, now, start, cause);
+        }
+        // The checkpoint does not show a pass in progress, but none reads the active segment.
+        let active = self.log.segments().last().filter(|_| self.log.config().compact);
+        let cleaned = dir.checkpoint(Checkpoint::Cleaner, self.log.partition());
+        if cleaned.max(active.map(|it| it.base_offset)) <= Some(fork.settled_end) {
+            self.truncate_in(dir, now, fork.common_end, cause)?;
+        }
+        Ok(())
     }
 
     /// The largest epoch not above `requested`, and its end offset.
