@@ -7,6 +7,8 @@ use crate::store::keys;
 
 const NULL: u8 = 1;
 const CLOSED: u8 = 2;
+/// The row was written while its table kept earlier versions.
+const VERSIONED: u8 = 4;
 
 /// Appends the encoding. Returns false, and appends nothing, for null.
 #[inline]
@@ -94,6 +96,18 @@ impl<'a> Stamped<'a> {
         out.extend_from_slice(&keys::number(timestamp));
         out.push(if value.is_null() { NULL } else { 0 });
         append(out, value).map(drop)
+    }
+
+    /// Marks the result of `write` as valid only from its timestamp on.
+    pub(crate) fn mark_versioned(bytes: &mut [u8]) {
+        bytes[size_of::<i64>()] |= VERSIONED;
+    }
+
+    /// The time from which a row is valid. One whose predecessors were not kept stands in for them.
+    pub(crate) fn valid_from(bytes: &[u8]) -> Flow<i64> {
+        let (timestamp, rest) = keys::first_number(bytes)?;
+        let flags = rest.first().ok_or_else(Fault::malformed)?;
+        Ok(if flags & VERSIONED == 0 { i64::MIN } else { timestamp })
     }
 
     pub(crate) fn to_vec(&self) -> Vec<u8> {

@@ -68,6 +68,7 @@ impl Graph {
             let value: Option<V> = input_value(record.value)?;
             let key: K = input_key(record.key)?;
             if orders_by_time && rows.has_newer(cx, &key, record.timestamp)? {
+                rows.put_earlier(cx, &key, &value, record.timestamp)?;
                 return cx.on_late(&name, &key, &value, record.timestamp);
             }
             rows.put(cx, &key, &value, record.timestamp)

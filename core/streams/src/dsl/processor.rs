@@ -13,6 +13,7 @@ use crate::fault::{Fault, Flow, ProcessError};
 use crate::key_order::KeyRange;
 use crate::plan::Timed;
 use crate::query::{self, Queryable};
+use crate::store::versions::RowVersion;
 use crate::store::{Queue, Register, Store, View};
 use crate::task::Context;
 use crate::time::{Lag, Lineage, Route, Target};
@@ -163,7 +164,7 @@ impl<K: Codec, O> ProcessorContext<'_, K, O> {
         store: &KeyValueStore<S, T>,
         key: &S,
     ) -> Result<Option<T>, ProcessError> {
-        self.attempt(|it| Ok(it.cx.row(it.index(store)?, key)?.0))
+        self.attempt(|it| Ok(it.cx.row(it.index(store)?, key, RowVersion::Current)?.0))
     }
 
     /// Reads up to `limit` entries, in key order: numbers by value, others by their encoding.

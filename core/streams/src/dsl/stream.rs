@@ -9,8 +9,9 @@ use super::port::StreamPort;
 use super::{Step, Table};
 use crate::fault::Flow;
 use crate::plan::Extractor;
+use crate::store::versions::RowVersion;
 use crate::task::{AddedHeader, Context};
-use crate::time::{TableLookup, Target};
+use crate::time::{TableLookup, Target, version_choice};
 
 type Decoder<K, V> = fn(&RecordRef<'_>) -> Flow<(K, V)>;
 
@@ -246,7 +247,7 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         table
     }
 
-    /// Joins each record with the table's current row for its key, and drops it if there is none.
+    /// Joins each record with the row that its key had at its time, and drops it if there was none.
     /// `name` names the repartition topic, if one is needed.
     pub fn join<T: 'static, R: 'static>(
         &self,
@@ -277,10 +278,22 @@ impl<K: Codec, V: Codec> Stream<K, V> {
         let mut step = input.step.join(&table.step, &format!("join {name}"));
         // Only the stream causes results, so a quiet table holds no watermark back.
         step.routes.clone_from(&input.step.routes);
-        let lookup = TableLookup { stream: input.step.node, table: table.step.node };
+        let store = table.backing_store;
+        let choice = version_choice(&step.graph.edit(), &step.routes, &table.step.routes, store);
+        let versioned_store = choice.map(|_| store);
+        let lookup = TableLookup {
+            stream: input.step.node,
+            routes: step.routes.clone(),
+            table: table.step.node,
+            versioned_store,
+        };
         step.graph.edit().time.lookups.push(lookup);
         input.pipe(step, move |cx, key, value, time, out| {
-            match join(value, get(cx, key)?.0.as_ref()) {
+            let version = match choice {
+                Some(version_at) if time >= 0 => version_at(time),
+                _ => RowVersion::Current,
+            };
+            match join(value, get(cx, key, version)?.0.as_ref()) {
                 Some(result) => out.emit(cx, key, &result, time),
                 None if key.is_null() => cx.drop_null_key(),
                 None => Ok(()),

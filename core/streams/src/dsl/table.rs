@@ -9,10 +9,12 @@ use super::{Step, Stream};
 use crate::encoding::Stamped;
 use crate::fault::Flow;
 use crate::query::Queryable;
+use crate::store::versions::RowVersion;
 use crate::task::Context;
 
 /// Looks up a row and its timestamp, which is -1 if there is no row.
-type Getter<K, V> = Arc<dyn Fn(&mut Context, &K) -> Flow<(Option<V>, i64)> + Send + Sync>;
+type Getter<K, V> =
+    Arc<dyn Fn(&mut Context, &K, RowVersion) -> Flow<(Option<V>, i64)> + Send + Sync>;
 
 /// The latest value of each key (Kafka Streams' `KTable`). The table of a named step can be
 /// queried.
@@ -20,13 +22,15 @@ pub struct Table<K, V> {
     pub(super) step: Step,
     pub(super) port: TablePort<K, V>,
     pub(super) get: Getter<K, V>,
+    /// The store that `get` reads.
+    pub(super) backing_store: usize,
     store: Option<String>,
 }
 
 impl<K, V> Clone for Table<K, V> {
     fn clone(&self) -> Self {
         let (step, port) = (self.step.clone(), self.port.clone());
-        Self { step, port, get: self.get.clone(), store: self.store.clone() }
+        Self { step, port, get: self.get.clone(), store: self.store.clone(), ..*self }
     }
 }
 
@@ -55,6 +59,20 @@ impl<K: Codec, V: Codec> Rows<K, V> {
         Ok(stored_time > time && !cx.is_in_future(stored_time))
     }
 
+    /// Keeps an update that is older than its row for the joins that need the rows of that time.
+    pub(super) fn put_earlier(
+        &self,
+        cx: &mut Context,
+        key: &K,
+        row: &Option<V>,
+        time: i64,
+    ) -> Flow {
+        if !cx.plan.time.keeps_versions(self.store) || cx.row_slot(self.store, key)?.is_none() {
+            return Ok(());
+        }
+        cx.versions(self.store)?.insert_earlier(time, encode_version(row, time, true)?.as_deref())
+    }
+
     /// Computes a row from its previous value. It gets the higher of the two timestamps.
     #[inline]
     pub(super) fn fold(
@@ -80,17 +98,39 @@ impl<K: Codec, V: Codec> Rows<K, V> {
         time: i64,
     ) -> Flow {
         let new = if new.as_ref().is_some_and(V::is_null) { &None } else { new };
-        cx.write(self.store, slot, new.as_ref(), time)?;
+        if cx.plan.time.keeps_versions(self.store) {
+            // A row with a wrong timestamp replaces all versions, or no record would meet it.
+            let valid_from = if cx.is_in_future(time) { -1 } else { time };
+            cx.versions(self.store)?.replace_at(valid_from)?;
+            let version = encode_version(new, time, valid_from >= 0)?;
+            cx.stores[self.store].set(slot, version.as_deref())?;
+        } else {
+            cx.write(self.store, slot, new.as_ref(), time)?;
+        }
         self.out.update(cx, key, time, &Change { old: &|| Ok(Stamped::read(old)?.0), new })
     }
+}
+
+fn encode_version<V: Codec>(
+    row: &Option<V>,
+    time: i64,
+    trusts_time: bool,
+) -> Flow<Option<Vec<u8>>> {
+    let Some(value) = row else { return Ok(None) };
+    let mut bytes = Vec::new();
+    Stamped::write(&mut bytes, time, value)?;
+    if trusts_time {
+        Stamped::mark_versioned(&mut bytes);
+    }
+    Ok(Some(bytes))
 }
 
 impl<K: Codec, V: Codec> Table<K, V> {
     pub(super) fn stored(step: Step, name: &str, definition: &str) -> (Self, Rows<K, V>) {
         let (store, port) = (step.store::<K, V>(name, definition), TablePort::default());
         let rows = Rows { store, out: port.clone() };
-        let get: Getter<K, V> = Arc::new(move |cx, key| cx.row(store, key));
-        (Self { step, port, get, store: Some(name.to_owned()) }, rows)
+        let get: Getter<K, V> = Arc::new(move |cx, key, version| cx.row(store, key, version));
+        (Self { step, port, get, backing_store: store, store: Some(name.to_owned()) }, rows)
     }
 
     /// Stores the result of [`filter`](Self::filter) or [`map_values`](Self::map_values), so that
@@ -150,12 +190,17 @@ impl<K: Codec, V: 'static> Table<K, V> {
     ) -> Table<K, V2> {
         let map = Arc::new(move |key: &K, row: &Option<V>| map(key, row.as_ref()?));
         let (parent, map_row) = (self.get.clone(), map.clone());
-        let get: Getter<K, V2> = Arc::new(move |cx, key| {
-            let (row, time) = parent(cx, key)?;
+        let get: Getter<K, V2> = Arc::new(move |cx, key, version| {
+            let (row, time) = parent(cx, key, version)?;
             Ok(map_row(key, &row).map_or((None, -1), |row| (Some(row), time)))
         });
-        let table =
-            Table { step: self.step.then(label), port: TablePort::default(), get, store: None };
+        let table = Table {
+            step: self.step.then(label),
+            port: TablePort::default(),
+            get,
+            backing_store: self.backing_store,
+            store: None,
+        };
         let out = table.port.clone();
         self.port.attach(Box::new(move |cx, key, time, change| {
             let (old, new) = (|| Ok(map(key, &(change.old)()?)), map(key, change.new));
@@ -224,11 +269,11 @@ impl<K: Codec, V: 'static> Table<K, V> {
     ) {
         let get = other.get.clone();
         self.port.attach(Box::new(move |cx, key, time, change| {
-            let (row, row_time) = get(cx, key)?;
+            let (row, row_time) = get(cx, key, RowVersion::Current)?;
             // The stored result decides whether there is anything to delete: if both sides derive
             // from one table, each finds the other's row already gone.
             let is_unaffected = row.is_none() && !(keeps_unmatched && change.new.is_some());
-            if is_unaffected && cx.row::<R>(rows.store, key)?.0.is_none() {
+            if is_unaffected && cx.row::<R>(rows.store, key, RowVersion::Current)?.0.is_none() {
                 return Ok(());
             }
             rows.put(cx, key, &join(change.new.as_ref(), row.as_ref()), time.max(row_time))

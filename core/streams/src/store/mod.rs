@@ -14,6 +14,7 @@ pub(crate) mod keys;
 mod queue;
 #[cfg(test)]
 mod tests;
+pub(crate) mod versions;
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;

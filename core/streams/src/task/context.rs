@@ -15,6 +15,7 @@ use crate::assignment::TaskId;
 use crate::encoding::{Stamped, append};
 use crate::fault::{FailedRecord, Fault, Flow, guarded};
 use crate::plan::Plan;
+use crate::store::versions::{RowVersion, Versions};
 use crate::store::{ByteView, Store, keys};
 use crate::time::{Lineage, NO_TIME, Watermarks};
 
@@ -57,11 +58,27 @@ impl Context {
         &mut self,
         store: usize,
         key: &impl Codec,
+        version: RowVersion,
     ) -> Flow<(Option<V>, i64)> {
         if !self.set_key(&[keys::ROW], key)? {
             return Ok((None, -1));
         }
-        Stamped::read(self.stores[store].get(&self.key)?.map(|it| &**it))
+        if let RowVersion::Current = version {
+            return Stamped::read(self.stores[store].get(&self.key)?.map(|it| &**it));
+        }
+        let mut versions = self.versions(store)?;
+        let found = versions.get(version)?;
+        if versions.was_evicted(version, found.as_deref())? {
+            self.counters.evicted_rows += 1;
+        }
+        Stamped::read(found.as_deref())
+    }
+
+    /// The versions of the row whose store key is in `self.key`.
+    pub(crate) fn versions(&mut self, store: usize) -> Flow<Versions<'_>> {
+        let store = &mut self.stores[store];
+        let current = store.get(&self.key)?.cloned();
+        Ok(Versions { store, key: &self.key[1..], current })
     }
 
     /// Returns the slot and the stored bytes of a table's row, or `None` if the key is null.

@@ -31,7 +31,7 @@ pub struct Input {
     /// The metadata of the offset at which it started.
     pub(crate) metadata: String,
     /// Whether a watermark or a join in another task depends on its records.
-    pub(super) is_needed: bool,
+    pub(crate) is_needed: bool,
     /// Whether it should pause until slower partitions have caught up.
     pub(crate) is_ahead: bool,
     /// The used bytes of the current part of its lead.

@@ -36,7 +36,9 @@ use crate::encoding::Stamped;
 use crate::fault::{FailedRecord, Fault, Flow};
 use crate::plan::{Plan, StoreSpec, Timed};
 use crate::store::{Register, Store, keys};
-use crate::time::{Lineage, NO_TIME, Route, Snapshot, TableBarrier, Target, Watermark, Watermarks};
+use crate::time::{
+    Lineage, NO_TIME, Route, Snapshot, TableBarrier, TableHistory, Target, Watermark, Watermarks,
+};
 
 /// What a task must know about a topic that it writes.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +89,9 @@ pub struct Counters {
     pub failed: u64,
     /// Input offsets that retention deleted before they were read.
     pub expired: u64,
+    /// Records that may have met a later row of a table, because the row of their time did not fit
+    /// in memory. That never happens with a state directory.
+    pub evicted_rows: u64,
 }
 
 /// A batch for a sink or a changelog.
@@ -134,10 +139,11 @@ pub struct Task {
     pub max_lead_bytes: usize,
     timed: Vec<TimedStep>,
     barrier: Option<TableBarrier>,
+    histories: Vec<TableHistory>,
     /// Whether an input may have to wait for other partitions.
     may_wait: bool,
     joins_table: bool,
-    /// Whether other tasks wait for its offsets, which it may never have committed.
+    /// Whether other tasks wait for offsets or for a table's time that it may not have committed.
     must_commit: bool,
     calls: Calls,
     /// Whether a window, a timer or an async call was consumed without its result.
@@ -184,6 +190,7 @@ impl Task {
             max_lead_bytes: usize::MAX,
             timed,
             barrier: None,
+            histories: Vec::new(),
             may_wait: false,
             joins_table,
             must_commit: false,
@@ -209,9 +216,11 @@ impl Task {
         }
         self.barrier = plan.time.barriers[cx.id.subtopology].clone();
         self.barrier.iter().for_each(|barrier| barrier.start(&mut inputs));
+        self.histories.clone_from(&plan.time.histories);
+        self.histories.retain(|history| cx.own_stores.contains(&history.store));
         self.may_wait =
             inputs.iter().any(|it| it.limit.is_some() || cx.watermarks.is_aligned(it.source));
-        self.must_commit = inputs.iter().any(|input| plan.time.is_awaited(input.source));
+        self.must_commit = inputs.iter().any(|input| plan.time.is_tracked(input.source));
         (self.inputs, self.cx.wall_ms) = (inputs, wall_ms);
     }
 
@@ -244,6 +253,11 @@ impl Task {
             }
         }
         let Context { watermarks, stores, .. } = &mut self.cx;
+        for history in &self.histories {
+            if history.expire(stores, self.max_lead_bytes)? {
+                return Ok(true);
+            }
+        }
         Ok(watermarks.may_advance
             && self.calls.is_empty()
             && watermarks.advance(&self.inputs, stores))
@@ -251,6 +265,10 @@ impl Task {
 
     #[inline]
     fn process(&mut self) -> Flow<bool> {
+        let mut tables = self.histories.iter();
+        if tables.any(|it| it.is_ahead(&self.inputs, &self.cx.stores, self.max_lead_bytes)) {
+            return Ok(false);
+        }
         let input = if self.may_wait {
             let ahead = self.inputs.iter_mut().filter(|input| input.is_ahead);
             ahead.for_each(|input| self.cx.watermarks.align(input));
@@ -288,7 +306,13 @@ impl Task {
         if let Some(barrier) = &mut self.barrier {
             barrier.on_snapshot(&snapshot, self.cx.id.partition, &mut self.inputs);
         }
-        let Context { watermarks, settings, wall_ms, .. } = &mut self.cx;
+        let Context { id, watermarks, settings, stores, wall_ms, .. } = &mut self.cx;
+        for history in &mut self.histories {
+            let store = &mut stores[history.store];
+            let before = store.register(Register::TIME);
+            history.on_snapshot(&snapshot, id.partition, *wall_ms, store);
+            self.must_commit |= store.register(Register::TIME) != before;
+        }
         watermarks.on_snapshot(snapshot, &self.inputs, *wall_ms, settings.idle_timeout_ms);
     }
 
@@ -346,7 +370,12 @@ impl Task {
         }
         prepared.failures = std::mem::take(&mut cx.failures);
         prepared.positions = self.inputs.iter().map(Input::position).collect();
-        let metadata = |input| cx.watermarks.metadata(input, &cx.stores);
+        let metadata = |input: usize| {
+            let tables = self.histories.iter().filter(|it| it.source == self.inputs[input].source);
+            let mut words = cx.watermarks.reports(input, &cx.stores);
+            words.extend(tables.map(|it| it.report(&cx.stores[it.store])));
+            words.join(" ")
+        };
         prepared.metadata = (0..self.inputs.len()).map(metadata).collect();
         let has_moved = self.inputs.iter().any(|input| input.position != input.committed);
         let count = prepared.output.len() + prepared.changelogs.len() + prepared.failures.len();
@@ -369,6 +398,7 @@ impl Task {
         self.cx.staged_calls.clear();
         self.calls = Calls::new(&self.plan.async_steps);
         self.inputs.clear();
+        self.histories.clear();
         self.is_broken = false;
     }
 

@@ -33,6 +33,8 @@ enum Kind {
     LeftJoin,
     OuterJoin,
     JoinThenWindow,
+    /// A left join with the table of the right side, in which every fifth event is a deletion.
+    TableJoin,
 }
 
 #[derive(Debug)]
@@ -49,19 +51,33 @@ fn field(value: &str, index: usize) -> String {
     value.split(' ').nth(index).unwrap().to_owned()
 }
 
+fn row_of(value: &str) -> Option<String> {
+    (!value.ends_with(['0', '5'])).then(|| value.to_owned())
+}
+
 impl Case {
     fn new(seed: u64) -> Self {
         use Kind::*;
-        let kinds =
-            [Hopping, Sliding, Session, TwoWindows, InnerJoin, LeftJoin, OuterJoin, JoinThenWindow];
+        let kinds = [
+            Hopping,
+            Sliding,
+            Session,
+            TwoWindows,
+            InnerJoin,
+            LeftJoin,
+            OuterJoin,
+            JoinThenWindow,
+            TableJoin,
+        ];
         let mut random = fastrand::Rng::with_seed(seed);
+        let kind = kinds[seed as usize % kinds.len()];
         Self {
             seed,
-            kind: kinds[seed as usize % kinds.len()],
+            kind,
             partitions: 1 + (seed as usize / kinds.len() % 6) as i32,
             changes_key: [random.u8(..4) > 0, random.bool()],
             has_payload_time: random.bool(),
-            is_async: random.u8(..4) == 0,
+            is_async: random.u8(..4) == 0 && kind != TableJoin,
         }
     }
 
@@ -73,7 +89,10 @@ impl Case {
             let side = random.usize(..2);
             let group = format!("g{}", random.u8(..4));
             let mut partition = partition_of(group.as_bytes(), self.partitions);
-            if self.changes_key[side] {
+            if self.changes_key[side] && self.kind == Kind::TableJoin && side == 1 {
+                // The rows of one key keep their order only within one partition.
+                partition = (partition + 1) % self.partitions;
+            } else if self.changes_key[side] {
                 partition = random.i32(0..self.partitions);
             }
             let highest = times.entry((side, partition)).or_insert(0);
@@ -84,7 +103,11 @@ impl Case {
                 _ => -random.i64(0..6 + 3 * i64::from(partition)),
             };
             let time = (*highest - delay).min(190);
-            let time = if time < 0 { *highest } else { time };
+            let mut time = if time < 0 { *highest } else { time };
+            if self.kind == Kind::TableJoin {
+                // Its guarantee needs input in time order.
+                time = id;
+            }
             *highest = time.max(*highest);
             let value = format!("{group} {time} {id}");
             Event { side, partition, group, time, value, partition_time: *highest }
@@ -135,6 +158,12 @@ impl Case {
             }
             Kind::OuterJoin => left.outer_join_stream("j", &right, near, pair),
             Kind::JoinThenWindow => total(left.outer_join_stream("j", &right, near, |_, _| 1)),
+            Kind::TableJoin => {
+                let rows = right.map_values(|value| row_of(value)).to_table("rows");
+                left.left_join("j", &rows, move |a, row| {
+                    pair(Some(a), row.and_then(Option::as_ref))
+                })
+            }
         };
         results.filter(|key, _| !key.starts_with("end")).to("out");
         graph
@@ -221,6 +250,16 @@ impl Case {
                     count(&later.group, later.time / 30 * 30);
                 }
             }
+            Kind::TableJoin => {
+                let mut rows = BTreeMap::new();
+                for event in &events {
+                    let row = rows.entry(&event.group).or_default();
+                    match event.side {
+                        0 => results.push(format!("{:?} {row:?}", Some(&event.value))),
+                        _ => *row = row_of(&event.value),
+                    }
+                }
+            }
             Kind::InnerJoin | Kind::LeftJoin | Kind::OuterJoin => {
                 for pair in self.pairs(&events) {
                     let [left, right] = pair.map(|event| event.map(|it| &it.value));
@@ -234,10 +273,10 @@ impl Case {
     }
 }
 
-/// `OTTLA_TEST_SEEDS` sets the number of seeds. 48 cover each kind with each partition count.
+/// `OTTLA_TEST_SEEDS` sets the number of seeds. 54 cover each kind with each partition count.
 #[test]
 fn live_replayed_and_crashing_runs_equal_a_batch_computation() {
-    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(48, |it| it.parse().unwrap());
+    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(54, |it| it.parse().unwrap());
     for case in (0..seeds).map(Case::new) {
         let expected = case.batch();
         assert!(!expected.is_empty(), "{case:?}");

@@ -3,6 +3,7 @@
 mod determinism;
 mod failures;
 mod steps;
+mod table_versions;
 mod topology;
 mod watermarks;
 mod windows;

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_wire::base::Offset;
-
 use super::Snapshot;
+use super::delivery::{Delivery, Stages};
 use crate::plan::{Plan, Subtopology};
 use crate::task::Input;
 
@@ -15,18 +14,9 @@ use crate::task::Input;
 #[derive(Clone, Debug)]
 pub(crate) struct TableBarrier {
     streams: BTreeSet<usize>,
-    /// The sources that rows pass through. The first stage has those of the task itself, and each
-    /// further one the inputs of the writers of the stage before it.
-    stages: Vec<BTreeSet<usize>>,
-    round: Option<Round>,
-}
-
-#[derive(Clone, Debug)]
-struct Round {
-    began: Arc<Snapshot>,
-    stage: usize,
-    /// Has the ends that this stage must commit.
-    goal: Arc<Snapshot>,
+    /// The way of the rows.
+    stages: Stages,
+    delivery: Option<Delivery>,
 }
 
 /// The sources from which records reach a step within its task.
@@ -49,26 +39,14 @@ impl TableBarrier {
         let streams = &streams - &tables;
         let mut stage = tables;
         stage.retain(|source| plan.sources[*source].repartition.is_some());
-        let mut stages = Vec::new();
-        while !stage.is_empty() {
-            let writers = stage.iter().filter_map(|it| plan.nodes[plan.sources[*it].node].remote);
-            let writers = writers
-                .filter_map(|node| plan.subtopologies.iter().find(|it| it.nodes.contains(&node)));
-            let next = BTreeSet::from_iter(writers.flat_map(|it| it.sources.iter().copied()));
-            if !next.is_disjoint(&streams) {
-                return None;
-            }
-            stages.push(std::mem::replace(&mut stage, next));
-            // A sub-topology may read its own repartition topic, but no row passes a topic twice.
-            if stages.len() == plan.sources.len() {
-                break;
-            }
-        }
-        (!stages.is_empty() && !streams.is_empty()).then_some(Self { streams, stages, round: None })
+        let stages = Stages::leading_to(plan, stage);
+        let is_needed = !stages.0.is_empty() && !streams.is_empty();
+        let is_circular = streams.iter().any(|source| stages.contains(*source));
+        (is_needed && !is_circular).then_some(Self { streams, stages, delivery: None })
     }
 
     pub(super) fn awaits(&self, source: usize) -> bool {
-        self.stages.iter().any(|stage| stage.contains(&source))
+        self.stages.contains(source)
     }
 
     pub(crate) fn start(&self, inputs: &mut [Input]) {
@@ -79,29 +57,14 @@ impl TableBarrier {
     }
 
     pub(crate) fn on_snapshot(&mut self, now: &Arc<Snapshot>, task: i32, inputs: &mut [Input]) {
-        let next = Round { began: now.clone(), stage: self.stages.len() - 1, goal: now.clone() };
-        for mut round in self.round.take().into_iter().chain([next]) {
-            while round.stage > 0 && self.is_committed(&round, now, task) {
-                round.stage -= 1;
-                round.goal = now.clone();
-            }
-            if !self.is_committed(&round, now, task) {
-                self.round = Some(round);
+        for mut delivery in self.delivery.take().into_iter().chain([self.stages.begin(now)]) {
+            if !self.stages.advance(&mut delivery, now, task) {
+                self.delivery = Some(delivery);
                 return;
             }
             for input in inputs.iter_mut().filter(|input| input.limit.is_some()) {
-                input.limit = input.limit.max(round.began.end(input.source, task));
+                input.limit = input.limit.max(delivery.began.end(input.source, task));
             }
         }
-    }
-
-    fn is_committed(&self, round: &Round, now: &Snapshot, task: i32) -> bool {
-        self.stages[round.stage].iter().all(|source| {
-            (0..).zip(&now.partitions[*source]).all(|(partition, progress)| {
-                let committed = progress.committed.unwrap_or(Offset::ZERO);
-                round.stage == 0 && partition != task
-                    || Some(committed) >= round.goal.end(*source, partition)
-            })
-        })
     }
 }

@@ -1,11 +1,12 @@
 //! The gates and channels of a topology.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_wire::record::crc32c;
 
 use super::barrier::sources_of;
-use super::{NO_TIME, TableBarrier};
+use super::{NO_TIME, TableBarrier, TableHistory};
 use crate::plan::Plan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +38,12 @@ impl Route {
     #[inline]
     pub(crate) fn with_own_time(self) -> Self {
         Self { has_own_time: true, ..self }
+    }
+
+    /// The repartition topic from which the records come with their timestamps, if they do.
+    pub(super) fn repartition_source(self, plan: &Plan) -> Option<usize> {
+        let Origin::Source(source) = self.origin else { return None };
+        (!self.has_own_time && plan.sources[source].repartition.is_some()).then_some(source)
     }
 }
 
@@ -87,7 +94,7 @@ impl Lag {
 /// What is behind a gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// The window, join or processor with this store.
+    /// The window, join, processor or versioned table with this store.
     Store(usize),
     /// The repartition topic that is this sink.
     Sink(usize),
@@ -148,10 +155,23 @@ pub(super) struct Group {
 }
 
 /// The last steps before a join of a stream with a table.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TableLookup {
     pub(crate) stream: usize,
+    /// Those of the stream.
+    pub(crate) routes: Vec<Route>,
     pub(crate) table: usize,
+    /// The table's store, if the join needs earlier versions of its rows.
+    pub(crate) versioned_store: Option<usize>,
+}
+
+/// What records have passed through, in all tasks.
+#[derive(Default)]
+pub(super) struct Ancestry {
+    /// The application's own input topics, as sources.
+    pub(super) inputs: BTreeSet<usize>,
+    pub(super) is_repartitioned: bool,
+    pub(super) has_own_time: bool,
 }
 
 /// How event time flows through a topology.
@@ -163,6 +183,7 @@ pub struct TimeGraph {
     pub(super) channels: Vec<Channel>,
     /// By sub-topology.
     pub(crate) barriers: Vec<Option<TableBarrier>>,
+    pub(crate) histories: Vec<TableHistory>,
     /// For each source, the channels that must all be ahead for it to be paused.
     pub(super) aligned: Vec<Vec<usize>>,
 }
@@ -184,6 +205,7 @@ impl TimeGraph {
     /// Connects the gates of a valid plan.
     pub(crate) fn of(plan: &Plan) -> Self {
         let mut graph = plan.time.clone();
+        TableHistory::add_all(plan, &mut graph);
         let mut is_needed = vec![false; graph.gates.len()];
         for (index, gate) in graph.gates.iter().enumerate().rev() {
             is_needed[index] |= matches!(gate.target, Target::Store(_));
@@ -216,6 +238,7 @@ impl TimeGraph {
     pub fn needs_snapshots(&self) -> bool {
         self.channels.iter().any(|it| it.group.channels.len() > 1)
             || self.barriers.iter().any(Option::is_some)
+            || !self.histories.is_empty()
     }
 
     /// Whether the records of a source move a watermark, or a join waits for them.
@@ -225,9 +248,39 @@ impl TimeGraph {
     }
 
     /// Whether a join waits for the records of this source to reach its table.
-    #[must_use]
-    pub fn is_awaited(&self, source: usize) -> bool {
+    fn is_awaited(&self, source: usize) -> bool {
         self.barriers.iter().flatten().any(|barrier| barrier.awaits(source))
+    }
+
+    /// Whether other tasks follow the offsets and the ends of this source.
+    #[must_use]
+    pub fn is_tracked(&self, source: usize) -> bool {
+        self.is_awaited(source) || self.histories.iter().any(|it| it.stages.contains(source))
+    }
+
+    /// Whether the table in this store keeps earlier versions of its rows.
+    #[inline]
+    pub(crate) fn keeps_versions(&self, store: usize) -> bool {
+        self.histories.iter().any(|it| it.store == store)
+    }
+
+    pub(super) fn ancestry(&self, plan: &Plan, routes: &[Route]) -> Ancestry {
+        let mut ancestry = Ancestry::default();
+        let mut routes = BTreeSet::from_iter(routes);
+        while let Some(route) = routes.pop_last() {
+            ancestry.has_own_time |= route.has_own_time;
+            match route.origin {
+                Origin::Step(gate) => routes.extend(&self.gates[gate].routes),
+                Origin::Source(source) => match self.upstream(plan, Route::from_source(source)) {
+                    Upstream::Repartition(writer) => {
+                        ancestry.is_repartitioned = true;
+                        routes.extend(&self.gates[writer].routes);
+                    }
+                    _ => _ = ancestry.inputs.insert(source),
+                },
+            }
+        }
+        ancestry
     }
 
     /// Whether a task orders its inputs by the times in their payloads. Those cannot be compared

@@ -14,7 +14,9 @@
 //! nothing that an earlier release would misread. Other tasks read them in a [`Snapshot`].
 
 mod barrier;
+mod delivery;
 mod graph;
+mod history;
 mod idle;
 mod snapshot;
 mod watermarks;
@@ -22,6 +24,7 @@ mod watermarks;
 pub(crate) use barrier::TableBarrier;
 pub use graph::TimeGraph;
 pub(crate) use graph::{Lag, Lineage, Route, TableLookup, Target};
+pub(crate) use history::{TableHistory, version_choice};
 pub use idle::DEFAULT_IDLE_TIMEOUT_MS;
 pub use snapshot::{PartitionProgress, Snapshot};
 pub use watermarks::Watermark;

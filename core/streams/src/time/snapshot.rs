@@ -83,9 +83,12 @@ impl Snapshot {
     }
 
     /// Whether the readers of all repartition topics have committed the results of the watermarks
-    /// that their writers had published in `earlier`.
+    /// that their writers had published in `earlier`, and no join goes back before its rows.
     #[must_use]
     pub fn has_delivered(&self, plan: &Plan, earlier: &Self) -> bool {
+        if !plan.time.histories.iter().all(|it| it.has_caught_up(self, earlier)) {
+            return false;
+        }
         plan.time.channels.iter().zip(&self.combined).all(|(channel, report)| {
             let Upstream::Repartition(writer) = channel.upstream else { return true };
             // A writer takes its watermark back when an idle partition resumes.

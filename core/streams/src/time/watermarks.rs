@@ -344,13 +344,13 @@ impl Watermarks {
         self.own().any(|(channel, state)| self.report(channel, stores) != state.committed)
     }
 
-    /// The metadata for the offset of the input with this index.
-    pub(crate) fn metadata(&self, input: usize, stores: &[Store]) -> String {
+    /// The words for the metadata of the offset of the input with this index.
+    pub(crate) fn reports(&self, input: usize, stores: &[Store]) -> Vec<String> {
         let channels = self.own().filter(|(_, state)| state.input == input);
         let words = channels.filter_map(|(channel, _)| {
             Some(self.report(channel, stores)?.format(self.plan.time.channels[channel].id))
         });
-        Vec::from_iter(words).join(" ")
+        words.collect()
     }
 
     pub(crate) fn commit(&mut self, stores: &[Store]) {

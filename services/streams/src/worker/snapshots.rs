@@ -70,7 +70,7 @@ impl Worker {
             return None;
         }
         for (index, source) in instance.plan.sources.iter().enumerate() {
-            if instance.plan.time.is_awaited(index) {
+            if instance.plan.time.is_tracked(index) {
                 wanted.extend(setup.partitions(&source.topic));
             }
         }
