@@ -17,9 +17,9 @@
 //! ```
 
 pub use ottla_connect::{
-    Commits, Config, ConnectorStatus, Data, Error, ErrorKind, Field, Offsets, Plugins, Problem,
-    Progress, Record, Result, Schema, Setting, Sink, SinkRecord, Source, SourceContext, State,
-    TaskStatus, Text, Type, Value, View, Worker, WorkerBuilder, WorkerError,
+    Commits, Config, ConnectorStatus, Data, Epochs, Error, ErrorKind, Field, Offsets, Plugins,
+    Problem, Progress, Record, Result, Schema, Setting, Sink, SinkRecord, Source, SourceContext,
+    State, TaskStatus, Text, Type, Value, View, Worker, WorkerBuilder, WorkerError,
 };
 use ottla_postgres::{PostgresSink, PostgresSource};
 

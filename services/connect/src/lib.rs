@@ -31,7 +31,7 @@ pub use error::{Error, ErrorKind, Problem, Result};
 pub use plugin::Plugins;
 pub use secret::{SECRET_KEY, new_secret_key};
 pub use setting::Setting;
-pub use sink::{Offsets, Sink, SinkRecord};
+pub use sink::{Epochs, Offsets, Sink, SinkRecord};
 pub use source::{Commits, Source, SourceContext};
 pub use status::{Progress, State, TaskStatus};
 pub use verify::{Pipeline, Verification};

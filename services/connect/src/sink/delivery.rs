@@ -1,16 +1,20 @@
 //! Passes one poll to a sink. No offset moves past a bad record before its dead letter is written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::task::dead_letter;
 use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
 
-use super::{AnySink, Offsets, SinkRecord, TopicIds};
+use super::checkpoint::StoredPosition;
+use super::{AnySink, Epochs, Offsets, SinkRecord, TopicIds};
 use crate::task::{Stages, Task, ensure_topic};
 use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
 
 /// The bad records of a delivery that has not succeeded yet. Its retries do not report them again.
 pub(super) type Skipped = BTreeSet<(TopicPartition, Offset)>;
+
+/// The position after the delivered records of each partition.
+pub(super) type Delivered = BTreeMap<TopicPartition, StoredPosition>;
 
 /// An error, and Connect's name for the stage that has raised it.
 type Failure = (Error, &'static str);
@@ -22,6 +26,8 @@ pub(super) struct Delivery<'a> {
     task: &'a Task,
     pub(super) sink: Box<dyn AnySink>,
     pub(super) ids: TopicIds,
+    /// What the status says about the positions.
+    pub(super) warning: Option<String>,
     stages: Stages,
     dead_letters: Option<(String, Producer)>,
     /// The last topic, whose name the next record usually shares.
@@ -43,6 +49,7 @@ impl<'a> Delivery<'a> {
             task,
             sink,
             ids: TopicIds::default(),
+            warning: None,
             stages: task.stages()?,
             dead_letters,
             topic: Text::default(),
@@ -54,7 +61,7 @@ impl<'a> Delivery<'a> {
         &mut self,
         polled: &[ConsumerRecord],
         skipped: &mut Skipped,
-        done: &mut Offsets,
+        done: &mut Delivered,
     ) -> Result<()> {
         let (mut records, mut origins) = (Vec::with_capacity(polled.len()), Vec::new());
         let (mut end, mut outcome) = (polled.len(), Ok(()));
@@ -83,11 +90,11 @@ impl<'a> Delivery<'a> {
             }
             let (part, offsets) =
                 (&records[start..end], offsets_after(&polled[covered..origins[end]]));
-            match self.sink.put(part, &self.ids.qualify(&offsets)).await {
+            match self.put(part, &offsets).await {
                 Ok(()) => {
                     self.task.monitor.update(|it| it.records += part.len() as u64);
-                    offsets.keys().for_each(|(topic, _)| self.task.monitor.uses(topic));
-                    self.task.warn(self.sink.status_warning());
+                    offsets.keys().for_each(|it| self.task.monitor.uses(&it.topic));
+                    self.show_warnings();
                     done.extend(offsets);
                     (start, covered) = (end, origins[end]);
                     ends.pop();
@@ -103,6 +110,25 @@ impl<'a> Delivery<'a> {
             }
         }
         outcome.map(|()| skipped.clear())
+    }
+
+    async fn put(&mut self, records: &[SinkRecord], positions: &Delivered) -> Result<()> {
+        let mut offsets = Offsets::new();
+        let mut epochs = Epochs::new();
+        for (partition, position) in positions {
+            let key = self.ids.key(&partition.topic, partition.partition);
+            epochs.extend(position.epoch.map(|epoch| (key.clone(), epoch)));
+            offsets.insert(key, position.offset);
+        }
+        self.sink.set_epochs(epochs);
+        self.sink.put(records, &offsets).await
+    }
+
+    pub(super) fn show_warnings(&self) {
+        match (self.warning.as_deref(), self.sink.status_warning()) {
+            (Some(own), Some(of_sink)) => self.task.warn(Some(&format!("{own}\n{of_sink}"))),
+            (own, of_sink) => self.task.warn(own.or(of_sink)),
+        }
     }
 
     async fn convert(&mut self, raw: &ConsumerRecord) -> Result<Option<SinkRecord>, Failure> {
@@ -175,11 +201,12 @@ pub(crate) fn header(header: &Header) -> (Text, Data) {
     (Text::lossy(header.key.clone()), Value::from(value).into())
 }
 
-fn offsets_after(records: &[ConsumerRecord]) -> Offsets {
+fn offsets_after(records: &[ConsumerRecord]) -> Delivered {
     let runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
-    let mut offsets = Offsets::new();
+    let mut offsets = Delivered::new();
     for last in runs.filter_map(<[_]>::last) {
-        offsets.insert((last.topic.to_string(), last.partition), last.offset.0 + 1);
+        let epoch = Some(last.leader_epoch.0).filter(|epoch| *epoch >= 0);
+        offsets.insert(last.topic_partition(), StoredPosition { offset: last.offset.0 + 1, epoch });
     }
     offsets
 }

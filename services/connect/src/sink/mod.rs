@@ -1,7 +1,12 @@
 //! Sink tasks. Each is a member of its connector's consumer group (`session`), and passes what it
-//! polls to the connector, isolating bad records (`delivery`).
+//! polls to the connector, isolating bad records (`delivery`). It checks its positions against the
+//! history of each log (`positions`, `resume`), and its consumer never resets one by itself.
 
+mod checkpoint;
 mod delivery;
+mod logs;
+mod positions;
+mod resume;
 mod session;
 mod topic_ids;
 
@@ -15,14 +20,20 @@ pub(crate) use topic_ids::TopicIds;
 use crate::task::{DEAD_LETTERS, Task};
 use crate::{Config, Problem, Record, Result, Setting, Text};
 
+const ACKNOWLEDGED: &str = "ottla.warnings.acknowledged";
+
 pub(crate) const SETTINGS: &[Setting] = &[
     Setting::list("topics", "The topics to read."),
     Setting::string("topics.regex", "A pattern for the whole names of the topics to read."),
+    Setting::int(ACKNOWLEDGED, "Ends the warnings about lost positions up to this timestamp."),
 ];
 
 /// The next offset to read, by topic and partition. A sink sees each topic as `NAME@ID`, so that
 /// what it has stored never applies to a later topic of the same name.
 pub type Offsets = BTreeMap<(String, i32), i64>;
+
+/// The leader epoch of the record before each of some [`Offsets`], under the same keys.
+pub type Epochs = BTreeMap<(String, i32), i32>;
 
 /// A record with the place that it was read from.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +89,18 @@ pub trait Sink: Sized + 'static {
     /// halves of the batch until it has found the record.
     async fn put(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()>;
 
+    /// Receives the epochs for the offsets of the next [`Self::put`]. A sink that stores them too
+    /// resumes exactly after a restore or a failover even if its group's offsets are lost. An
+    /// offset that comes without an epoch must be stored without one.
+    fn set_epochs(&mut self, epochs: Epochs) {
+        _ = epochs;
+    }
+
+    /// The epochs of the offsets that [`Self::open`] has just returned, if the sink stores epochs.
+    fn stored_epochs(&self) -> Option<&Epochs> {
+        None
+    }
+
     /// What needs attention although the task continues.
     #[doc(hidden)]
     fn status_warning(&self) -> Option<&str> {
@@ -108,6 +131,8 @@ pub(crate) type Start = fn(&Config) -> Call<'_, Box<dyn AnySink>>;
 pub(crate) trait AnySink {
     fn open<'a>(&'a mut self, partitions: &'a [(String, i32)]) -> Call<'a, Offsets>;
     fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()>;
+    fn set_epochs(&mut self, epochs: Epochs);
+    fn stored_epochs(&self) -> Option<&Epochs>;
     fn status_warning(&self) -> Option<&str>;
     fn max_batch(&self) -> usize;
     fn batch_len(&self, records: &[SinkRecord]) -> usize;
@@ -120,6 +145,14 @@ impl<S: Sink> AnySink for S {
 
     fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()> {
         Box::pin(Sink::put(self, records, offsets))
+    }
+
+    fn set_epochs(&mut self, epochs: Epochs) {
+        Sink::set_epochs(self, epochs);
+    }
+
+    fn stored_epochs(&self) -> Option<&Epochs> {
+        Sink::stored_epochs(self)
     }
 
     fn status_warning(&self) -> Option<&str> {

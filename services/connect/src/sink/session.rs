@@ -6,16 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ottla_client::consumer::{OffsetAndMetadata, Rebalance, RebalanceListener};
-use ottla_client::{Consumer, ConsumerError, ConsumerRecord, Offset, Partitions, TopicPartition};
-use tokio::time::timeout;
+use ottla_client::consumer::{Offsets as Commits, Rebalance, RebalanceListener};
+use ottla_client::{Consumer, ConsumerError, FetchError, Partitions, ResetPolicy};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::delivery::{Delivery, Skipped};
-use super::{Offsets, Start, TopicIds};
+use super::Start;
+use super::delivery::{Delivered, Delivery, Skipped};
+use super::positions::Positions;
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The wait before positions are looked up again that the brokers have not accepted.
+const REOPEN_BACKOFF: Duration = Duration::from_millis(100);
+/// How often a task looks whether a paused partition can be read.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Set when the sink must be told of its partitions.
 #[derive(Clone, Default)]
@@ -32,19 +37,19 @@ pub(crate) struct Session {
     consumer: Option<Consumer>,
     reassigned: Reassigned,
     skipped: Skipped,
+    positions: Positions,
     /// Whether the last attempt ended in a delivery, and so left the consumer intact.
     pub(crate) is_resumable: bool,
 }
 
-fn partition((topic, index): &(String, i32)) -> TopicPartition {
-    TopicPartition::new(topic.as_str(), *index)
-}
-
-/// A commit that fails in a rebalance or an outage only means that records are read again.
-fn unless_transient(result: Result<(), ConsumerError>) -> Result<()> {
-    match result.map_err(ottla_client::Error::from) {
+/// Returns false if the commit has failed in a rebalance or an outage.
+async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
+    if offsets.is_empty() {
+        return Ok(true);
+    }
+    match consumer.commit_offsets(offsets).await.map_err(ottla_client::Error::from) {
         Err(error) if !error.is_retriable() => Err(error.into()),
-        _ => Ok(()),
+        result => Ok(result.is_ok()),
     }
 }
 
@@ -60,50 +65,74 @@ impl Session {
         let consumer = &*self.consumer.insert(consumer);
         self.reassigned.0.store(true, Ordering::SeqCst);
         task.monitor.started();
-        let (mut idle_polls, mut delivered) = (0_u32, Offsets::new());
+        let reassigned = &*self.reassigned.0;
+        let mut idle_polls = 0_u32;
+        let mut opened_at = Instant::now();
         loop {
-            let records = tokio::select! {
+            let polled = tokio::select! {
                 biased;
-                () = task.stop.requested() => return Ok(()),
-                records = consumer.poll(IDLE_INTERVAL) => records.map_err(of_group)?,
+                () = task.stop.requested() => break,
+                polled = consumer.poll(IDLE_INTERVAL) => polled,
             };
-            if self.reassigned.0.swap(false, Ordering::SeqCst) {
-                open(task, consumer, &mut delivery).await?;
-                (idle_polls, delivered) = (0, Offsets::new());
+            let records = match polled {
+                Ok(records) => Some(records).filter(|it| self.positions.precede(it)),
+                Err(ConsumerError::Fetch(FetchError::NoOffset(_))) => None,
+                Err(ConsumerError::Fetch(
+                    FetchError::OffsetOutOfRange { .. } | FetchError::Truncated { .. },
+                )) => {
+                    sleep(REOPEN_BACKOFF).await;
+                    None
+                }
+                Err(error) => return Err(of_group(error)),
+            };
+            let must_open = reassigned.swap(false, Ordering::SeqCst)
+                || (self.positions.is_incomplete && opened_at.elapsed() > REOPEN_INTERVAL);
+            let Some(records) = records.filter(|_| !must_open) else {
+                let commits = self.positions.open(task, consumer, &mut delivery).await?;
+                // After a rebalance, another task may have committed later offsets.
+                if reassigned.load(Ordering::SeqCst) || !commit(consumer, commits).await? {
+                    reassigned.store(true, Ordering::SeqCst);
+                    sleep(REOPEN_BACKOFF).await;
+                    continue;
+                }
+                delivery.warning = self.positions.warning(task.config.name());
+                delivery.show_warnings();
+                idle_polls = 0;
+                opened_at = Instant::now();
                 continue;
-            }
-            if has_jumped_back(&records, &delivered) {
-                return Err(Error::retriable("a topic was created again, or truncated"));
-            }
+            };
             if records.is_empty() {
                 idle_polls = idle_polls.wrapping_add(1);
                 if idle_polls > 1 && consumer.group_metadata().is_some() {
                     task.monitor.enter(State::Running);
                 }
-                // Positions also move past transaction markers, which would show as lag.
-                if idle_polls % 30 == 2 && !self.reassigned.0.load(Ordering::SeqCst) {
-                    unless_transient(consumer.commit().await)?;
+                if idle_polls % 30 == 2 {
+                    commit(consumer, self.positions.refresh(consumer, false)).await?;
                 }
                 continue;
             }
             idle_polls = 1;
-            let mut done = Offsets::new();
+            let mut done = Delivered::new();
             let result = delivery.deliver(&records, &mut self.skipped, &mut done).await;
-            if !done.is_empty() {
-                let done =
-                    done.iter().map(|(it, at)| (partition(it), OffsetAndMetadata::at(Offset(*at))));
-                unless_transient(consumer.commit_offsets(done.collect()).await)?;
-            }
-            delivered.extend(done);
+            let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
+            // A failure of this commit only means that records may be read again.
+            commit(consumer, self.positions.advance(done, is_drained.then_some(consumer))).await?;
             self.is_resumable = result.is_err();
             result?;
             task.monitor.enter(State::Running);
         }
+        if !reassigned.load(Ordering::SeqCst) {
+            let last = commit(consumer, self.positions.refresh(consumer, true));
+            // An unreachable coordinator must not delay the stop.
+            _ = timeout(IDLE_INTERVAL, last).await;
+        }
+        Ok(())
     }
 
     async fn subscribe(&self, task: &Task, max_batch: usize) -> Result<Consumer> {
         let mut settings = task.consumer_config()?;
         settings.max_poll_records = settings.max_poll_records.min(max_batch);
+        settings.fetching.reset = ResetPolicy::None;
         let (consumer, listener) = (task.client.consumer(settings).await?, self.reassigned.clone());
         let Task { config, storage, .. } = task.clone();
         let subscribed = match config.get("topics.regex") {
@@ -124,32 +153,4 @@ impl Session {
             _ = timeout(STOP_GRACE, consumer.shut_down()).await;
         }
     }
-}
-
-/// Whether a topic may have been created again, and so has a new id.
-fn has_jumped_back(records: &[ConsumerRecord], delivered: &Offsets) -> bool {
-    let mut runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
-    runs.any(|run| {
-        delivered.get(&(run[0].topic.to_string(), run[0].partition)) > Some(&run[0].offset.0)
-    })
-}
-
-/// Moves the partitions to the offsets that the sink has stored, or else to the group's.
-async fn open(task: &Task, consumer: &Consumer, delivery: &mut Delivery<'_>) -> Result<()> {
-    let owned = consumer.assignment();
-    if owned.is_empty() {
-        return Ok(());
-    }
-    let topics = owned.iter().map(|it| it.topic.to_string()).collect();
-    delivery.ids = TopicIds::look_up(&task.client, topics).await?;
-    let keys = Vec::from_iter(owned.iter().map(|it| delivery.ids.key(&it.topic, it.partition)));
-    let stored = delivery.sink.open(&keys).await?;
-    task.warn(delivery.sink.status_warning());
-    consumer.seek_to_committed().map_err(Error::retriable)?;
-    for (partition, key) in owned.iter().zip(&keys) {
-        if let Some(offset) = stored.get(key) {
-            consumer.seek(partition, Offset(*offset)).map_err(Error::retriable)?;
-        }
-    }
-    Ok(())
 }

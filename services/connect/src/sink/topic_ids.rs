@@ -2,17 +2,26 @@
 //! deleted topic, or of another cluster, would skip records of the topic that now has its name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{Client, ClientError, Route};
+use ottla_client::{Client, ClientError, Route, TopicPartition};
+use ottla_wire::base::TopicId;
 
 use super::Offsets;
 use crate::{Error, Result};
 
 #[derive(Default)]
-pub(crate) struct TopicIds(BTreeMap<String, String>);
+pub(crate) struct TopicIds {
+    ids: BTreeMap<String, TopicId>,
+    leader_epochs: BTreeMap<TopicPartition, i32>,
+}
+
+pub(super) fn stored_key(topic: &str, id: &dyn Display, partition: i32) -> (String, i32) {
+    (format!("{topic}@{id}"), partition)
+}
 
 impl TopicIds {
     pub(crate) async fn look_up(client: &Client, topics: BTreeSet<String>) -> Result<Self> {
@@ -23,18 +32,32 @@ impl TopicIds {
             .with_topics(Some(topics.into_iter().map(topic).collect()))
             .with_allow_auto_topic_creation(false);
         let response = client.admin().await?.ask(Route::Any, request).await;
-        let mut names = BTreeMap::new();
+        let mut found = Self::default();
         for topic in response.map_err(Error::of_client)?.topics {
             let name = topic.name.unwrap_or_default().to_string();
             ClientError::check(topic.error_code)
                 .map_err(|it| Error::of_client(it).within(&name))?;
-            names.insert(name.clone(), format!("{name}@{}", topic.topic_id));
+            for online in topic.partitions.iter().filter(|it| it.leader_id.0 >= 0) {
+                let partition = TopicPartition::new(name.as_str(), online.partition_index);
+                found.leader_epochs.insert(partition, online.leader_epoch);
+            }
+            found.ids.insert(name, topic.topic_id);
         }
-        Ok(Self(names))
+        Ok(found)
+    }
+
+    /// Nil if the broker has no topic ids.
+    pub(super) fn id(&self, topic: &str) -> TopicId {
+        self.ids.get(topic).copied().unwrap_or_default()
+    }
+
+    /// The leader epoch at the time of the lookup; `None` if there was no leader.
+    pub(super) fn leader_epoch(&self, partition: &TopicPartition) -> Option<i32> {
+        self.leader_epochs.get(partition).copied()
     }
 
     pub(crate) fn key(&self, topic: &str, partition: i32) -> (String, i32) {
-        (self.0.get(topic).map_or(topic, String::as_str).to_owned(), partition)
+        stored_key(topic, &self.id(topic), partition)
     }
 
     pub(crate) fn qualify(&self, offsets: &Offsets) -> Offsets {

@@ -20,7 +20,7 @@ mod table;
 mod writer;
 
 use ottla_connect::{
-    Config, Error, ErrorKind, Offsets, Problem, Result, Setting, Sink, SinkRecord,
+    Config, Epochs, Error, ErrorKind, Offsets, Problem, Result, Setting, Sink, SinkRecord,
 };
 
 use self::change::Change;
@@ -236,6 +236,14 @@ impl Sink for PostgresSink {
         self.warning.as_deref()
     }
 
+    fn set_epochs(&mut self, epochs: Epochs) {
+        self.offsets.epochs = epochs;
+    }
+
+    fn stored_epochs(&self) -> Option<&Epochs> {
+        Some(&self.offsets.epochs)
+    }
+
     fn max_batch(&self) -> usize {
         self.settings.batch_size
     }
@@ -244,6 +252,7 @@ impl Sink for PostgresSink {
         let mut sink = Self::start(config).await?;
         let Some(offsets) = offsets else { return sink.offsets.clear(&mut sink.db).await };
         sink.open(&offsets.keys().cloned().collect::<Vec<_>>()).await?;
+        sink.set_epochs(Epochs::new());
         sink.put(&[], offsets).await
     }
 }

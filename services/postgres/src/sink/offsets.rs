@@ -3,8 +3,11 @@
 //! A task that is assigned a partition writes its id into that partition's row. This fences the
 //! previous owner. An open transaction of that owner is ended first, whatever it waits for: if its
 //! task has stalled, it will come to rest in a `COPY`, which is subject to no timeout.
+//!
+//! The leader epoch follows the id in `owner`, as `ID/EPOCH/OFFSET`. So the table needs no
+//! migration, and the epoch is void once an earlier release or an operator has moved the offset.
 
-use ottla_connect::{Config, Error, Offsets, Result};
+use ottla_connect::{Config, Epochs, Error, Offsets, Result};
 use serde_json::json;
 
 use super::settings::OFFSETS_TABLE;
@@ -15,14 +18,23 @@ pub(super) struct OffsetStore {
     pub(super) table: Table,
     connector: String,
     owner: String,
+    /// The epochs of the offsets that were just claimed, or that are stored next.
+    pub(super) epochs: Epochs,
 }
 
 /// The rows of the JSON in the third parameter.
-const GIVEN: &str = "json_to_recordset($3) AS given(t text, p int, o bigint)";
+const GIVEN: &str = "json_to_recordset($3) AS given(t text, p int, o bigint, e int)";
 
-fn given(offsets: &Offsets) -> String {
-    let rows = offsets.iter().map(|((t, p), o)| json!({ "t": t, "p": p, "o": o }));
+fn given(offsets: &Offsets, epochs: &Epochs) -> String {
+    let rows = offsets
+        .iter()
+        .map(|(key, offset)| json!({ "t": key.0, "p": key.1, "o": offset, "e": epochs.get(key) }));
     rows.collect::<serde_json::Value>().to_string()
+}
+
+/// The epoch in the column `owner`, if it was stored with `offset`.
+fn epoch_of(owner: &str, offset: i64) -> Option<i32> {
+    owner.strip_suffix(&format!("/{offset}"))?.split_once('/')?.1.parse().ok()
 }
 
 impl OffsetStore {
@@ -31,7 +43,7 @@ impl OffsetStore {
             config.string(OFFSETS_TABLE).splitn(2, '.').map(str::to_owned).collect();
         let table = Table::named(&parts, "", true).map_err(Error::fatal)?;
         let owner = ottla_runtime::new_id().to_string();
-        Ok(Self { table, connector: config.name().to_owned(), owner })
+        Ok(Self { table, connector: config.name().to_owned(), owner, epochs: Epochs::new() })
     }
 
     /// Creates the table if it is missing.
@@ -72,16 +84,16 @@ impl OffsetStore {
 
     /// Takes over partitions, and returns the offsets that are stored for them.
     pub(super) async fn claim(
-        &self,
+        &mut self,
         db: &mut Connection,
         partitions: &[(String, i32)],
     ) -> Result<Offsets> {
-        let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect());
+        let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect(), &Epochs::new());
         let sql = format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
              WHERE usename = session_user AND backend_xid IN ( \
              SELECT xmax FROM {}, {GIVEN} WHERE (connector, topic, partition) = ($1, t, p) \
-             AND owner <> $2)",
+             AND split_part(owner, '/', 1) <> $2)",
             self.table.quoted
         );
         // An administrator may have revoked the function. The claim then waits instead.
@@ -90,24 +102,35 @@ impl OffsetStore {
             db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
         }
         let sql = format!(
-            "INSERT INTO {} (connector, owner, topic, partition) SELECT $1, $2, t, p FROM {GIVEN} \
-             ON CONFLICT (connector, topic, partition) DO UPDATE SET owner = excluded.owner \
-             RETURNING topic, partition, next_offset",
+            "INSERT INTO {} AS stored (connector, owner, topic, partition) \
+             SELECT $1, $2, t, p FROM {GIVEN} ON CONFLICT (connector, topic, partition) DO UPDATE \
+             SET owner = concat(excluded.owner, substring(stored.owner FROM '/.*')) \
+             RETURNING topic, partition, next_offset, owner",
             self.table.quoted
         );
         let rows = db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
-        let stored = rows.iter().filter(|row| row.get(2).is_some());
-        Ok(stored.map(|row| ((row.text(0).to_owned(), row.number(1)), row.number(2))).collect())
+        let mut offsets = Offsets::new();
+        self.epochs.clear();
+        for row in rows.iter().filter(|row| row.get(2).is_some()) {
+            let key = (row.text(0).to_owned(), row.number(1));
+            let offset = row.number(2);
+            self.epochs.extend(epoch_of(row.text(3), offset).map(|epoch| (key.clone(), epoch)));
+            offsets.insert(key, offset);
+        }
+        Ok(offsets)
     }
 
     /// Stores offsets of claimed partitions; -1 removes one.
     pub(super) async fn store(&self, db: &mut Connection, offsets: &Offsets) -> Result<()> {
         let sql = format!(
-            "UPDATE {} SET next_offset = nullif(o, -1) FROM {GIVEN} \
-             WHERE (connector, owner, topic, partition) = ($1, $2, t, p) RETURNING 1",
+            "UPDATE {} SET next_offset = nullif(o, -1), \
+             owner = concat($2::text, '/' || e || '/' || o) FROM {GIVEN} \
+             WHERE (connector, topic, partition) = ($1, t, p) \
+             AND split_part(owner, '/', 1) = $2::text RETURNING 1",
             self.table.quoted
         );
-        let rows = db.query(&sql, &[&self.connector, &self.owner, &given(offsets)]).await?;
+        let given = given(offsets, &self.epochs);
+        let rows = db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
         match rows.len() == offsets.len() {
             true => Ok(()),
             false => Err(Error::retriable("another task has taken over a partition of this one")),

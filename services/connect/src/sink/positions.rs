@@ -1,0 +1,307 @@
+//! The positions of a sink task: found for each assignment, and committed as it delivers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+
+use futures_util::FutureExt;
+use ottla_client::consumer::Offsets as Commits;
+use ottla_client::{
+    Consumer, ConsumerRecord, LeaderEpoch, Offset, Position, ResetPolicy, TopicPartition,
+};
+
+use super::checkpoint::{Checkpoint, Mismatch, StoredPosition};
+use super::delivery::{Delivered, Delivery};
+use super::resume::{EPOCH_JUMP, Evidence, Log, Resume};
+use super::topic_ids::stored_key;
+use super::{ACKNOWLEDGED, Epochs, Offsets, TopicIds, logs};
+use crate::task::Task;
+use crate::{Error, Result};
+
+/// The most warnings that a status spells out.
+const MAX_WARNINGS: usize = 5;
+
+#[derive(Default)]
+pub(super) struct Positions {
+    checkpoints: BTreeMap<TopicPartition, Checkpoint>,
+    /// Whether a partition is paused, because it has no leader or its mirror is behind the sink.
+    pub(super) is_incomplete: bool,
+}
+
+impl Positions {
+    /// Opens the sink for the assigned partitions, and moves each to where it must resume. Nothing
+    /// may be delivered before the returned offsets are committed.
+    pub(super) async fn open(
+        &mut self,
+        task: &Task,
+        consumer: &Consumer,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<Commits> {
+        let previous = std::mem::take(self).checkpoints;
+        let owned = Vec::from_iter(consumer.assignment());
+        if owned.is_empty() {
+            return Ok(Commits::new());
+        }
+        let topics = owned.iter().map(|it| it.topic.to_string()).collect();
+        delivery.ids = TopicIds::look_up(&task.client, topics).await?;
+        let committed = consumer.committed(&owned).await.map_err(Error::of_client)?;
+        let all = gather(delivery, &owned, &committed).await?;
+        let admin = task.client.admin().await?;
+        let mut logs =
+            logs::describe(&admin, &delivery.ids, &owned).await.map_err(Error::of_client)?;
+        let configured = task.consumer_config()?.fetching.reset;
+        for (partition, evidence) in owned.iter().zip(all) {
+            let topic_id = delivery.ids.id(&partition.topic).to_string();
+            let mut found = None;
+            if let Some(log) = logs.get_mut(partition) {
+                let added = logs::add_epoch_ends(&admin, partition, &evidence, log).await;
+                added.map_err(Error::of_client)?;
+                // All records of a topic that was created again are newer than the sink.
+                let is_recreated =
+                    previous.get(partition).is_some_and(|it| it.topic_id != topic_id);
+                let policy = match configured {
+                    ResetPolicy::Latest if is_recreated => ResetPolicy::Earliest,
+                    other => other,
+                };
+                found = Start { task, consumer, partition, log, policy }.find(evidence).await?;
+            }
+            seek(consumer, partition, found.as_ref()).map_err(Error::retriable)?;
+            match found {
+                Some(mut checkpoint) => {
+                    checkpoint.topic_id = topic_id;
+                    rewind_target(delivery, partition, &mut checkpoint).await?;
+                    self.checkpoints.insert(partition.clone(), checkpoint);
+                }
+                None => self.is_incomplete = true,
+            }
+        }
+        let mut commits = self.commits();
+        commits.retain(|partition, commit| committed.get(partition) != Some(commit));
+        Ok(commits)
+    }
+
+    /// Whether `records` come after what was delivered. If not, the log or the assignment is new.
+    pub(super) fn precede(&self, records: &[ConsumerRecord]) -> bool {
+        let mut runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+        runs.all(|run| {
+            let checkpoint = self.checkpoints.get(&run[0].topic_partition());
+            checkpoint.is_some_and(|it| it.offset <= run[0].offset.0)
+        })
+    }
+
+    /// Notes a delivery, and returns what to commit. `drained` is the consumer if all records that
+    /// it has returned are delivered.
+    pub(super) fn advance(&mut self, delivered: Delivered, drained: Option<&Consumer>) -> Commits {
+        let mut commits = Commits::new();
+        for (partition, stored) in delivered {
+            let Some(checkpoint) = self.checkpoints.get_mut(&partition) else { continue };
+            checkpoint.offset = stored.offset;
+            checkpoint.committed = stored.offset;
+            checkpoint.epoch = checkpoint.epoch.max(stored.epoch.unwrap_or(-1));
+            checkpoint.stored = Some(stored);
+            if let Some(consumer) = drained {
+                pass_markers(consumer, &partition, checkpoint);
+            }
+            commits.insert(partition, checkpoint.to_commit());
+        }
+        commits
+    }
+
+    /// What to commit when all records that `consumer` has returned are delivered.
+    pub(super) fn refresh(&mut self, consumer: &Consumer, is_stopping: bool) -> Commits {
+        for (partition, checkpoint) in &mut self.checkpoints {
+            pass_markers(consumer, partition, checkpoint);
+            checkpoint.is_settled |= is_stopping;
+        }
+        let owned = consumer.assignment();
+        let mut commits = self.commits();
+        commits.retain(|partition, _| owned.contains(partition));
+        commits
+    }
+
+    fn commits(&self) -> Commits {
+        self.checkpoints.iter().map(|(partition, it)| (partition.clone(), it.to_commit())).collect()
+    }
+
+    /// The warnings of all partitions, and how to end them.
+    pub(super) fn warning(&self, connector: &str) -> Option<String> {
+        let all = self.checkpoints.iter().flat_map(|(partition, checkpoint)| {
+            checkpoint.warnings.iter().map(move |warning| (partition, warning))
+        });
+        let latest = all.clone().map(|(_, warning)| warning.time_ms).max()?;
+        let shown = all.clone().take(MAX_WARNINGS);
+        let mut parts =
+            Vec::from_iter(shown.map(|(partition, it)| it.mismatch.describe(partition)));
+        if let more @ 1.. = all.count() - parts.len() {
+            parts.push(format!("the worker's log has {more} more"));
+        }
+        Some(format!(
+            "{}. Check the target, then end this warning with `ottla connect set {connector} \
+             {ACKNOWLEDGED}={latest}`",
+            parts.join("; ")
+        ))
+    }
+}
+
+/// Transaction markers would otherwise show as lag, and as a gap once they have expired.
+fn pass_markers(consumer: &Consumer, partition: &TopicPartition, checkpoint: &mut Checkpoint) {
+    if let Some(Ok(position)) = consumer.position(partition).now_or_never() {
+        checkpoint.committed = checkpoint.committed.max(position.0);
+    }
+}
+
+/// Opens the sink, and returns the evidence for each of `owned`.
+async fn gather(
+    delivery: &mut Delivery<'_>,
+    owned: &[TopicPartition],
+    committed: &Commits,
+) -> Result<Vec<Evidence>> {
+    let Delivery { sink, ids, .. } = delivery;
+    // A recovered or mirrored topic continues the log of another id, after a jump in its epochs.
+    let checkpoint_of = |partition: &TopicPartition| {
+        committed.get(partition).and_then(Checkpoint::read).filter(|it| {
+            it.topic_id == ids.id(&partition.topic).to_string()
+                || ids.leader_epoch(partition) > Some(it.epoch.saturating_add(EPOCH_JUMP))
+        })
+    };
+    let keys_of = |partition: &TopicPartition| {
+        let TopicPartition { topic, partition: index } = partition;
+        let former = checkpoint_of(partition).map(|it| stored_key(topic, &it.topic_id, *index));
+        Vec::from_iter([ids.key(topic, *index)].into_iter().chain(former))
+    };
+    let keys = BTreeSet::from_iter(owned.iter().flat_map(keys_of));
+    let offsets = sink.open(&Vec::from_iter(keys)).await?;
+    let epochs = sink.stored_epochs();
+    let stored = |key| {
+        let epoch = epochs.and_then(|all| all.get(&key)).copied().filter(|epoch| *epoch >= 0);
+        let offset = offsets.get(&key).copied().filter(|offset| *offset >= 0)?;
+        Some(StoredPosition { offset, epoch })
+    };
+    let evidence = owned.iter().map(|partition| Evidence {
+        committed: committed.get(partition).map(|it| it.offset.0),
+        checkpoint: checkpoint_of(partition),
+        stored: keys_of(partition).into_iter().find_map(stored),
+        stores_offsets: epochs.is_some() || !offsets.is_empty(),
+    });
+    Ok(evidence.collect())
+}
+
+/// Moves a partition to its checkpoint, or pauses it if it has none yet.
+fn seek(
+    consumer: &Consumer,
+    partition: &TopicPartition,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<(), ottla_client::ConsumerError> {
+    let Some(&Checkpoint { offset, epoch, .. }) = checkpoint else {
+        consumer.pause(slice::from_ref(partition))?;
+        // Without any position, each poll could report that there is none.
+        return consumer.seek(partition, Offset::ZERO);
+    };
+    let position = Position { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
+    consumer.seek_position(partition, position)?;
+    consumer.resume(slice::from_ref(partition))
+}
+
+/// Replaces a stored offset without an epoch, which would look valid once the log has reached it.
+/// One with an epoch stays until the next record, in case the former cluster takes over again.
+async fn rewind_target(
+    delivery: &mut Delivery<'_>,
+    partition: &TopicPartition,
+    checkpoint: &mut Checkpoint,
+) -> Result<()> {
+    if let Some(StoredPosition { offset, epoch: None }) = &mut checkpoint.stored
+        && *offset > checkpoint.offset
+    {
+        *offset = checkpoint.offset;
+        let key = delivery.ids.key(&partition.topic, partition.partition);
+        delivery.sink.set_epochs(Epochs::new());
+        delivery.sink.put(&[], &Offsets::from([(key, *offset)])).await?;
+    }
+    Ok(())
+}
+
+/// The search for the first offset of one partition.
+struct Start<'a> {
+    task: &'a Task,
+    consumer: &'a Consumer,
+    partition: &'a TopicPartition,
+    log: &'a Log,
+    policy: ResetPolicy,
+}
+
+impl Start<'_> {
+    /// Returns `None` if the partition must wait.
+    async fn find(&self, evidence: Evidence) -> Result<Option<Checkpoint>> {
+        let Self { task, partition, log, .. } = *self;
+        let mut mismatches = Vec::new();
+        let mut offset = match evidence.resume(log) {
+            Resume::At(offset, mismatch) => {
+                mismatches.extend(mismatch);
+                offset
+            }
+            Resume::New => self.reset("has no offset").await?,
+            Resume::Lost => {
+                let offset = self.reset("does not have the sink's position").await?;
+                mismatches.push(Mismatch::Unverified(offset));
+                offset
+            }
+            Resume::AheadOfMirror => {
+                tracing::info!(%partition, "waiting for the mirror to reach the sink's position");
+                return Ok(None);
+            }
+            Resume::Superseded => {
+                return Err(Error::fatal(format!(
+                    "a restored or promoted copy of this cluster has written {partition} to the \
+                     target. To go on from this cluster instead, stop the connector in both, and \
+                     send the response of GET /connectors/{}/offsets back with PATCH",
+                    task.config.name()
+                )));
+            }
+        };
+        if offset < log.start {
+            let next = self.reset(&format!("no longer has offset {offset}")).await?;
+            mismatches.push(Mismatch::Gap(offset, next));
+            offset = next;
+        }
+        let mut checkpoint = evidence.checkpoint.unwrap_or_default();
+        if checkpoint.offset != offset || !(offset..=log.end).contains(&checkpoint.committed) {
+            checkpoint.committed = offset;
+        }
+        checkpoint.offset = offset;
+        checkpoint.epoch = log.epoch;
+        checkpoint.stored = evidence.stored;
+        checkpoint.is_settled = log.is_mirrored;
+        let acknowledged = task.config.int(ACKNOWLEDGED);
+        checkpoint.warnings.retain(|it| it.time_ms > acknowledged);
+        // No acknowledgement covers a later mismatch, whatever the clocks say.
+        let time_ms = ottla_runtime::now().wall_ms.max(acknowledged.saturating_add(1));
+        for mismatch in mismatches {
+            tracing::warn!(resumes_at = offset, "{}", mismatch.describe(partition));
+            checkpoint.warn(mismatch, time_ms);
+        }
+        Ok(Some(checkpoint))
+    }
+
+    /// Applies `auto.offset.reset`.
+    async fn reset(&self, reason: &str) -> Result<i64> {
+        let Self { consumer, partition, log, .. } = *self;
+        match self.policy {
+            ResetPolicy::Earliest => return Ok(log.start),
+            ResetPolicy::Latest => {}
+            ResetPolicy::ByDuration(age_ms) => {
+                let since = ottla_runtime::now().wall_ms.saturating_sub_unsigned(age_ms);
+                let found = consumer.offsets_for_times(&[(partition.clone(), since)].into()).await;
+                if let Some(found) = found.map_err(Error::of_client)?.get(partition) {
+                    return Ok(found.offset.0);
+                }
+            }
+            ResetPolicy::None => {
+                return Err(Error::fatal(format!(
+                    "{partition} {reason}: set the sink's offsets, or set \
+                     consumer.override.auto.offset.reset=earliest"
+                )));
+            }
+        }
+        let ends = consumer.end_offsets(slice::from_ref(partition)).await;
+        Ok(ends.map_err(Error::of_client)?.get(partition).map_or(log.end, |end| end.0))
+    }
+}
