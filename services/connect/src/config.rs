@@ -1,9 +1,9 @@
 //! The settings of a connector as its code sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use regex::Regex;
@@ -25,6 +25,8 @@ pub struct Config {
     pub(crate) allowed: Option<Arc<Allowed>>,
     /// What must not appear in a message.
     pub(crate) secrets: Vec<String>,
+    /// The keys that their converter or transform does not know. All sections share them.
+    unknown: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Config {
@@ -66,12 +68,33 @@ impl Config {
         let prefix = format!("{prefix}.");
         let pairs = self.iter().filter_map(|(key, it)| Some((key.strip_prefix(&prefix)?, it)));
         let (values, allowed) = (Self::new(&[], pairs).values, self.allowed.clone());
-        Self { values, prefix: self.prefix.clone() + &prefix, allowed, secrets: Vec::new() }
+        Self {
+            values,
+            prefix: self.prefix.clone() + &prefix,
+            allowed,
+            secrets: Vec::new(),
+            unknown: Arc::clone(&self.unknown),
+        }
     }
 
     /// Like [`Self::define`], but stops at the first problem.
     pub(crate) fn checked(mut self, settings: &[Setting]) -> Result<Self, Problem> {
         self.define(settings).into_iter().next().map_or(Ok(self), Err)
+    }
+
+    /// Notes the keys of this section that are not in `settings` and have none of `prefixes`.
+    pub(crate) fn note_unknown(&self, settings: &[Setting], prefixes: &[&str]) {
+        let Ok(mut unknown) = self.unknown.lock() else { return };
+        for key in self.values.keys() {
+            if !Setting::is_among(settings, key) && !prefixes.iter().any(|it| key.starts_with(it)) {
+                unknown.insert(self.prefix.clone() + key);
+            }
+        }
+    }
+
+    /// What [`Self::note_unknown`] has found in all sections.
+    pub(crate) fn unknown_keys(&self) -> BTreeSet<String> {
+        self.unknown.lock().map(|keys| keys.clone()).unwrap_or_default()
     }
 
     pub(crate) fn problem(&self, key: &str, message: impl fmt::Display) -> Problem {

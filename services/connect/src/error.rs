@@ -25,11 +25,21 @@ pub struct Error {
     kind: ErrorKind,
     message: String,
     pub(crate) delay: Duration,
+    /// How often a sink's write is retried; `None` for no limit.
+    pub(crate) max_retries: Option<u32>,
+    /// Whether the sink's own settings allow passing over the records.
+    pub(crate) is_tolerated: bool,
 }
 
 impl Error {
     fn new(kind: ErrorKind, message: &dyn fmt::Display) -> Self {
-        Self { kind, message: message.to_string(), delay: Duration::ZERO }
+        Self {
+            kind,
+            message: message.to_string(),
+            delay: Duration::ZERO,
+            max_retries: None,
+            is_tolerated: false,
+        }
     }
 
     /// An outage.
@@ -57,6 +67,12 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind
+    }
+
+    /// What an outage becomes when its retries are used up.
+    pub(crate) fn exhausted(self) -> Self {
+        let kind = if self.is_tolerated { ErrorKind::BadRecord } else { ErrorKind::Fatal };
+        Self { kind, message: format!("{}; max.retries is used up", self.message), ..self }
     }
 
     /// Names what has failed, in front of the message.

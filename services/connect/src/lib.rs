@@ -14,6 +14,7 @@ mod config;
 mod convert;
 mod data;
 mod error;
+mod ignored;
 mod plugin;
 mod secret;
 mod setting;

@@ -22,6 +22,7 @@ pub(crate) enum Code {
 pub(crate) struct Plugin {
     classes: &'static [&'static str],
     pub(crate) settings: &'static [Setting],
+    pub(crate) uses_setting: fn(&Config, &str) -> bool,
     pub(crate) validate: fn(&Config) -> LocalBoxFuture<'_, Vec<Problem>>,
     pub(crate) planned_resources: fn(&Config) -> Call<'_, Vec<String>>,
     pub(crate) remove_resources: fn(&Config, bool) -> Call<'_, Vec<String>>,
@@ -36,8 +37,12 @@ impl Plugin {
 
     /// The runtime's settings and the connector's own.
     pub(crate) fn all_settings(&self) -> Vec<Setting> {
+        [&self.runtime_settings(), self.settings].concat()
+    }
+
+    pub(crate) fn runtime_settings(&self) -> Vec<Setting> {
         let of_kind = if self.is_sink() { sink::SETTINGS } else { source::SETTINGS };
-        [task::SETTINGS, of_kind, self.settings].concat()
+        [task::SETTINGS, of_kind].concat()
     }
 
     /// Checks the runtime's settings.
@@ -65,6 +70,7 @@ impl Plugins {
             classes: S::CLASSES,
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
+            uses_setting: S::uses_setting,
             verify: Some(|request| Box::pin(S::verify_copy(request))),
             planned_resources: |config| Box::pin(S::planned_resources(config)),
             remove_resources: |config, has_offsets| {
@@ -81,6 +87,7 @@ impl Plugins {
             classes: S::CLASSES,
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
+            uses_setting: S::uses_setting,
             verify: None,
             planned_resources: |_| Box::pin(async { Ok(Vec::new()) }),
             remove_resources: |_, _| Box::pin(async { Ok(Vec::new()) }),

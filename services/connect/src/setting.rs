@@ -21,6 +21,8 @@ pub struct Setting {
     pub(crate) default: Option<&'static str>,
     pub(crate) choices: &'static [&'static str],
     pub(crate) aliases: &'static [&'static str],
+    /// Whether releases up to 0.2 ignored it. The connectors that they have stored still do.
+    pub(crate) was_ignored: bool,
     doc: &'static str,
     is_required: bool,
     min: i64,
@@ -32,7 +34,18 @@ impl Setting {
     pub const fn string(name: &'static str, doc: &'static str) -> Self {
         let (kind, min, max) = (Kind::String, i64::MIN, i64::MAX);
         let (default, is_required) = (None, false);
-        Self { name, kind, default, choices: &[], aliases: &[], doc, is_required, min, max }
+        Self {
+            name,
+            kind,
+            default,
+            choices: &[],
+            aliases: &[],
+            was_ignored: false,
+            doc,
+            is_required,
+            min,
+            max,
+        }
     }
 
     /// An integer.
@@ -83,6 +96,17 @@ impl Setting {
     /// Accepts the setting under these names too.
     pub const fn aliases(self, aliases: &'static [&'static str]) -> Self {
         Self { aliases, ..self }
+    }
+
+    pub(crate) const fn formerly_ignored(self) -> Self {
+        Self { was_ignored: true, ..self }
+    }
+
+    /// Whether `key` is a name of one of `settings`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_among(settings: &[Self], key: &str) -> bool {
+        settings.iter().any(|it| it.is_called(key))
     }
 
     pub(crate) fn is_called(&self, key: &str) -> bool {

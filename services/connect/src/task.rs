@@ -57,7 +57,8 @@ impl ErrorSettings {
         let replication_factor = config.int(DEAD_LETTER_REPLICAS).try_into().unwrap_or(-1);
         Self {
             tolerates_bad_records: config.string("errors.tolerance") == "all",
-            logs_every_record: config.boolean("errors.log.enable"),
+            logs_every_record: config.boolean("errors.log.enable")
+                || config.string("behavior.on.error") == "log",
             dead_letter_topic: config
                 .get(DEAD_LETTERS)
                 .map(|name| NewTopic { replication_factor, ..NewTopic::new(name, 1) }),
@@ -223,7 +224,7 @@ impl Task {
         if error.kind() != ErrorKind::BadRecord {
             return Err(error);
         }
-        if !self.errors.tolerates_bad_records {
+        if !self.errors.tolerates_bad_records && !error.is_tolerated {
             return Err(Error::fatal(format!(
                 "{error}. To pass over such records, set errors.tolerance=all and \
                  errors.deadletterqueue.topic.name"

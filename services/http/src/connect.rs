@@ -176,7 +176,16 @@ fn task_ids(name: &str, connector: &ConnectorStatus) -> impl Iterator<Item = Val
 
 fn info(name: &str, connector: &ConnectorStatus) -> Value {
     let tasks = Vec::from_iter(task_ids(name, connector));
-    json!({"name": name, "config": connector.config, "tasks": tasks, "type": kind(connector)})
+    let info =
+        json!({"name": name, "config": connector.config, "tasks": tasks, "type": kind(connector)});
+    with_ignored_settings(info, connector)
+}
+
+fn with_ignored_settings(mut response: Value, connector: &ConnectorStatus) -> Value {
+    if !connector.ignored_settings.is_empty() {
+        response["ignored_settings"] = json!(connector.ignored_settings);
+    }
+    response
 }
 
 fn task_status(task: &TaskStatus) -> Value {
@@ -188,12 +197,13 @@ fn task_status(task: &TaskStatus) -> Value {
 fn status(name: &str, connector: &ConnectorStatus) -> Value {
     let ConnectorStatus { state, creator, .. } = connector;
     let worker = connector.tasks.first().map(|task| &task.worker_id);
-    json!({
+    let status = json!({
         "name": name,
         "connector": {"state": state, "worker_id": worker, "version": VERSION, "creator": creator},
         "tasks": Vec::from_iter(tasks(connector).iter().map(task_status)),
         "type": kind(connector),
-    })
+    });
+    with_ignored_settings(status, connector)
 }
 
 async fn health(caller: Caller) -> ApiResult<HttpResponse> {

@@ -35,6 +35,14 @@ const HONOURED: [(&str, &[&str]); 13] = [
     ("gssencmode", &["disable", "allow", "prefer"]),
 ];
 
+/// Whether `key` is one of `prefixes`, followed by a parameter that has an effect.
+pub(crate) fn is_parameter(key: &str, prefixes: &[&str]) -> bool {
+    let plain = ["hostname", "port", "dbname", "user", "password", "options", "currentschema"];
+    let mut known = plain.into_iter().chain(HONOURED.map(|it| it.0));
+    let name = prefixes.iter().find_map(|prefix| key.strip_prefix(prefix));
+    name.is_some_and(|name| known.any(|it| it.eq_ignore_ascii_case(name)))
+}
+
 /// Why a parameter cannot be honoured, if it cannot. The text omits the value, which may be secret.
 fn objection(name: &str, value: &str) -> Option<String> {
     let is_protection = name == "host" || PROTECTIONS.split(' ').any(|it| name.contains(it));

@@ -30,6 +30,10 @@ impl Source for FileSource {
         Setting::string("topic", "The topic for the lines.").required(),
     ];
 
+    fn uses_setting(_: &Config, key: &str) -> bool {
+        Setting::is_among(Self::SETTINGS, key)
+    }
+
     async fn validate(config: &Config) -> Vec<Problem> {
         let path = Path::new(config.string("file"));
         let error = open(config, path, File::options().read(true)).err().filter(|_| path.exists());
@@ -120,6 +124,10 @@ pub(crate) struct FileSink(Config);
 impl Sink for FileSink {
     const CLASSES: &[&str] = &["org.apache.kafka.connect.file.FileStreamSinkConnector"];
     const SETTINGS: &[Setting] = &[Setting::path("file", "The file to append to.")];
+
+    fn uses_setting(_: &Config, key: &str) -> bool {
+        Setting::is_among(Self::SETTINGS, key)
+    }
 
     async fn validate(config: &Config) -> Vec<Problem> {
         let reason = match config.get("file").map(Path::new) {

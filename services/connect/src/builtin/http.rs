@@ -18,6 +18,8 @@ const URL: &str = "http.api.url";
 /// A longer response is not read to its end. Its status still counts.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+/// The default of `max.retries` once `behavior.on.error` is set.
+const DEFAULT_RETRIES: u32 = 10;
 /// Settings of the other connectors that would change where or what this one sends.
 const UNSUPPORTED: [&str; 4] = ["http.proxy.", "oauth2.", "regex.patterns", "batch.key.pattern"];
 
@@ -37,10 +39,13 @@ struct Settings {
     tombstones: Tombstones,
     timeout: Duration,
     min_backoff: Duration,
+    max_retries: Option<u32>,
+    skips_failures: bool,
 }
 
 impl Settings {
     fn new(config: &Config) -> Self {
+        let on_error = config.get("behavior.on.error");
         Self {
             method: config.string("request.method").to_owned(),
             body: BodyFormat::new(config),
@@ -60,6 +65,12 @@ impl Settings {
                 timeout => timeout,
             },
             min_backoff: config.millis("retry.backoff.ms"),
+            max_retries: config
+                .string("max.retries")
+                .parse()
+                .ok()
+                .or(on_error.map(|_| DEFAULT_RETRIES)),
+            skips_failures: matches!(on_error, Some("ignore" | "log")),
         }
     }
 }
@@ -108,7 +119,24 @@ impl Sink for HttpSink {
         Setting::int("http.request.timeout.ms", "The time limit of a request.").range(1, 240_000),
         Setting::int("http.timeout", "The same in seconds.").default("30").range(1, 240),
         Setting::int("retry.backoff.ms", "The shortest wait before a retry.").range(0, 3_600_000),
+        Setting::int("max.retries", "How often a failed request is repeated.")
+            .range(0, i32::MAX as i64)
+            .formerly_ignored(),
+        Setting::string("behavior.on.error", "What happens after those retries.")
+            .one_of(&["fail", "ignore", "log"])
+            .formerly_ignored(),
     ];
+
+    fn uses_setting(config: &Config, key: &str) -> bool {
+        let is_json = config.string("request.body.format") == "json";
+        match key {
+            "batch.prefix" | "batch.separator" | "batch.suffix" => !is_json,
+            "batch.json.as.array" => is_json,
+            "batch.max.size" => config.get("batching.enabled") != Some("false"),
+            "connection.user" | "connection.password" => config.string("auth.type") == "BASIC",
+            _ => key.starts_with("https.ssl.") || Setting::is_among(Self::SETTINGS, key),
+        }
+    }
 
     async fn validate(config: &Config) -> Vec<Problem> {
         Vec::from_iter(Self::new(config).err())
@@ -131,6 +159,16 @@ impl Sink for HttpSink {
     }
 
     async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
+        self.write(records).await.map_err(|mut error| {
+            error.max_retries = self.settings.max_retries;
+            error.is_tolerated = self.settings.skips_failures;
+            error
+        })
+    }
+}
+
+impl HttpSink {
+    async fn write(&mut self, records: &[SinkRecord]) -> Result<()> {
         let Some(SinkRecord { record, offset, .. }) = records.first() else { return Ok(()) };
         let (method, body) = match self.settings.tombstones {
             _ if !record.value.value.is_null() => {
@@ -148,9 +186,7 @@ impl Sink for HttpSink {
         let request = Request::builder().method(method).uri(self.target.of(record)?).body(body);
         self.send(request.map_err(Error::bad_record)?).await
     }
-}
 
-impl HttpSink {
     fn new(config: &Config) -> Result<Self, Problem> {
         let mut given = config.iter().filter(|(_, value)| !value.is_empty());
         if let Some((key, _)) =

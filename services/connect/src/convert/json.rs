@@ -47,6 +47,7 @@ fn read_schema(text: &str) -> Result<Option<Schema>, String> {
 impl Json {
     pub(super) fn new(config: Config) -> Result<Self, Problem> {
         let config = config.checked(SETTINGS)?;
+        config.note_unknown(SETTINGS, &["schema.content"]);
         let fixed = read_schema(config.get("schema.content").unwrap_or("null"));
         Ok(Self {
             has_envelopes: config.get("schemas.enable").map(|it| it == "true"),

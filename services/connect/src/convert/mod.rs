@@ -103,6 +103,12 @@ impl Converter {
             return Err(config.problem(key, format!("{name} is not supported: use {known}")));
         };
         let own = config.section(key);
+        match kind {
+            Kind::Json | Kind::Registry(_) => {}
+            Kind::String => own.note_unknown(&[ENCODING], &[]),
+            Kind::Binary => own.note_unknown(&[], &[DELEGATE]),
+            Kind::Bytes | Kind::Number(_) => own.note_unknown(&[], &[]),
+        }
         Ok(match kind {
             Kind::Json => Self::Json(Json::new(own)?),
             Kind::String => own.checked(&[ENCODING]).map(|_| Self::String)?,

@@ -32,6 +32,16 @@ const SETTINGS: &[Setting] = &[
     Setting::boolean("replace.null.with.default", ""),
     Setting::string("decimal.format", "").one_of(&["BASE64", "NUMERIC"]),
 ];
+/// How the settings of the registry's client begin.
+const CLIENT_PREFIXES: &[&str] = &[
+    "schema.registry.url",
+    "schema.registry.ssl.",
+    "schema.registry.basic.auth.",
+    "schema.registry.bearer.auth.token",
+    "ssl.truststore.",
+    "basic.auth.",
+    "bearer.auth.token",
+];
 const MAX_READERS: usize = 4096;
 /// How many of a subject's latest versions decide the numbers of Protobuf fields.
 const MAX_VERSIONS: usize = 200;
@@ -172,6 +182,7 @@ impl RegistryConverter {
         const URL: &str = "schema.registry.url";
         let config = config.checked(SETTINGS)?;
         config.check_locations()?;
+        config.note_unknown(SETTINGS, CLIENT_PREFIXES);
         let registry = match (config.get(URL), own) {
             (None, Some(own)) => own.clone(),
             (None, None) => return Err(config.problem(URL, "a value is required outside a broker")),

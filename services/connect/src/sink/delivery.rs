@@ -10,8 +10,14 @@ use super::{AnySink, Epochs, Offsets, SinkRecord, TopicIds};
 use crate::task::{Stages, Task, ensure_topic};
 use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
 
-/// The bad records of a delivery that has not succeeded yet. Its retries do not report them again.
-pub(super) type Skipped = BTreeSet<(TopicPartition, Offset)>;
+/// What a delivery that has not succeeded yet passes on to its retries.
+#[derive(Default)]
+pub(super) struct Retries {
+    /// The bad records, which are not reported again.
+    skipped: BTreeSet<(TopicPartition, Offset)>,
+    /// The consecutive writes that have ended in an outage.
+    failures: u32,
+}
 
 /// The position after the delivered records of each partition.
 pub(super) type Delivered = BTreeMap<TopicPartition, StoredPosition>;
@@ -60,9 +66,10 @@ impl<'a> Delivery<'a> {
     pub(super) async fn deliver(
         &mut self,
         polled: &[ConsumerRecord],
-        skipped: &mut Skipped,
+        retries: &mut Retries,
         done: &mut Delivered,
     ) -> Result<()> {
+        let Retries { skipped, failures } = retries;
         let (mut records, mut origins) = (Vec::with_capacity(polled.len()), Vec::new());
         let (mut end, mut outcome) = (polled.len(), Ok(()));
         for (index, raw) in polled.iter().enumerate() {
@@ -98,6 +105,18 @@ impl<'a> Delivery<'a> {
                     done.extend(offsets);
                     (start, covered) = (end, origins[end]);
                     ends.pop();
+                    *failures = 0;
+                }
+                Err(error) if error.kind() == ErrorKind::Retriable => {
+                    *failures = failures.saturating_add(1);
+                    if part.is_empty() || error.max_retries.is_none_or(|max| *failures <= max) {
+                        return Err(error);
+                    }
+                    let error = error.exhausted();
+                    for origin in &origins[start..end] {
+                        self.skip(&polled[*origin], (error.clone(), "TASK_PUT"), skipped).await?;
+                    }
+                    start = end;
                 }
                 Err(error) if error.kind() != ErrorKind::BadRecord || part.is_empty() => {
                     return Err(error);
@@ -155,7 +174,7 @@ impl<'a> Delivery<'a> {
         &self,
         raw: &ConsumerRecord,
         failure: Failure,
-        skipped: &mut Skipped,
+        skipped: &mut BTreeSet<(TopicPartition, Offset)>,
     ) -> Result<()> {
         let ConsumerRecord { topic, partition, offset, .. } = raw;
         if skipped.contains(&(raw.topic_partition(), *offset)) {

@@ -11,7 +11,7 @@ use ottla_client::{Consumer, ConsumerError, FetchError, Partitions, ResetPolicy}
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Start;
-use super::delivery::{Delivered, Delivery, Skipped};
+use super::delivery::{Delivered, Delivery, Retries};
 use super::positions::Positions;
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
@@ -36,7 +36,7 @@ impl RebalanceListener for Reassigned {
 pub(crate) struct Session {
     consumer: Option<Consumer>,
     reassigned: Reassigned,
-    skipped: Skipped,
+    retries: Retries,
     positions: Positions,
     /// Whether the last attempt ended in a delivery, and so left the consumer intact.
     pub(crate) is_resumable: bool,
@@ -113,7 +113,7 @@ impl Session {
             }
             idle_polls = 1;
             let mut done = Delivered::new();
-            let result = delivery.deliver(&records, &mut self.skipped, &mut done).await;
+            let result = delivery.deliver(&records, &mut self.retries, &mut done).await;
             let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
             // A failure of this commit only means that records may be read again.
             commit(consumer, self.positions.advance(done, is_drained.then_some(consumer))).await?;

@@ -38,6 +38,12 @@ pub trait Source: 'static {
     /// The connector's own settings.
     const SETTINGS: &'static [Setting];
 
+    /// Whether a key that is not the runtime's has an effect. If not, it is reported as ignored.
+    #[doc(hidden)]
+    fn uses_setting(_: &Config, _: &str) -> bool {
+        true
+    }
+
     /// Checks the settings against the outside world, before they are stored.
     async fn validate(config: &Config) -> Vec<Problem> {
         _ = config;

@@ -87,8 +87,8 @@ fn checked(config: Config, settings: &[Setting]) -> Result<Config, Problem> {
             let known = known.join(", ");
             return Err(config.problem(key, format!("not supported: remove it, or use {known}")));
         }
-        tracing::warn!("{}", config.problem(key, "the transform has no such setting; ignoring it"));
     }
+    config.note_unknown(settings, COMMON);
     config.checked(settings)
 }
 

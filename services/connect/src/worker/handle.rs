@@ -73,6 +73,8 @@ pub struct ConnectorStatus {
     pub tasks: Vec<TaskStatus>,
     /// The topics that it has used.
     pub topics: BTreeSet<String>,
+    /// The keys of the settings that have no effect.
+    pub ignored_settings: BTreeSet<String>,
 }
 
 /// Runs connectors, alone or with the other workers of its group. It stops with its client, or
@@ -276,6 +278,10 @@ impl Worker {
             is_sink: stored.is_sink(),
             config: self.shared.masked(&stored.properties),
             creator: stored.creator.as_ref().map(|it| it.principal.clone()),
+            ignored_settings: stored
+                .ignored
+                .clone()
+                .unwrap_or_else(|| self.shared.still_ignored(stored)),
             topics: current.flat_map(|it| it.topics.clone()).collect(),
             tasks: reports.into_iter().map(|it| it.status).collect(),
         }

@@ -19,7 +19,7 @@ use crate::sink::Session;
 use crate::source::{self, offsets};
 use crate::status::Monitor;
 use crate::task::{self, ErrorSettings, STOP_GRACE};
-use crate::{Config, Error, ErrorKind, Result, State};
+use crate::{Config, Error, ErrorKind, Result, State, ignored};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// An attempt that has run this long ends a series of failures.
@@ -173,6 +173,13 @@ impl Runner {
             return prepared.transpose().map(|_| monitor.enter(self.target));
         };
         held.config = task.config.clone();
+        if monitor.update(|it| it.errors == 0) {
+            let mut settings = ignored::find(&plugin, &task, &stored.properties);
+            settings.extend(shared.still_ignored(stored));
+            if !settings.is_empty() {
+                tracing::warn!(?settings, "ignoring settings that have no effect");
+            }
+        }
         match plugin.code {
             Code::Sink { start, .. } => held.session.run(&task, start).await,
             Code::Source(run) => {

@@ -1,6 +1,6 @@
 //! The state that a worker's handles, its thread and its tasks share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_client::admin::OffsetSpec;
@@ -100,7 +100,7 @@ impl Shared {
         })?;
         let password = properties.remove(CREATOR_PASSWORD);
         let creator = stored.creator.clone().map(|it| Creator { password, ..it });
-        Ok(Stored { properties, creator, encrypted: None, ..*stored })
+        Ok(Stored { properties, creator, encrypted: None, ..stored.clone() })
     }
 
     /// The producer that fences a source which does not run. It writes nothing, so the worker's
@@ -189,6 +189,14 @@ impl Shared {
         if problems.is_empty() { Ok((plugin, task)) } else { Err(problems) }
     }
 
+    /// The settings of a connector that the release which has stored it ignored. Obeying them after
+    /// an upgrade would make it fail, or drop records, in an outage that it used to outlast.
+    pub(super) fn still_ignored(&self, stored: &Stored) -> BTreeSet<String> {
+        let plugin = self.plugin(&stored.properties).ok().filter(|_| stored.ignored.is_none());
+        let settings = plugin.into_iter().flat_map(|it| it.settings).filter(|it| it.was_ignored);
+        settings.map(|it| it.name.to_owned()).filter(|key| !stored.get(key).is_empty()).collect()
+    }
+
     /// Like [`Self::prepare`], for a stored connector.
     pub(super) fn task(
         &self,
@@ -196,7 +204,10 @@ impl Shared {
         monitor: Monitor,
         stop: StopSignal,
     ) -> Result<(Plugin, Task)> {
-        let Stored { properties, creator, .. } = self.decrypt(stored)?;
+        let Stored { mut properties, creator, .. } = self.decrypt(stored)?;
+        for key in self.still_ignored(stored) {
+            properties.remove(&key);
+        }
         let prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
         // The settings were valid once, so a file with a secret may only be missing for now.
         prepared.map_err(|all| {

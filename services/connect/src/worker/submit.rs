@@ -1,5 +1,6 @@
 //! Validates and stores the settings of a connector.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
@@ -9,9 +10,18 @@ use super::shared::{CREATOR_PASSWORD, Shared};
 use super::tables::{CONNECTOR, Stored};
 use super::{Creator, Submission, Worker, WorkerError};
 use crate::status::Monitor;
-use crate::{Problem, Properties, SECRET_KEY, State, secret};
+use crate::{Problem, Properties, SECRET_KEY, State, ignored, secret};
 
 const MAX_NAME_BYTES: usize = 200;
+
+/// What there is to say about valid settings.
+#[derive(Default)]
+struct Validated {
+    /// What the connector will create outside the cluster.
+    planned: Vec<String>,
+    /// The keys that have no effect.
+    ignored: BTreeSet<String>,
+}
 
 fn check_name(name: &str, properties: &mut Properties) -> Result<(), Problem> {
     let is_plain = !name.contains(char::is_control) && !name.contains("${") && name == name.trim();
@@ -59,10 +69,10 @@ impl Worker {
         };
         check_name(name, &mut properties)?;
         let validated = self.validate(&mut properties, creator.clone()).await;
-        existing().and(validated)?;
+        let ignored = Some(existing().and(validated)?.ignored);
         let _guard = self.begin_change().await?;
         let old = existing()?;
-        let new = self.seal(&properties, creator).await?;
+        let new = Stored { ignored, ..self.seal(&properties, creator).await? };
         match &old {
             None => self.write_state(name, create_as.unwrap_or(State::Running)).await?,
             // A program that configures its connectors at each start does not interrupt them.
@@ -114,13 +124,12 @@ impl Worker {
         Ok(Stored { encrypted: Some(secret::encrypt(&key, &all)), ..stored })
     }
 
-    /// Replaces masks by the stored secrets, and checks the result. Returns what the connector will
-    /// create outside the cluster.
+    /// Replaces masks by the stored secrets, and checks the result.
     async fn validate(
         &self,
         properties: &mut Properties,
         creator: Option<Creator>,
-    ) -> Reply<Vec<String>> {
+    ) -> Reply<Validated> {
         if self.shared.host.is_in_use() {
             drop(self.begin_change().await?);
         }
@@ -141,7 +150,9 @@ impl Worker {
                 return Err(problems);
             }
             let planned = (plugin.planned_resources)(&task.config).await;
-            planned.map_err(|it| vec![Problem::new("connector.class", task.config.scrub(&it))])
+            let planned = planned
+                .map_err(|it| vec![Problem::new("connector.class", task.config.scrub(&it))])?;
+            Ok(Validated { planned, ignored: ignored::find(&plugin, &task, &properties) })
         };
         self.on_thread(validate).await?.map_err(WorkerError::Invalid)
     }
@@ -151,10 +162,11 @@ impl Worker {
     pub async fn report_on(&self, mut properties: Properties, creator: Creator) -> Reply<Json> {
         let settings = self.shared.plugin(&properties)?.all_settings();
         let shown = self.shared.masked(&properties);
-        let (problems, planned) = match self.validate(&mut properties, Some(creator)).await {
-            Err(WorkerError::Invalid(problems)) => (problems, Vec::new()),
-            other => (Vec::new(), other?),
-        };
+        let (problems, Validated { planned, ignored }) =
+            match self.validate(&mut properties, Some(creator)).await {
+                Err(WorkerError::Invalid(problems)) => (problems, Validated::default()),
+                other => (Vec::new(), other?),
+            };
         let mut all = Vec::from_iter(settings.iter().map(|it| (it.name, *it)));
         for Problem { key, .. } in &problems {
             if all.iter().all(|(name, _)| name != key) {
@@ -177,6 +189,9 @@ impl Worker {
             json!({"name": class, "error_count": problems.len(), "groups": [], "configs": configs});
         if !planned.is_empty() {
             report["creates"] = json!(planned);
+        }
+        if !ignored.is_empty() {
+            report["ignored_settings"] = json!(ignored);
         }
         Ok(report)
     }

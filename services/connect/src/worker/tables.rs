@@ -1,7 +1,7 @@
 //! The contents of the config and status topics. Each aspect of a connector has a key of its own,
 //! so that concurrent changes do not undo each other. The first two are in Connect's format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,8 @@ pub(super) struct Stored {
     pub(super) creator: Option<Creator>,
     /// Absent from the records of Kafka's workers.
     pub(super) is_sink: Option<bool>,
+    /// The settings that have no effect. Absent from the records of releases up to 0.2.
+    pub(super) ignored: Option<BTreeSet<String>>,
     #[serde(skip)]
     pub(super) offset: i64,
 }

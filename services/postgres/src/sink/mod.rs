@@ -194,6 +194,11 @@ impl Sink for PostgresSink {
     ];
     const SETTINGS: &'static [Setting] = settings::SETTINGS;
 
+    fn uses_setting(_: &Config, key: &str) -> bool {
+        Setting::is_among(Self::SETTINGS, key)
+            || crate::endpoint::is_parameter(key, &["connection.", "hibernate.connection."])
+    }
+
     async fn validate(config: &Config) -> Vec<Problem> {
         check(config).await.err().into_iter().collect()
     }

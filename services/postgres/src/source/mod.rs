@@ -76,6 +76,12 @@ impl Source for PostgresSource {
     const CLASSES: &'static [&'static str] = &[CLASS];
     const SETTINGS: &'static [Setting] = settings::SETTINGS;
 
+    fn uses_setting(_: &Config, key: &str) -> bool {
+        Setting::is_among(Self::SETTINGS, key)
+            || crate::endpoint::is_parameter(key, &["database.", "driver."])
+            || matches!(mask::Mask::of(key), Ok(Some(_)))
+    }
+
     async fn verify_copy(request: ottla_connect::Verification) -> Result<serde_json::Value> {
         crate::verify::run(request).await
     }

@@ -178,6 +178,7 @@ async fn act(rest: &Rest, action: &Action) -> Outcome {
                 settings.iter().map(|(key, it)| (key, Some(&**it).filter(|it| !it.is_empty())));
             let info =
                 rest.call("PATCH", &path_of(name, "/config"), Some(changes.collect())).await?;
+            show::warn_of_ignored(&info);
             Ok((format!("Changed connector {name}.\n"), info))
         }
         Action::Wait(Named { name }) => show::wait(rest, name).await,
@@ -237,6 +238,7 @@ async fn create(rest: &Rest, submission: Submission, new: &New) -> Outcome {
     }
     let body = json!({"name": name, "config": properties, "initial_state": create_as});
     let info = rest.call("POST", "/connectors", Some(body)).await?;
+    show::warn_of_ignored(&info);
     if new.no_wait {
         return Ok((format!("Created connector {name}.\n"), info));
     }

@@ -24,6 +24,7 @@ pub(super) async fn plan(rest: &Rest, settings: &Properties) -> Outcome {
     if !errors.is_empty() {
         return Err(errors.trim_end().to_owned());
     }
+    super::show::warn_of_ignored(&report);
     let planned = sentences("The connector would create", &report["creates"]);
     Ok((
         format!("The settings are valid.\n{planned}"),

@@ -34,6 +34,14 @@ fn text(value: &Value) -> String {
     }
 }
 
+/// Warns of the settings that a response lists as having no effect.
+pub(super) fn warn_of_ignored(response: &Value) {
+    if let keys @ [_, ..] = items(&response["ignored_settings"]) {
+        let keys = printable(&Vec::from_iter(keys.iter().map(text)).join(", "));
+        eprintln!("Warning: these settings have no effect: {keys}");
+    }
+}
+
 /// Aligns the fields `columns` of each row.
 pub(super) fn table(columns: &[&str], rows: &[Value]) -> String {
     let mut lines = vec![String::new(); rows.len() + 1];
@@ -119,7 +127,11 @@ pub(super) async fn explain(rest: &Rest, name: &str) -> Outcome {
     let creator = all["connector"]["creator"].as_str().map(|it| format!(", by {it}"));
     lines += &format!("\nSettings{}:\n", creator.unwrap_or_default());
     let settings = all["config"].as_object().into_iter().flatten();
-    lines.extend(settings.map(|(key, value)| format!("  {key}={}\n", text(value))));
+    for (key, value) in settings {
+        let is_ignored = items(&all["ignored_settings"]).iter().any(|it| it == key);
+        let remark = if is_ignored { "  (has no effect)" } else { "" };
+        lines += &format!("  {key}={}{remark}\n", text(value));
+    }
     Ok((lines, all))
 }
 
