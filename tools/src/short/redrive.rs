@@ -36,7 +36,11 @@ fn spec() -> Spec {
             "A topic that letters may name; repeatable. Default: the group's only topic.",
         )
         .value("max-messages", Kind::Long, "count", "Stop after this many records.")
-        .flag("skip-missing", "Pass over dead letters whose source is deleted or not allowed.")
+        .flag(
+            "skip-missing",
+            "Pass over dead letters whose source is deleted, outdated or not allowed.",
+        )
+        .flag("overwrite", "Also redrive records whose key has changed in a compacted topic.")
         .flag("dry-run", "Only count what would be redriven.")
         .bootstrap()
         .command_config()
@@ -63,6 +67,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         sources: given.values("source").into_iter().map(str::to_owned).collect(),
         max_records: given.number("max-messages")?,
         skip_missing: given.has("skip-missing"),
+        overwrite: given.has("overwrite"),
         dry_run: given.has("dry-run"),
     };
     let config = producer_config(given)?;
@@ -95,6 +100,9 @@ fn with_remedy(given: &ParsedArgs, group: &str, error: &RedriveError) -> Stop {
         RedriveError::Blocked { obstacle: Obstacle::NotAllowed(source), .. } => {
             let topic = &source.topic;
             format!("{error}: add --source {topic} if {group} should consume that topic; {SKIP}")
+        }
+        RedriveError::Blocked { obstacle: Obstacle::Superseded(..), .. } => {
+            format!("{error}; --overwrite writes the old value again, and {SKIP}")
         }
         RedriveError::Blocked { .. } => format!("{error}; {SKIP}"),
         RedriveError::Failed(_) => error.to_string(),

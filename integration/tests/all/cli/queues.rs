@@ -96,6 +96,24 @@ fn a_redrive_passes_a_deleted_record_only_on_request() {
 }
 
 #[test]
+fn a_redrive_overwrites_a_later_change_of_a_compacted_key_only_on_request() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    configure(&fixture, "workers", true);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    fixture.out("cat -P -t jobs -Z -K :", "1:\n3:newer\n");
+    assert_eq!(fixture.json("redrive workers --dry-run")["redriven"], 3);
+    fixture.out("configs --alter --topic jobs --add-config cleanup.policy=compact", "");
+    for more in ["", " --to jobs"] {
+        assert!(fixture.refused(&format!("redrive workers{more}")).contains("--overwrite"));
+    }
+    assert_eq!(fixture.json("redrive workers --overwrite --dry-run")["redriven"], 3);
+    let done = fixture.json("redrive workers --skip-missing");
+    assert_eq!([&done["redriven"], &done["missing"]], [1, 2]);
+}
+
+#[test]
 fn a_redrive_over_http_shares_its_position_with_the_command() {
     let fixture = with_jobs();
     let http = fixture.broker.http();

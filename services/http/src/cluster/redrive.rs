@@ -67,6 +67,9 @@ impl From<RedriveError> for ApiError {
             RedriveError::Blocked { obstacle: Obstacle::NotAllowed(_), .. } => {
                 Self::conflict(format!("{error}: allow that source, or skip such dead letters"))
             }
+            RedriveError::Blocked { obstacle: Obstacle::Superseded(..), .. } => {
+                Self::conflict(format!("{error}: set overwrite, or skip such dead letters"))
+            }
             RedriveError::Blocked { .. } => {
                 Self::conflict(format!("{error}: skip such dead letters to go on"))
             }

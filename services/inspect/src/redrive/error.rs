@@ -38,6 +38,9 @@ pub enum Obstacle {
     /// The topic is not among the allowed sources.
     #[error("it names {0}")]
     NotAllowed(TopicPartition),
+    /// The record would overwrite a newer value, or bring a deleted key back.
+    #[error("its key was changed or deleted after offset {1} of the compacted partition {0}")]
+    Superseded(TopicPartition, Offset),
 }
 
 impl From<ClientError> for RedriveError {

@@ -6,12 +6,14 @@
 //! Any writer of that topic can forge a letter, and the operator may have wide rights. So headers
 //! lead a read or a write only to the group's one topic, or to those that the operator names.
 
+mod compacted;
 mod error;
 mod letter;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use compacted::{LatestRecords, is_compacted};
 pub use error::{Obstacle, RedriveError};
 use kafka_protocol::error::ResponseError as E;
 use letter::{Origin, Originals, restored};
@@ -48,6 +50,8 @@ pub struct RedriveRequest {
     pub max_records: Option<usize>,
     /// Passes over letters whose source is deleted or not allowed, instead of stopping there.
     pub skip_missing: bool,
+    /// Also redrives records whose key has since changed in their compacted topic.
+    pub overwrite: bool,
     /// Only counts.
     pub dry_run: bool,
 }
@@ -135,6 +139,9 @@ pub struct Redrive<'a> {
     /// The source topics; `None` if one is deleted.
     sources: BTreeMap<TopicName, Option<TopicDescription>>,
     originals: Originals,
+    /// Whether each source topic is compacted, if that may be known.
+    compacted: BTreeMap<TopicName, Option<bool>>,
+    latest: LatestRecords,
     tally: Redriven,
 }
 
@@ -175,6 +182,8 @@ impl<'a> Redrive<'a> {
             allowed,
             sources: BTreeMap::new(),
             originals: Originals::default(),
+            compacted: BTreeMap::new(),
+            latest: LatestRecords::default(),
             tally: Redriven { from, ..Redriven::default() },
         })
     }
@@ -236,6 +245,8 @@ impl<'a> Redrive<'a> {
         let read = letter::read(self.admin, at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
         let deleted = || Error::Unavailable(format!("offset {from} of {at} was deleted meanwhile"));
         let letters = read.await?.ok_or_else(deleted)?;
+        // Producers may have changed keys during the last transaction.
+        self.latest = LatestRecords::default();
         let (mut records, mut tally) = (Vec::new(), self.tally.clone());
         let (mut room, mut stopped_at, mut failure) = (CHUNK_BYTES as usize, None, None);
         for letter in letters.records {
@@ -300,6 +311,12 @@ impl<'a> Redrive<'a> {
             false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
         };
         let record = match record {
+            Ok(record) if self.would_overwrite(&origin, &record, tally).await? => {
+                Err(Obstacle::Superseded(source.clone(), origin.offset))
+            }
+            other => other,
+        };
+        let record = match record {
             Ok(record) => record,
             Err(_) if self.request.skip_missing => {
                 tally.missing += 1;
@@ -310,6 +327,34 @@ impl<'a> Redrive<'a> {
         let topic = to.unwrap_or(&source.topic);
         *tally.topics.entry(topic.to_owned()).or_default() += 1;
         Ok(Some(restored(record, topic, to.is_none().then_some(source.partition))))
+    }
+
+    /// Whether `record` would replace a later change of its key, without that being requested.
+    async fn would_overwrite(
+        &mut self,
+        origin: &Origin,
+        record: &ConsumerRecord,
+        tally: &mut Redriven,
+    ) -> Result<bool, RedriveError> {
+        let topic = &origin.partition.topic;
+        let Some(key) = &record.key else { return Ok(false) };
+        let goes_elsewhere = self.request.to.as_deref().is_some_and(|to| *to != **topic);
+        if self.request.overwrite || goes_elsewhere || !self.exists(origin).await? {
+            return Ok(false);
+        }
+        if !self.compacted.contains_key(topic) {
+            self.compacted.insert(topic.clone(), is_compacted(self.admin, topic).await?);
+        }
+        let Some(is_compacted) = self.compacted[topic] else {
+            tally.warnings.insert(format!(
+                "if {topic} is compacted, newer values may be overwritten: the check needs \
+                 DescribeConfigs on it"
+            ));
+            return Ok(false);
+        };
+        let id = self.sources[topic].as_ref().map(|it| it.id);
+        let is_same = origin.topic_id.is_none() || origin.topic_id == id;
+        Ok(is_compacted && self.latest.is_superseded(self.admin, origin, key, is_same).await?)
     }
 
     /// Whether a letter's source exists.

@@ -996,6 +996,10 @@ export interface RedriveRequest {
    */
   max_records?: number | null;
   /**
+   * Also redrives records whose key has since changed in their compacted topic.
+   */
+  overwrite?: boolean;
+  /**
    * Passes over letters whose source is deleted or not allowed, instead of stopping there.
    */
   skip_missing?: boolean;
