@@ -22,6 +22,8 @@ use crate::group::{GroupType, RecordError};
 pub(crate) struct Share {
     /// The topics in which the group may have state.
     pub(super) topics: BTreeMap<TopicId, TopicState>,
+    /// The deleted topics in which it had state. Their successors start at the first record.
+    pub(super) deleted: BTreeMap<TopicId, TopicName>,
     /// The names that were subscribed to when the topics were last resolved.
     pub(super) subscribed: BTreeSet<TopicName>,
     /// The changes that the share coordinators are making.

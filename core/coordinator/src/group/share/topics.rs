@@ -18,6 +18,8 @@ use crate::runtime::Waiter;
 use crate::share_state::{ShareKey, StateChange};
 
 const RETRY_BACKOFF_MS: u64 = 1_000;
+/// The most deleted topics that a group remembers.
+const MAX_DELETED_TOPICS: usize = 100;
 
 /// Clients repeat a request after this error.
 pub(super) const BUSY: ResponseError = ResponseError::CoordinatorLoadInProgress;
@@ -68,17 +70,30 @@ impl Group<Share> {
         self.store_topics(cx);
     }
 
-    /// Records the subscribed topics, forgets deleted ones, and has missing state created.
+    /// Records the subscribed topics, sets deleted ones aside, and has missing state created.
     pub(super) fn track_subscription(&mut self, cx: &mut Context<'_>) {
         let subscribed = Share::subscribed_topics(self);
         let earlier = std::mem::replace(&mut self.kind.subscribed, subscribed);
-        let count = self.kind.topics.len();
-        self.kind.topics.retain(|id, _| cx.cluster.topic_by_id(*id).is_some());
-        let mut has_changed = self.kind.topics.len() != count;
+        let mut has_changed = false;
+        self.kind.topics.retain(|id, topic| {
+            let exists = cx.cluster.topic_by_id(*id).is_some();
+            if !exists && topic.is_deleting {
+                has_changed = true;
+            } else if !exists {
+                if self.kind.deleted.len() >= MAX_DELETED_TOPICS {
+                    self.kind.deleted.pop_first();
+                    has_changed = true;
+                }
+                self.kind.deleted.insert(*id, Arc::clone(&topic.name));
+            }
+            exists
+        });
         for (name, topic) in &self.topics {
             let state = self.kind.topics.entry(topic.id).or_insert_with(|| {
                 has_changed = true;
-                let known = if earlier.contains(name) { 0 } else { topic.partitions };
+                let is_recreated = self.kind.deleted.values().any(|it| it == name);
+                let known =
+                    if is_recreated || earlier.contains(name) { 0 } else { topic.partitions };
                 TopicState::new(Arc::clone(name), known)
             });
             has_changed |= !std::mem::take(&mut state.copied).is_empty();
@@ -225,6 +240,13 @@ impl Group<Share> {
 
     fn store_topics(&mut self, cx: &mut Context<'_>) {
         let mut value = ShareTopicsValue::default();
+        self.kind.deleted.retain(|_, name| self.kind.topics.values().all(|it| it.name != *name));
+        // The next coordinator finds again that these are deleted.
+        value.initialized_topics.extend(self.kind.deleted.iter().map(|(id, name)| ShareTopic {
+            topic_id: *id,
+            topic_name: Arc::clone(name),
+            ..ShareTopic::default()
+        }));
         for (&topic_id, topic) in &self.kind.topics {
             let topic_name = Arc::clone(&topic.name);
             if topic.is_deleting {

@@ -108,6 +108,22 @@ fn a_recreated_topic_gets_new_state() {
 }
 
 #[test]
+fn a_topic_that_is_recreated_without_a_member_starts_at_its_first_record() {
+    let (mut it, _) = running();
+    beat(&mut it, "a", -1, &[]).unwrap();
+    it.cluster.remove_topic("t");
+    it.reload();
+    let other = it.cluster.set_topic("u", 1);
+    send(&mut it, reset(other));
+    finish(&mut it, Ok(()));
+    assert_eq!(ask(&mut it, ShareRequest::ListTopics), topics(Ok(other)));
+    it.reload();
+    it.cluster.set_topic("t", 1);
+    beat(&mut it, "a", 0, &["t"]).unwrap();
+    assert_eq!(finish(&mut it, Ok(())), [(0, FROM_START)]);
+}
+
+#[test]
 fn bad_requests_change_nothing() {
     let (mut it, topic) = running();
     it.cluster.set("share.max.size", 1);
