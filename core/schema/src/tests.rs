@@ -190,6 +190,28 @@ fn protobuf_changes_are_judged_by_their_encoding() {
 }
 
 #[test]
+fn a_json_default_excuses_a_required_property_at_any_depth() {
+    let wrappers: [fn(Value) -> Value; 4] = [
+        |it| json!({"oneOf": [{"type": "null"}, it]}),
+        |it| json!({"anyOf": [{"type": "null"}, {"type": "array", "items": it}]}),
+        |it| json!({"allOf": [it]}),
+        |it| json!({"type": "object", "additionalProperties": it}),
+    ];
+    for wrap in wrappers {
+        let schema = |properties: Value, required: &[&str]| {
+            let inner = json!({
+                "type": "object", "properties": properties, "additionalProperties": false,
+                "required": required
+            });
+            parse(Json, json!({"properties": {"o": wrap(inner)}}))
+        };
+        let old = schema(json!({}), &[]);
+        assert_problem(&schema(json!({"a": {"type": "string", "default": ""}}), &["a"]), &old, "");
+        assert_problem(&schema(json!({"a": {"type": "string"}}), &["a"]), &old, "field o");
+    }
+}
+
+#[test]
 fn json_schema_refusals_name_the_field_and_the_cure() {
     let object = |properties: Value, is_open: bool, required: &[&str]| {
         let inner = json!({

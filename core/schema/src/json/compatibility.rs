@@ -30,6 +30,14 @@ pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Ve
     if verdict == Some(true) || verdict.is_none() && covers_changes(&reader, writer) {
         return Vec::new();
     }
+    // This comes second, because a required property may be all that tells two branches apart.
+    let mut lenient = reader.clone();
+    excuse_nested_defaults(&mut lenient.json);
+    if lenient.json != reader.json
+        && covers(&lenient, writer, &root).unwrap_or_else(|| covers_changes(&lenient, writer))
+    {
+        return Vec::new();
+    }
     let limit = (MAX_COMPARED_BYTES / reader.json.to_string().len()).clamp(2, MAX_COMPARISONS);
     let mut walk = Walk { reader: &reader, writer, is_new, limit, seen: BTreeSet::new() };
     let mut problems = walk.explain(root);
@@ -99,6 +107,25 @@ fn excuse_defaults(schema: &mut Value) {
         match (required.is_empty(), schema.as_object_mut()) {
             (true, Some(keywords)) => _ = keywords.remove("required"),
             _ => schema["required"] = required.into(),
+        }
+    }
+}
+
+/// Applies [`excuse_defaults`] also within unions, tuples and maps.
+fn excuse_nested_defaults(schema: &mut Value) {
+    excuse_defaults(schema);
+    for (keyword, child) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), child) {
+            ("properties" | "patternProperties" | "definitions" | "$defs", Value::Object(all)) => {
+                all.values_mut().for_each(excuse_nested_defaults);
+            }
+            ("oneOf" | "anyOf" | "allOf" | "items" | "prefixItems", Value::Array(all)) => {
+                all.iter_mut().for_each(excuse_nested_defaults);
+            }
+            ("items" | "additionalItems" | "additionalProperties", child) => {
+                excuse_nested_defaults(child);
+            }
+            _ => {}
         }
     }
 }
