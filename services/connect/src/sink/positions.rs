@@ -107,15 +107,21 @@ impl Positions {
     }
 
     /// What to commit when all records that `consumer` has returned are delivered.
-    pub(super) fn refresh(&mut self, consumer: &Consumer, is_stopping: bool) -> Commits {
+    pub(super) fn refresh(&mut self, consumer: &Consumer) -> Commits {
         for (partition, checkpoint) in &mut self.checkpoints {
             pass_markers(consumer, partition, checkpoint);
-            checkpoint.is_settled |= is_stopping;
         }
         let owned = consumer.assignment();
         let mut commits = self.commits();
         commits.retain(|partition, _| owned.contains(partition));
         commits
+    }
+
+    /// The checkpoint of a task that ends, unless its topic has another id by now.
+    pub(super) fn settled(&self, partition: &TopicPartition, ids: &TopicIds) -> Option<Checkpoint> {
+        let checkpoint = self.checkpoints.get(partition)?;
+        (checkpoint.topic_id == ids.id(&partition.topic).to_string())
+            .then(|| Checkpoint { is_settled: true, ..checkpoint.clone() })
     }
 
     fn commits(&self) -> Commits {

@@ -13,12 +13,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Start;
 use super::delivery::{Delivered, Delivery, Retries};
 use super::positions::Positions;
+use super::retention::commit_last;
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait before positions are looked up again that the brokers have not accepted.
 const REOPEN_BACKOFF: Duration = Duration::from_millis(100);
+/// How long an unreachable coordinator may delay the end of a task.
+const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a task looks whether a paused partition can be read.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -35,6 +38,8 @@ impl RebalanceListener for Reassigned {
 #[derive(Default)]
 pub(crate) struct Session {
     consumer: Option<Consumer>,
+    /// The surroundings of the latest attempt.
+    task: Option<Task>,
     reassigned: Reassigned,
     retries: Retries,
     positions: Positions,
@@ -64,6 +69,7 @@ impl Session {
         };
         let consumer = &*self.consumer.insert(consumer);
         self.reassigned.0.store(true, Ordering::SeqCst);
+        self.task = Some(task.clone());
         task.monitor.started();
         let reassigned = &*self.reassigned.0;
         let mut idle_polls = 0_u32;
@@ -71,7 +77,7 @@ impl Session {
         loop {
             let polled = tokio::select! {
                 biased;
-                () = task.stop.requested() => break,
+                () = task.stop.requested() => return Ok(()),
                 polled = consumer.poll(IDLE_INTERVAL) => polled,
             };
             let records = match polled {
@@ -107,7 +113,7 @@ impl Session {
                     task.monitor.enter(State::Running);
                 }
                 if idle_polls % 30 == 2 {
-                    commit(consumer, self.positions.refresh(consumer, false)).await?;
+                    commit(consumer, self.positions.refresh(consumer)).await?;
                 }
                 continue;
             }
@@ -121,12 +127,6 @@ impl Session {
             result?;
             task.monitor.enter(State::Running);
         }
-        if !reassigned.load(Ordering::SeqCst) {
-            let last = commit(consumer, self.positions.refresh(consumer, true));
-            // An unreachable coordinator must not delay the stop.
-            _ = timeout(IDLE_INTERVAL, last).await;
-        }
-        Ok(())
     }
 
     async fn subscribe(&self, task: &Task, max_batch: usize) -> Result<Consumer> {
@@ -145,6 +145,19 @@ impl Session {
             }
         };
         subscribed.map(|()| consumer).map_err(Error::of_client)
+    }
+
+    /// Commits for the last time, and leaves the group. `remains` is false for a deleted connector.
+    pub(crate) async fn finish(&mut self, remains: bool) {
+        if let (Some(task), Some(consumer)) = (&self.task, &self.consumer)
+            && !self.reassigned.0.load(Ordering::SeqCst)
+        {
+            let last = commit_last(task, consumer, &self.positions, remains);
+            if let Ok(Err(error)) = timeout(LAST_COMMIT_TIMEOUT, last).await {
+                tracing::debug!(%error, "the last commit of the task has failed");
+            }
+        }
+        self.close().await;
     }
 
     /// Leaves the group.

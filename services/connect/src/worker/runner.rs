@@ -113,7 +113,9 @@ impl Attempts {
 
     /// Leaves a sink's group.
     pub(super) async fn close(mut self) {
-        self.session.close().await;
+        let Runner { shared, id, .. } = &*self.runner;
+        let remains = shared.tables.borrow().connectors.contains_key(&id.connector);
+        self.session.finish(remains).await;
     }
 
     async fn end_attempt(&mut self) {
