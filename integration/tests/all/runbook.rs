@@ -60,3 +60,9 @@ fn seeded_sequences_lose_only_what_was_announced() {
 fn the_shop_moves_to_a_standby_and_back() {
     run(1, "planned_move_and_return failover_and_return");
 }
+
+#[test]
+#[ignore = "full"]
+fn a_sink_is_exact_whether_it_or_the_producer_starts_first() {
+    run(3, "total_loss total_loss deleted_topic_of_a_sink failover_and_return failover_and_return");
+}

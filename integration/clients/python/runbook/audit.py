@@ -1,5 +1,6 @@
 """Compares the cluster and the database with the ledger, while the applications go on."""
 
+import re
 import time
 from collections import Counter
 from contextlib import closing
@@ -12,7 +13,7 @@ from cluster import LIMIT_SECONDS, NotYetError, eventually, expect
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 from ledger import Event
-from shop import CONSUMED_TOPICS, SCHEMAS, TOPICS, Shop
+from shop import CONSUMED_TOPICS, SCHEMAS, SINK, TOPICS, Shop
 
 PRODUCED_TOPICS = [topic for topic in TOPICS if topic != "journal"]
 DEAD_LETTERS = "dlq.workers"
@@ -75,8 +76,8 @@ class Audit:
         # An earlier audit has found these keys, so no earlier rollback excuses their loss.
         self.found: set[str] = set()
         self.lost: set[str] = set()
-        # The payments that have other than one row, with their number of rows.
-        self.inexact_rows: dict[str, int] = {}
+        # The rows whose payments the log has lost.
+        self.orphans: set[str] = set()
 
     def run(self) -> None:
         start = time.time()
@@ -91,6 +92,7 @@ class Audit:
         eventually(lambda: self.check_journal(keys["orders"]))
         eventually(lambda: self.check_dead_letters(keys["jobs"]))
         eventually(lambda: self.check_rows(records["payments"]))
+        eventually(self.check_sink_warning)
         changed = self.rules ^ eventually(lambda: read_rules(self.shop.clients()))
         assert not changed, f"rules have changed: {sorted(changed)}"
         self.shop.save()
@@ -161,17 +163,23 @@ class Audit:
         foreign = rows.keys() - self.ledger.keys("payments", "sent")
         assert not foreign, f"rows without a payment: {foreign}"
         expect(payments[-1].key in rows, "the sink is behind")
-        inexact = {it.key: rows[it.key] for it in payments if rows[it.key] != 1}
-        if rewound_at := self.shop.sink_rewound_at:
-            # The sink keeps its offset in the database, without an epoch. After a restore it may
-            # repeat the topic, or skip the new records below that offset, but no earlier one.
-            self.shop.sink_rewound_at = None
-            new = self.ledger.keys("payments", "sent", rewound_at)
-            skipped = inexact.keys() - rows.keys() - new - self.inexact_rows.keys()
-            assert not skipped, f"payments from before the restore have no row: {skipped}"
-            self.inexact_rows = inexact
-        wrong = inexact.items() ^ self.inexact_rows.items()
+        wrong = {key: count for key, count in rows.items() if count > 1}
+        wrong |= {it.key: 0 for it in payments if it.key not in rows}
         assert not wrong, f"payments with their number of rows: {wrong}"
+
+    def check_sink_warning(self) -> None:
+        """The sink warns exactly if it has new rows without a payment. The operator accepts it."""
+        cluster = self.shop.cluster
+        rows = set(self.shop.sql("SELECT id FROM payments"))
+        orphans = rows - {it.key for it in read(self.shop.clients(), ["payments"])["payments"]}
+        warning = cluster.http("GET", f"{SINK}/status")["tasks"][0].get("warning", "")
+        if orphans == self.orphans:
+            expect(not warning, warning)
+            return
+        expect("may hold records" in warning and "may lack" not in warning, (warning, orphans))
+        expect(any(warning in it for it in cluster.complaints()), "doctor misses the warning")
+        cluster.http("PATCH", f"{SINK}/config", dict(re.findall(r"(\S+)=(\d+)`", warning)))
+        self.orphans = orphans
 
     def check_doctor(self) -> None:
         complaints = self.shop.cluster.complaints()

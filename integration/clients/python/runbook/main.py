@@ -33,7 +33,7 @@ def run(shop: Shop, names: list[str]) -> None:
     for log in shop.host.home.glob("*.log"):
         assert "panicked" not in log.read_text(errors="replace"), f"a panic in {log.name}"
     print(f"{len(audit.found - audit.lost)} records found, and {len(audit.lost)} lost as announced")
-    print(f"{len(audit.inexact_rows)} payments have no row or several after a restore")
+    print(f"each payment has one row, and {len(audit.orphans)} rows have no payment as announced")
 
 
 def main() -> None:

@@ -89,7 +89,6 @@ def take_over_is_undone(shop: Shop) -> None:
     rehearsal = shop.new_cluster("rehearsal")
     rehearsal.restore(shop.url)
     start_beside_production(shop, rehearsal)
-    shop.sink_rewound_at = time.time()
     rehearsal.run("backup take-over")
     wait_until_fenced(shop, shop.cluster)
     shop.cluster.run("backup take-over")
@@ -171,6 +170,11 @@ def deleted_topic_of_a_queue(shop: Shop) -> None:
 
 
 @procedure()
+def deleted_topic_of_a_sink(shop: Shop) -> None:
+    delete_and_recover(shop, "payments")
+
+
+@procedure()
 def recovery_beside_the_topic(shop: Shop) -> None:
     topic = shop.random.choice(["archive", "history", "journal"])
     name = f"{topic}-copy{next(shop.numbers)}"
@@ -210,9 +214,9 @@ def lose_cluster(shop: Shop) -> Cluster:
 def resume_on(shop: Shop, replacement: Cluster, point: str = "", options: str = "") -> None:
     for report in replacement.restore(shop.url, point, options):
         shop.accept_rollback(report)
-    shop.sink_rewound_at = time.time()
+    shop.sql("ALTER ROLE sink CONNECTION LIMIT 0")
     replacement.start()
-    shop.move_to(replacement)
+    shop.move_after_loss(replacement, lambda: shop.sql("ALTER ROLE sink CONNECTION LIMIT -1"))
 
 
 def start_beside_production(shop: Shop, other: Cluster) -> None:

@@ -6,6 +6,7 @@ import random
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -42,6 +43,7 @@ TOPICS = {
 CONSUMED_TOPICS = ["orders", "visits", "jobs"]
 # The ledger has each schema as a record of this topic, with its id as the offset.
 SCHEMAS = "_schemas"
+SINK = "/connectors/warehouse"
 
 
 @dataclass(frozen=True)
@@ -73,8 +75,8 @@ class Shop:
         self.saved: dict[str, float] = {}
         # When each delayed job is due.
         self.due: dict[str, float] = {}
-        # When a sink last started on a log that may end before its offset in the database.
-        self.sink_rewound_at: float | None = None
+        # Whether the sink starts before the producers after the next loss.
+        self.is_sink_first = seed % 4 >= 2
 
     def open(self) -> None:
         self.bucket.mkdir()
@@ -85,14 +87,15 @@ class Shop:
         self.cluster.run("queues create jobs --group workers")
         self.cluster.run("configs --alter --group workers --add-config ottla.share.backoff.ms=20")
         self.sql("CREATE TABLE payments (id text, padding text)")
+        self.sql("CREATE ROLE sink LOGIN IN ROLE postgres")
         sink = {
             "connector.class": "JdbcSinkConnector",
             "connection.url": f"jdbc:postgresql://127.0.0.1:{self.database.port}/postgres",
-            "connection.user": "postgres",
+            "connection.user": "sink",
             "key.converter": "org.apache.kafka.connect.storage.StringConverter",
             "topics": "payments",
         }
-        self.cluster.http("PUT", "/connectors/warehouse/config", sink)
+        self.cluster.http("PUT", f"{SINK}/config", sink)
         self.write_archive(100)
         self.add_delayed_job(DAY)
         self.move_to(self.cluster)
@@ -109,6 +112,21 @@ class Shop:
         script = str(Path(__file__).with_name("applications.py"))
         command = [sys.executable, "-B", script, cluster.bootstrap, "ledger"]
         self.applications = self.host.spawn(command, self.host.home / "applications.log")
+
+    def move_after_loss(self, cluster: Cluster, start_sink: Callable[[], object]) -> None:
+        """Like `move_to`. By turns, the sink finds the log shorter and longer than its offset."""
+        self.cluster = cluster
+        if self.is_sink_first:
+            query = "SELECT owner FROM ottla_sink_offsets"
+            owners = set(self.sql(query))
+            start_sink()
+            eventually(lambda: expect(set(self.sql(query)) - owners, "the sink has not started"))
+        else:
+            recent = self.ledger.keys("payments", "sent", max(self.saved.values()))
+            self.write("payments", [new_key("payments") for _ in range(len(recent) + 5)])
+            start_sink()
+        self.is_sink_first = not self.is_sink_first
+        self.move_to(cluster)
 
     def stop_applications(self) -> None:
         """They finish their work, and leave their groups."""

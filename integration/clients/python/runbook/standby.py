@@ -8,9 +8,8 @@ from audit import PRODUCED_TOPICS, read
 from cluster import LIMIT_SECONDS, Cluster, eventually, expect, kill
 from ledger import Failover
 from procedures import procedure
-from shop import BRISK, Shop
+from shop import BRISK, SINK, Shop
 
-SINK = "/connectors/warehouse"
 TIMEOUT = f"--timeout {LIMIT_SECONDS}s"
 
 
@@ -42,16 +41,18 @@ def failover_and_return(shop: Shop) -> None:
     failover = announced(report, copied_before)
     shop.ledger.failovers.append(failover)
     standby.run("mirror delete home")
-    shop.sink_rewound_at = time.time()
-    standby.http("PUT", f"{SINK}/config", sink)
-    shop.move_to(standby)
+    shop.move_after_loss(standby, lambda: standby.http("PUT", f"{SINK}/config", sink))
     shop.work()
 
-    # The old site's sink would write beside the new one.
-    stop_sink(standby)
+    # The old site's sink starts with its brokers, and must not write beside the new one.
     home.start()
+
+    def expect_refusal() -> None:
+        tasks = home.http("GET", f"{SINK}/status")["tasks"]
+        expect("promoted copy" in tasks[0].get("trace", ""), tasks)
+
+    eventually(expect_refusal)
     stop_sink(home)
-    standby.http("PUT", f"{SINK}/resume")
     for topic in adopt(home, standby):
         if topic["name"] in PRODUCED_TOPICS:
             check_saved(shop, home, topic, failover)

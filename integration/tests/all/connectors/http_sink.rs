@@ -73,3 +73,41 @@ fn an_outage_is_retried_and_only_bad_records_become_dead_letters() {
         "{headers}"
     );
 }
+
+#[test]
+#[ignore = "gate"]
+fn retry_settings_are_obeyed_and_those_without_an_effect_are_listed() {
+    let broker = quick().with_http().start();
+    let rest = Rest(broker.http().url());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    produce(&broker.bootstrap(), "events", "1\n2\n");
+    let config = json!({
+        "connector.class": "HttpSink", "topics": "events", "max.retries": 1,
+        "http.api.url": format!("http://{}", listener.local_addr().unwrap()),
+        "batch.suffix": "!", "connection.user": "ann", "retry.on.status.codes": "500-",
+        "transforms.unlisted.type": "Filter", "value.converter.schema.enable": false,
+    });
+    let ignored = [
+        "connection.user",
+        "retry.on.status.codes",
+        "transforms.unlisted.type",
+        "value.converter.schema.enable",
+    ];
+    let (_, created) = rest.call("PUT", "/connectors/web/config", &config);
+    assert_eq!(created["ignored_settings"], json!(ignored), "{created}");
+    let answer = |expected: &str, status: &str| {
+        let (stream, _, body) = receive(&listener);
+        assert_eq!(body, expected);
+        respond(stream, status, "");
+    };
+    answer("1!", "404 Not Found");
+    answer("1!", "404 Not Found");
+    assert!(rest.wait_for("web", "FAILED")["trace"].to_string().contains("max.retries"));
+
+    rest.create("web", &with(config, json!({"behavior.on.error": "ignore"})));
+    answer("1!", "404 Not Found");
+    answer("1!", "404 Not Found");
+    answer("2!", "503 Busy");
+    answer("2!", "200 OK");
+    assert_eq!(rest.wait_for("web", "RUNNING")["skipped"], 1);
+}

@@ -6,6 +6,7 @@ mod embedded;
 mod files;
 mod http_sink;
 mod nginx;
+mod positions;
 mod rest;
 pub(crate) mod rig;
 mod security;

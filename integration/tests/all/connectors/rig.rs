@@ -132,7 +132,7 @@ impl Worker {
         Self::run_command(command, bootstrap, properties, files)
     }
 
-    pub(super) fn run_command(
+    pub(crate) fn run_command(
         mut command: Command,
         bootstrap: &str,
         properties: &str,

@@ -10,4 +10,5 @@ mod rewrites;
 mod rig;
 mod security;
 mod sink;
+mod sink_offsets;
 mod source;
