@@ -182,10 +182,13 @@ async fn gather(
         let offset = offsets.get(&key).copied().filter(|offset| *offset >= 0)?;
         Some(StoredPosition { offset, epoch })
     };
+    let names = offsets.keys().filter_map(|(key, index)| Some((key.split_once('@')?.0, *index)));
+    let names = BTreeSet::from_iter(names);
     let evidence = owned.iter().map(|partition| Evidence {
         committed: committed.get(partition).map(|it| it.offset.0),
         checkpoint: checkpoint_of(partition),
         stored: keys_of(partition).into_iter().find_map(stored),
+        knows_name: names.contains(&(&*partition.topic, partition.partition)),
         stores_offsets: epochs.is_some() || !offsets.is_empty(),
     });
     Ok(evidence.collect())
@@ -267,6 +270,9 @@ impl Start<'_> {
             let next = self.reset(&format!("no longer has offset {offset}")).await?;
             mismatches.push(Mismatch::Gap(offset, next));
             offset = next;
+        }
+        if evidence.may_repeat(log, offset) {
+            mismatches.push(Mismatch::Unverified(offset));
         }
         let mut checkpoint = evidence.checkpoint.unwrap_or_default();
         if checkpoint.offset != offset || !(offset..=log.end).contains(&checkpoint.committed) {

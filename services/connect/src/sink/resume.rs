@@ -51,6 +51,8 @@ pub(super) struct Evidence {
     pub(super) stored: Option<StoredPosition>,
     /// Whether the target would tell of records that it has received since the checkpoint.
     pub(super) stores_offsets: bool,
+    /// Whether the target has an offset for a topic of this name, under any id.
+    pub(super) knows_name: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +140,13 @@ impl Evidence {
             }
             other => other,
         }
+    }
+
+    /// Whether the log was copied from another topic id, under which the target may have received
+    /// the records from `offset` on. Only a checkpoint would tell which id that was.
+    pub(super) fn may_repeat(&self, log: &Log, offset: i64) -> bool {
+        let is_unlinked = self.knows_name && self.stored.is_none() && self.checkpoint.is_none();
+        is_unlinked && self.jump_offset(log) > Some(offset)
     }
 
     /// Whether only markers and aborted records lie between the sink's position and `offset`.

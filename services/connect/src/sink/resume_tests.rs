@@ -115,3 +115,13 @@ fn an_expired_marker_is_no_gap() {
     // The target was restored from a backup of its own.
     assert_eq!(resume(&stored(15, 7, Some(0)), 9..20, &[(0, 9)]), Resume::At(7, None));
 }
+
+#[test]
+fn a_recovered_topic_that_no_checkpoint_links_to_the_target_may_repeat() {
+    let sink = Evidence { knows_name: true, ..Evidence::default() };
+    let recreated = Log { end: 20, ..Log::default() };
+    assert!(!sink.may_repeat(&recreated, 0));
+    let recovered = Log { epoch: PROMOTED, ..recreated };
+    assert!(sink.may_repeat(&recovered, 0));
+    assert!(!Evidence::default().may_repeat(&recovered, 0));
+}

@@ -82,7 +82,7 @@ impl OffsetStore {
         Ok(db.query(&self.sql(template), &parameters).await?)
     }
 
-    /// Takes over partitions, and returns the offsets that are stored for them.
+    /// Takes over partitions, and returns the offsets that are stored for them under any topic id.
     pub(super) async fn claim(
         &mut self,
         db: &mut Connection,
@@ -104,11 +104,16 @@ impl OffsetStore {
         let sql = format!(
             "INSERT INTO {} AS stored (connector, owner, topic, partition) \
              SELECT $1, $2, t, p FROM {GIVEN} ON CONFLICT (connector, topic, partition) DO UPDATE \
-             SET owner = concat(excluded.owner, substring(stored.owner FROM '/.*')) \
-             RETURNING topic, partition, next_offset, owner",
+             SET owner = concat(excluded.owner, substring(stored.owner FROM '/.*'))",
             self.table.quoted
         );
-        let rows = db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
+        db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
+        let sql = format!(
+            "SELECT topic, partition, next_offset, owner FROM {}, {GIVEN} WHERE connector = $1 \
+             AND (split_part(topic, $2, 1), partition) = (split_part(t, $2, 1), p)",
+            self.table.quoted
+        );
+        let rows = db.query(&sql, &[&self.connector, "@", &given]).await?;
         let mut offsets = Offsets::new();
         self.epochs.clear();
         for row in rows.iter().filter(|row| row.get(2).is_some()) {
