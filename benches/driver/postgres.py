@@ -160,7 +160,7 @@ class Rig:
         with self.worker("ottla", f"sink-{os.urandom(4).hex()}", config, False) as pid:
             wait(
                 "the sink",
-                lambda: self.sql("SELECT next_offset FROM ottla_sink_offsets") == str(rows),
+                lambda: self.sql("SELECT max(next_offset) FROM ottla_sink_offsets") == str(rows),
             )
             figures = {
                 "cpu_us": usage.cpu_seconds(pid) * 1e6 / rows,

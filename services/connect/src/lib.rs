@@ -13,6 +13,7 @@ mod builtin;
 mod config;
 mod convert;
 mod data;
+mod encodings;
 mod error;
 mod ignored;
 mod plugin;
@@ -28,6 +29,7 @@ mod worker;
 
 pub use config::{Config, Properties};
 pub use data::{Data, Field, Record, Schema, Text, Type, Value, View};
+pub use encodings::{FieldEncoding, TopicEncodings};
 pub use error::{Error, ErrorKind, Problem, Result};
 pub use plugin::Plugins;
 pub use secret::{SECRET_KEY, new_secret_key};

@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::encodings::EncodingReporter;
 use super::offsets::SourceOffsets;
 use super::signals::Signals;
 use super::topics::Rules;
@@ -49,6 +50,7 @@ pub struct SourceContext {
     task: Task,
     stages: Stages,
     rules: Rules,
+    encodings: Option<EncodingReporter>,
     limits: AccumulatorConfig,
     outlet: Outlet,
     committed: SourceOffsets,
@@ -75,6 +77,7 @@ impl SourceContext {
         Ok(Self {
             stages: task.stages()?,
             rules: Rules::new(&task.config)?,
+            encodings: EncodingReporter::new(&task.config),
             limits: task.producer_config()?.batching,
             task,
             outlet,
@@ -125,6 +128,9 @@ impl SourceContext {
             Ok(false) => return Ok(()),
             Err(error) => return self.skip(&record, error),
         }
+        if let Some(encodings) = &mut self.encodings {
+            encodings.note(&self.task, &record);
+        }
         let is_ready = self.deferred.is_empty()
             && self.stages.key.can_encode(&record.topic, &record.key)
             && self.stages.value.can_encode(&record.topic, &record.value);
@@ -159,6 +165,9 @@ impl SourceContext {
     /// A topic or a schema cannot be created. Not cancel safe.
     pub async fn checkpoint(&mut self) -> Result<u64> {
         self.encode_deferred().await?;
+        if let Some(encodings) = &mut self.encodings {
+            encodings.publish(&self.task.config).await?;
+        }
         let number = self.outlet.output.borrow_mut().checkpoint();
         self.ready();
         self.outlet.checkpointed.notify_one();

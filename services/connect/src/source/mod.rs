@@ -5,6 +5,7 @@
 //! predecessor and ends its transaction, and only then reads the offsets.
 
 mod context;
+mod encodings;
 pub(crate) mod offsets;
 mod output;
 mod signals;

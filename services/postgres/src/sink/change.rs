@@ -20,6 +20,8 @@ pub(super) enum Action {
 
 pub(super) struct Change<'a> {
     pub(super) record: &'a SinkRecord,
+    /// The batch's records after this one.
+    pub(super) later: &'a [SinkRecord],
     pub(super) action: Action,
     /// Whether it is an update or delete event, whose row should exist.
     pub(super) has_old_row: bool,
@@ -39,6 +41,7 @@ impl<'a> Change<'a> {
         let value = record.record.value.view();
         let mut change = Self {
             record,
+            later: &[],
             action: Action::Delete,
             has_old_row: false,
             before: None,

@@ -9,6 +9,7 @@
 
 mod batch;
 mod change;
+mod encoding;
 mod evolve;
 mod feed;
 mod offsets;
@@ -24,6 +25,7 @@ use ottla_connect::{
 };
 
 use self::change::Change;
+use self::encoding::Encodings;
 use self::feed::Feed;
 use self::offsets::OffsetStore;
 pub(crate) use self::rows::SinkDatabase;
@@ -51,6 +53,7 @@ pub struct PostgresSink {
     db: Connection,
     offsets: OffsetStore,
     writers: Vec<Writer>,
+    encodings: Encodings,
     warning: Option<String>,
 }
 
@@ -118,20 +121,26 @@ impl PostgresSink {
         let uses_origin = self.settings.table_format.contains("${source.");
         let (mut route, mut index) = (None, 0);
         let mut feeds = Vec::new();
-        for record in records {
-            let Some(change) = Change::of(record, &self.settings)? else { continue };
+        let mut fields = 0;
+        for (position, record) in records.iter().enumerate() {
+            let Some(mut change) = Change::of(record, &self.settings)? else { continue };
+            change.later = &records[position + 1..];
             let topic = &*record.record.topic;
             let origin = if uses_origin { change.origin() } else { [""; 3] };
-            if route.replace((topic, origin)) != Some((topic, origin)) {
+            let next = (&*record.topic, topic, origin);
+            if route.replace(next) != Some(next) {
                 index = self.writer(Table::of(&self.settings, topic, origin)?).await?;
+                fields = self.encodings.select(&self.writers[index].table.quoted, &record.topic);
             }
             if self.admit(&mut feeds, index, &change).await? {
-                self.writers[index].add(&mut self.db, &self.settings, &change).await?;
+                let fields = &mut self.encodings.selected[fields];
+                self.writers[index].add(&mut self.db, &self.settings, fields, &change).await?;
             }
         }
         for writer in &mut self.writers {
             writer.flush(&mut self.db).await?;
         }
+        self.encodings.save(&mut self.db, &self.offsets).await?;
         for feed in &mut feeds {
             feed.save_lsns(&mut self.db, &self.offsets).await?;
         }
@@ -207,10 +216,12 @@ impl Sink for PostgresSink {
         let settings = Settings::new(config).map_err(crate::error::invalid)?;
         let mut db = connect(&settings).await?;
         let offsets = OffsetStore::open(&mut db, config).await?;
-        Ok(Self { settings, db, offsets, writers: Vec::new(), warning: None })
+        let encodings = Encodings::new(config);
+        Ok(Self { settings, db, offsets, writers: Vec::new(), encodings, warning: None })
     }
 
     async fn open(&mut self, partitions: &[(String, i32)]) -> Result<Offsets> {
+        self.encodings.load(&mut self.db, &self.offsets).await?;
         self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
         self.offsets.claim(&mut self.db, partitions).await
     }
@@ -219,6 +230,7 @@ impl Sink for PostgresSink {
         self.writers.drain(..self.writers.len().saturating_sub(MAX_TABLES));
         self.writers.iter_mut().for_each(Writer::reset);
         let result = self.write(records, offsets).await;
+        self.encodings.end_batch(result.is_ok());
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
             // The retry finds a further bad record again.
             _ = self.db.finish_copy().await;

@@ -1,57 +1,33 @@
 //! Connect's values as PostgreSQL's text, and the column types that hold them.
 //!
 //! A schema's logical type says what a number or a byte string means. Without a schema, the
-//! column's type and the settings do, and a value with two plausible meanings is rejected.
+//! column's type and its encoding do.
 
 use std::fmt::Write;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
-use ottla_connect::{Error, Result, Schema, Type, Value, View};
+use ottla_connect::{Error, FieldEncoding, Result, Schema, Type, Value, View};
 
 use crate::calendar::{push_date, push_time, push_timestamp};
 
 /// The largest scale of PostgreSQL's `numeric`, and a bound for the padding of bit strings.
 const MAX_DIGITS: i64 = 16_383;
-/// As milliseconds this is the year 5138; as microseconds, 1973.
-const MAX_PLAUSIBLE_MILLIS: u64 = 100_000_000_000_000;
-const MILLIS_PER_DAY: u64 = 86_400_000;
-/// As microseconds this is the year 10000; as nanoseconds, 1978.
-const MAX_PLAUSIBLE_MICROS: u64 = 253_402_300_800_000_000;
 /// Debezium writes infinite timestamps as numbers beyond this.
-const INFINITE: u64 = 9_223_372_036_800_000_000;
+pub(super) const INFINITE: u64 = 9_223_372_036_800_000_000;
 
-/// The unit of times and timestamps that are numbers.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum TimeMode {
-    /// Milliseconds for a column with up to three digits after the point, else microseconds.
-    Adaptive,
-    /// The same for timestamps, and microseconds for times.
-    AdaptiveTimestamps,
-    Millis,
-    Micros,
-    Nanos,
-}
-
+/// What is known about a value besides its schema.
 #[derive(Clone, Copy)]
-pub(super) enum Binary {
-    Base64,
-    UrlSafe,
-    Hex,
-}
-
-/// What is known about a record's values besides their schemas.
-#[derive(Clone, Copy, Default)]
 pub(super) struct Encoding {
-    /// Whether a change event holds them.
+    /// Whether a change event holds it.
     pub(super) is_event: bool,
-    pub(super) time: Option<TimeMode>,
-    pub(super) binary: Option<Binary>,
-    /// Whether a decimal's text is known not to be base64.
-    pub(super) has_plain_decimals: bool,
+    /// With `Plain`, times are milliseconds and bytes are base64.
+    pub(super) field: FieldEncoding,
 }
 
-fn ambiguous(subject: &str, setting: &str) -> Error {
-    Error::bad_record(format!("{subject}: give the sink the source's {setting}"))
+impl Default for Encoding {
+    fn default() -> Self {
+        Self { is_event: false, field: FieldEncoding::Plain }
+    }
 }
 
 /// The column types that need more than a value's own text.
@@ -95,11 +71,18 @@ impl Family {
 }
 
 /// The last part of the name of one of Connect's or Debezium's logical types.
-fn logical(schema: Option<&Schema>) -> &str {
+pub(super) fn logical(schema: Option<&Schema>) -> &str {
     let name = schema.and_then(Schema::name);
     let known =
         name.filter(|it| it.starts_with("io.debezium.") || it.starts_with("org.apache.kafka."));
     known.and_then(|it| it.rsplit('.').next()).unwrap_or_default()
+}
+
+pub(super) fn item_schema(array: &Schema) -> Option<&Schema> {
+    match array.kind() {
+        Type::Array(item) => Some(item),
+        _ => None,
+    }
 }
 
 /// The type of a new column for `view`.
@@ -167,9 +150,7 @@ impl Target {
             (Value::String(text), Family::Hstore) => hstore(text, out),
             (_, Family::Hstore) => hstore(&json(view), out),
             (Value::String(text), _) => self.string(text, view.schema, encoding, out)?,
-            (Value::Int(number), _) => {
-                self.integer(*number, logical(view.schema), encoding, out)?
-            }
+            (Value::Int(number), _) => self.integer(*number, logical(view.schema), encoding, out),
             (Value::Bool(flag), Family::Bits | Family::Integer) => {
                 out.push(if *flag { '1' } else { '0' })
             }
@@ -227,12 +208,6 @@ impl Target {
         }
     }
 
-    /// Whether a change event without a schema may mean `text` as a decimal's bytes. Debezium
-    /// writes those as a string only for a column with a scale.
-    fn may_be_base64(self, text: &str) -> bool {
-        self.modifier >= 4 && BASE64_STANDARD.decode(text).is_ok()
-    }
-
     fn array(
         self,
         schema: Option<&Schema>,
@@ -240,10 +215,7 @@ impl Target {
         encoding: Encoding,
         out: &mut String,
     ) -> Result<()> {
-        let schema = schema.and_then(|it| match it.kind() {
-            Type::Array(item) => Some(item),
-            _ => None,
-        });
+        let schema = schema.and_then(item_schema);
         let mut text = String::new();
         out.push('{');
         for (index, item) in items.iter().enumerate() {
@@ -275,33 +247,20 @@ impl Target {
         encoding: Encoding,
         out: &mut String,
     ) -> Result<()> {
+        if let FieldEncoding::Decimal(scale) = encoding.field {
+            out.push_str(&decimal(&Value::Bytes(base64(text)?.into()), scale)?);
+            return Ok(());
+        }
         match (self.family, text) {
-            (Family::Bytes, _) if !text.starts_with("\\x") => match encoding.binary {
-                Some(Binary::Hex) => out.extend(["\\x", text]),
-                Some(Binary::UrlSafe) => self.bytes(
+            (Family::Bytes, _) if !text.starts_with("\\x") => match encoding.field {
+                FieldEncoding::Hex => out.extend(["\\x", text]),
+                FieldEncoding::UrlSafe => self.bytes(
                     &BASE64_URL_SAFE.decode(text).map_err(Error::bad_record)?,
                     schema,
                     out,
                 ),
-                None if encoding.is_event && is_hex(text) => {
-                    return Err(ambiguous(
-                        "the bytes may be hex or base64",
-                        "binary.handling.mode",
-                    ));
-                }
                 _ => self.bytes(&base64(text)?, schema, out),
             },
-            (Family::Numeric, _)
-                if encoding.is_event
-                    && schema.is_none()
-                    && !encoding.has_plain_decimals
-                    && self.may_be_base64(text) =>
-            {
-                return Err(Error::bad_record(
-                    "the decimal may be in base64: capture with schemas, or give both connectors \
-                     decimal.handling.mode=string",
-                ));
-            }
             (Family::Bits, _) if encoding.is_event && schema.is_none() => {
                 self.bytes(&base64(text)?, schema, out)
             }
@@ -312,34 +271,7 @@ impl Target {
         Ok(())
     }
 
-    /// The unit of a time or timestamp without a logical type.
-    fn unit(self, number: i64, encoding: Encoding) -> Result<TimeMode> {
-        let is_time = self.family == Family::Time;
-        let by_column =
-            if (0..=3).contains(&self.modifier) { TimeMode::Millis } else { TimeMode::Micros };
-        let by_size = match number.unsigned_abs() {
-            MAX_PLAUSIBLE_MICROS.. => TimeMode::Nanos,
-            MAX_PLAUSIBLE_MILLIS.. => TimeMode::Micros,
-            size if is_time && encoding.is_event && size > MILLIS_PER_DAY => TimeMode::Micros,
-            _ => TimeMode::Millis,
-        };
-        match encoding.time {
-            Some(TimeMode::AdaptiveTimestamps) if is_time => Ok(TimeMode::Micros),
-            Some(TimeMode::Adaptive | TimeMode::AdaptiveTimestamps) => Ok(by_column),
-            Some(unit) => Ok(unit),
-            None if number == 0 || by_size == by_column => Ok(by_size),
-            None if !encoding.is_event && by_size != TimeMode::Nanos => Ok(by_size),
-            None => Err(ambiguous("the time's unit is unknown", "time.precision.mode")),
-        }
-    }
-
-    fn integer(
-        self,
-        number: i64,
-        logical: &str,
-        encoding: Encoding,
-        out: &mut String,
-    ) -> Result<()> {
+    fn integer(self, number: i64, logical: &str, encoding: Encoding, out: &mut String) {
         let family = match logical {
             _ if matches!(self.family, Family::Integer | Family::Numeric) => self.family,
             "Date" => Family::Date,
@@ -347,18 +279,12 @@ impl Target {
             _ if logical.ends_with("Time") => Family::Time,
             _ => self.family,
         };
-        let micros = || {
-            let unit = match logical {
-                "" => self.unit(number, encoding),
-                _ if logical.starts_with("Nano") => Ok(TimeMode::Nanos),
-                _ if logical.starts_with("Micro") => Ok(TimeMode::Micros),
-                _ => Ok(TimeMode::Millis),
-            };
-            unit.map(|unit| match unit {
-                TimeMode::Nanos => number.div_euclid(1000),
-                TimeMode::Micros => number,
-                _ => number.saturating_mul(1000),
-            })
+        let micros = || match encoding.field {
+            _ if logical.starts_with("Nano") => number.div_euclid(1000),
+            _ if logical.starts_with("Micro") => number,
+            FieldEncoding::Nanos => number.div_euclid(1000),
+            FieldEncoding::Micros => number,
+            _ => number.saturating_mul(1000),
         };
         let infinity = if number < 0 { "-infinity" } else { "infinity" };
         match family {
@@ -367,14 +293,13 @@ impl Target {
             }
             Family::Date => push_date(out, number),
             Family::Timestamp if number.unsigned_abs() >= INFINITE => out.push_str(infinity),
-            Family::Timestamp => push_timestamp(out, micros()?, 0),
-            Family::Time if number >= 0 => push_time(out, micros()?, 0),
+            Family::Timestamp => push_timestamp(out, micros(), 0),
+            Family::Time if number >= 0 => push_time(out, micros(), 0),
             Family::Interval => {
                 _ = write!(out, "{} seconds {} us", number / 1_000_000, number % 1_000_000)
             }
             _ => out.push_str(itoa::Buffer::new().format(number)),
         }
-        Ok(())
     }
 
     fn bytes(self, bytes: &[u8], schema: Option<&Schema>, out: &mut String) {
@@ -420,10 +345,6 @@ impl Target {
         }
         Ok(())
     }
-}
-
-fn is_hex(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn base64(text: &str) -> Result<Vec<u8>> {
@@ -490,14 +411,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_captured_value_is_neither_guessed_nor_rounded() {
-        let unknown = Encoding { is_event: true, ..Encoding::default() };
-        let known = Encoding {
-            time: Some(TimeMode::Millis),
-            binary: Some(Binary::Hex),
-            has_plain_decimals: true,
-            ..unknown
-        };
+    fn a_captured_value_is_not_rounded() {
         let whole_numbers = (9 << 16) + 4;
         for (column, modifier, value, text) in [
             ("timestamp", -1, Value::Int(1_709_212_455_123), Some("2024-02-29T13:14:15.123Z")),
@@ -510,12 +424,11 @@ mod tests {
             ("float4", -1, Value::Float(1_234_567.891), None),
         ] {
             let target = Target { family: Family::of(column), is_array: false, modifier };
-            let render = |encoding| {
-                let mut out = String::new();
-                target.render(View::new(None, &value), encoding, &mut out).ok().map(|()| out)
-            };
-            assert_eq!(render(unknown), None, "{column}");
-            assert_eq!(render(known).as_deref(), text);
+            let field = if column == "bytea" { FieldEncoding::Hex } else { FieldEncoding::Plain };
+            let encoding = Encoding { is_event: true, field };
+            let mut out = String::new();
+            let result = target.render(View::new(None, &value), encoding, &mut out);
+            assert_eq!(result.ok().map(|()| &*out), text);
         }
     }
 
@@ -537,7 +450,11 @@ mod tests {
                 modifier: -1,
             };
             let mut out = String::new();
-            target.render(View::new(None, &value), Encoding::default(), &mut out).unwrap();
+            let field =
+                if column == "timestamp" { FieldEncoding::Micros } else { FieldEncoding::Plain };
+            target
+                .render(View::new(None, &value), Encoding { is_event: false, field }, &mut out)
+                .unwrap();
             assert_eq!(out, text);
         }
     }

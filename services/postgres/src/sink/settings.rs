@@ -2,7 +2,7 @@
 
 use ottla_connect::{Config, Problem, Setting};
 
-use super::render::{Binary, Encoding, TimeMode};
+use super::encoding::Modes;
 use crate::endpoint::Endpoint;
 use crate::error::{Unsupported, refuse};
 use crate::placeholder::{self, Placeholder};
@@ -96,7 +96,7 @@ pub(super) struct Settings {
     pub(super) evolves: bool,
     /// Whether tables get exactly the captured tables' columns, types and keys.
     pub(super) mirrors: bool,
-    pub(super) encoding: Encoding,
+    pub(super) modes: Modes,
     pub(super) table_format: String,
     /// Debezium's sink turns a topic's dots into underscores; in Confluent's they qualify the name.
     pub(super) replaces_dots: bool,
@@ -132,7 +132,7 @@ impl Settings {
             creates: evolution != "none" || config.boolean("auto.create"),
             evolves: evolution != "none" || config.boolean("auto.evolve"),
             mirrors: evolution == "full",
-            encoding: encoding(config),
+            modes: Modes::new(config),
             table_format: config.string("table.name.format").to_owned(),
             replaces_dots: is_debezium,
             keeps_case: quotes.map_or(!is_debezium, |it| it == "always" || it == "true"),
@@ -188,26 +188,6 @@ impl Settings {
             let name = entry.strip_prefix(topic).and_then(|it| it.strip_prefix(':'));
             name.unwrap_or(entry).eq_ignore_ascii_case(field)
         })
-    }
-}
-
-fn encoding(config: &Config) -> Encoding {
-    Encoding {
-        is_event: false,
-        time: config.get("time.precision.mode").and_then(|mode| match mode {
-            "adaptive" => Some(TimeMode::Adaptive),
-            "adaptive_time_microseconds" => Some(TimeMode::AdaptiveTimestamps),
-            "connect" => Some(TimeMode::Millis),
-            "microseconds" => Some(TimeMode::Micros),
-            "nanoseconds" => Some(TimeMode::Nanos),
-            _ => None,
-        }),
-        binary: config.get("binary.handling.mode").map(|mode| match mode {
-            "hex" => Binary::Hex,
-            "base64-url-safe" => Binary::UrlSafe,
-            _ => Binary::Base64,
-        }),
-        has_plain_decimals: matches!(config.string("decimal.handling.mode"), "string" | "double"),
     }
 }
 

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use ottla_connect::{Data, Error, Result, Schema, Value};
+use ottla_connect::{Data, Error, ErrorKind, FieldEncoding, Result, Schema, Value};
 
 use super::batch::{Batch, Group, Shape, Verb, escape};
 use super::change::{Action, Cell, Change};
-use super::render::Encoding;
+use super::encoding::Fields;
+use super::render::{Encoding, Family};
 use super::settings::{InsertMode, KeyMode, Settings};
 use super::statement::Statement;
 use super::table::{Table, blame};
@@ -77,6 +78,7 @@ impl Writer {
         &mut self,
         db: &mut Connection,
         settings: &Settings,
+        fields: &mut Fields,
         change: &Change<'_>,
     ) -> Result<()> {
         if change.action != Action::Write && self.table.oid == 0 && settings.creates {
@@ -114,7 +116,7 @@ impl Writer {
             })?;
             change.add_fields(before, settings, &mut cells);
             self.fit(db, settings, change, &cells, 0).await?;
-            self.push(settings, change, Verb::DeleteOne, &cells, 0)?;
+            self.push(settings, fields, change, Verb::DeleteOne, &cells, 0)?;
             cells.clear();
         }
         let verb = match (change.action, settings.insert_mode) {
@@ -132,7 +134,7 @@ impl Writer {
         if moves {
             self.flush(db).await?;
         }
-        self.push(settings, change, verb, &cells, keys)?;
+        self.push(settings, fields, change, verb, &cells, keys)?;
         if moves {
             self.remember(db, &record.record.key).await
         } else {
@@ -201,6 +203,7 @@ impl Writer {
     fn push(
         &mut self,
         settings: &Settings,
+        fields: &mut Fields,
         change: &Change<'_>,
         verb: Verb,
         cells: &[Cell<'_>],
@@ -210,7 +213,7 @@ impl Writer {
         (shape.verb, shape.keys) = (verb, keys);
         shape.columns.clear();
         line.clear();
-        let encoding = Encoding { is_event: change.source.is_some(), ..settings.encoding };
+        let is_event = change.source.is_some();
         for (index, cell) in cells.iter().enumerate() {
             let guess = shape.columns.last().map_or(0, |last| last + 1);
             let Some(position) = table.position(cell.name, guess) else { continue };
@@ -227,10 +230,23 @@ impl Writer {
                 is_null = text.is_none();
                 line.extend(text);
             } else if !is_null {
-                let rendered = column.target.render(cell.view, encoding, line);
-                rendered.map_err(|it| {
-                    Error::bad_record(format!("{}.{}: {it}", table.quoted, column.quoted))
-                })?;
+                let locate = |error: Error| {
+                    let message = format!("{}.{}: {error}", table.quoted, column.quoted);
+                    match error.kind() {
+                        ErrorKind::Fatal => Error::fatal(message),
+                        _ => Error::bad_record(message),
+                    }
+                };
+                let mut encoding = Encoding { is_event, field: FieldEncoding::Plain };
+                if matches!(
+                    column.target.family,
+                    Family::Time | Family::Timestamp | Family::Numeric | Family::Bytes
+                ) {
+                    encoding.field = fields
+                        .settle(&settings.modes, change, cell, column.target)
+                        .map_err(locate)?;
+                }
+                column.target.render(cell.view, encoding, line).map_err(locate)?;
             }
             escape(line, start);
             line.push_str(if is_null { "\\N\t" } else { "\t" });

@@ -1,0 +1,389 @@
+//! Settles what a column's numbers and strings mean where no schema says it.
+//!
+//! The sink's settings decide, or else what the topic's source has reported. For other producers, a
+//! column is settled by the first value that can mean only one thing. That is stored in the table
+//! of the offsets: under the topic `TABLE <- TOPIC`, partition -2 has it as JSON in `owner`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ottla_connect::FieldEncoding::{self, Base64, Micros, Millis, Plain};
+use ottla_connect::{Config, Error, Result, SinkRecord, TopicEncodings, Value, View};
+
+use super::change::{Cell, Change};
+use super::offsets::OffsetStore;
+use super::render::{Family, INFINITE, Target, logical};
+use crate::connection::Connection;
+
+/// As milliseconds this is the year 2286; as microseconds, April 1970.
+const USUAL_MILLIS: u64 = 10_000_000_000_000;
+/// As milliseconds this is the year 5138; as microseconds, 1973.
+const USUAL_MICROS: u64 = 100_000_000_000_000;
+/// As milliseconds this is the year 10000; as microseconds, 1978.
+const MAX_MILLIS: u64 = 253_402_300_800_000;
+const MAX_MICROS: u64 = MAX_MILLIS * 1000;
+const MILLIS_PER_DAY: u64 = 86_400_000;
+
+/// At the first start, lists under the empty topic those that an earlier release has written. A
+/// tolerant sink (`$2`) of 0.2.0, which has feeds, may have skipped what it could not read.
+const NOTE_INHERITED: &str = "
+    INSERT INTO {offsets} (connector, topic, partition, owner)
+    SELECT $1::text, '', -2, json_agg(DISTINCT split_part(topic, '@', 1)) FROM {offsets}
+    WHERE connector = $1 AND partition >= 0 AND next_offset > 0
+        AND NOT ($2 AND EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND partition = -1))
+    ON CONFLICT DO NOTHING";
+const LOAD: &str = "SELECT topic, owner FROM {offsets} WHERE connector = $1 AND partition = -2";
+const SAVE: &str = "
+    INSERT INTO {offsets} AS t (connector, topic, partition, owner) VALUES ($1, $2, -2, $3)
+    ON CONFLICT (connector, topic, partition)
+    DO UPDATE SET owner = t.owner::jsonb || excluded.owner::jsonb";
+
+/// What the sink's settings say.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Modes {
+    timestamp: Option<FieldEncoding>,
+    time: Option<FieldEncoding>,
+    decimal: Option<FieldEncoding>,
+    binary: Option<FieldEncoding>,
+    /// Whether the unit of the other times follows their column's precision.
+    is_adaptive: bool,
+    /// Whether a transform may have changed the unit that the source has reported.
+    converts_times: bool,
+}
+
+impl Modes {
+    pub(super) fn new(config: &Config) -> Self {
+        let mode = config.string("time.precision.mode");
+        let timestamp = match mode {
+            "connect" => Some(Millis),
+            "microseconds" => Some(Micros),
+            "nanoseconds" => Some(FieldEncoding::Nanos),
+            _ => None,
+        };
+        let decimal = config.string("decimal.handling.mode");
+        Self {
+            timestamp,
+            time: timestamp.or((mode == "adaptive_time_microseconds").then_some(Micros)),
+            decimal: matches!(decimal, "string" | "double").then_some(Plain),
+            binary: config.get("binary.handling.mode").map(FieldEncoding::of_binary_mode),
+            is_adaptive: mode.starts_with("adaptive"),
+            converts_times: config
+                .iter()
+                .any(|it| it.0.ends_with(".target.type") && it.1 == "unix"),
+        }
+    }
+}
+
+/// The value, or an array's first item, that means nothing without the column's encoding.
+fn encoded(target: Target, view: View<'_>) -> Option<&Value> {
+    let needs_encoding = match (view.value, target.family) {
+        (Value::Array(items), _) if target.is_array => {
+            let schema = view.schema.and_then(super::render::item_schema);
+            return items.iter().find_map(|it| {
+                let is_array = matches!(it, Value::Array(_));
+                encoded(Target { is_array, ..target }, View::new(schema, it))
+            });
+        }
+        (Value::Int(number), Family::Time | Family::Timestamp) => {
+            (1..INFINITE).contains(&number.unsigned_abs()) && logical(view.schema).is_empty()
+        }
+        (Value::String(_), Family::Numeric) => view.schema.is_none(),
+        (Value::String(text), Family::Bytes) => !text.is_empty() && !text.starts_with("\\x"),
+        _ => false,
+    };
+    (needs_encoding && !target.is_array).then_some(view.value)
+}
+
+/// The encoding that `value` proves, because no other one can have written it.
+fn proof(family: Family, value: &Value) -> Option<FieldEncoding> {
+    match (value, family) {
+        (Value::Int(number), Family::Time) => (MILLIS_PER_DAY + 1..=MILLIS_PER_DAY * 1000)
+            .contains(&number.unsigned_abs())
+            .then_some(Micros),
+        (Value::Int(number), _) => {
+            (MAX_MILLIS..MAX_MICROS).contains(&number.unsigned_abs()).then_some(Micros)
+        }
+        (Value::String(text), Family::Numeric) => {
+            BASE64_STANDARD.decode(&**text).is_err().then_some(Plain)
+        }
+        (Value::String(text), _) => {
+            text.contains(|it| !matches!(it, '0'..='9' | 'a'..='f')).then_some(Base64)
+        }
+        _ => None,
+    }
+}
+
+/// Debezium's default unit for a column.
+fn adaptive_unit(target: Target) -> FieldEncoding {
+    if (0..=3).contains(&target.modifier) { Millis } else { Micros }
+}
+
+/// A column that neither a setting nor a source describes.
+#[derive(Clone, Copy)]
+struct Undeclared {
+    target: Target,
+    is_event: bool,
+    /// Whether an earlier release has written it, whose reading must go on.
+    is_inherited: bool,
+    settled: Option<FieldEncoding>,
+}
+
+impl Undeclared {
+    /// `None` if the column is not settled, or `value` contradicts it.
+    fn encoding(self, value: &Value) -> Option<FieldEncoding> {
+        let usual = match (value, self.target.family) {
+            (Value::Int(number), _) => return self.unit(number.unsigned_abs()),
+            // Debezium writes a decimal's bytes as a string only for a column with a scale.
+            (_, Family::Numeric) if self.target.modifier < 4 => return Some(Plain),
+            (_, Family::Numeric) => Plain,
+            _ => Base64,
+        };
+        (!self.is_event || self.is_inherited || self.settled == Some(usual)).then_some(usual)
+    }
+
+    fn unit(self, size: u64) -> Option<FieldEncoding> {
+        let Self { target, is_event, is_inherited, settled } = self;
+        match settled {
+            _ if !is_event && target.family == Family::Time => Some(Millis),
+            // An application's producers may disagree about the unit.
+            Some(Micros) if !is_event && size < USUAL_MILLIS => is_inherited.then_some(Millis),
+            Some(Micros) => Some(Micros),
+            _ if size >= MAX_MICROS => is_inherited.then_some(Micros),
+            _ if is_event && adaptive_unit(target) == Micros => {
+                (is_inherited || size >= USUAL_MICROS).then_some(Micros)
+            }
+            Some(Millis) => Some(Millis),
+            _ if size >= USUAL_MICROS => (is_inherited || !is_event).then_some(Micros),
+            _ => (is_inherited || is_event || size < USUAL_MILLIS).then_some(Millis),
+        }
+    }
+}
+
+fn unknown(family: Family) -> Error {
+    Error::fatal(match family {
+        Family::Numeric => {
+            "the decimals may be text or base64: capture with schemas, or give both connectors \
+             decimal.handling.mode=string"
+        }
+        Family::Bytes => "the bytes may be hex or base64: set the sink's binary.handling.mode",
+        _ => {
+            "the unit of the times is unknown: set the sink's time.precision.mode to the \
+             source's, which is adaptive by default, or to connect for milliseconds"
+        }
+    })
+}
+
+/// The encodings of the fields that one topic brings to one table, during one batch.
+#[derive(Default)]
+pub(super) struct Fields {
+    /// `TABLE <- TOPIC`.
+    name: String,
+    /// One entry for each source of the topic.
+    reported: Vec<TopicEncodings>,
+    settled: BTreeMap<String, FieldEncoding>,
+    /// The fields for which the present batch has been searched for a proof.
+    searched: BTreeSet<String>,
+    is_inherited: bool,
+    has_changed: bool,
+}
+
+impl Fields {
+    /// The encoding of `cell`, whose column has the type `target`.
+    pub(super) fn settle(
+        &mut self,
+        modes: &Modes,
+        change: &Change<'_>,
+        cell: &Cell<'_>,
+        target: Target,
+    ) -> Result<FieldEncoding> {
+        let Some(value) = encoded(target, cell.view) else { return Ok(Plain) };
+        if let Some(encoding) = self.declared(modes, change.record, cell.name, target) {
+            return Ok(encoding);
+        }
+        let is_event = change.source.is_some();
+        match value.as_i64().map(i64::unsigned_abs) {
+            Some(MAX_MICROS..) if !is_event => {
+                return Err(Error::bad_record(unknown(target.family)));
+            }
+            None if !is_event => return Ok(Plain),
+            _ => {}
+        }
+        let known = self.settled.get(cell.name).copied();
+        let mut settled = match known {
+            // No value proves milliseconds, so a later one can still prove them wrong.
+            None | Some(Millis) => proof(target.family, value).or(known),
+            _ => known,
+        };
+        if settled.is_none() && !self.searched.contains(cell.name) {
+            self.searched.insert(cell.name.to_owned());
+            settled = search(change, cell.name, target);
+        }
+        let column = Undeclared { target, is_event, is_inherited: self.is_inherited, settled };
+        let encoding = column.encoding(value).ok_or_else(|| unknown(target.family))?;
+        settled = settled.or((encoding == Millis).then_some(Millis));
+        if let Some(new) = settled.filter(|_| settled != known) {
+            self.settled.insert(cell.name.to_owned(), new);
+            self.has_changed = true;
+        }
+        Ok(encoding)
+    }
+
+    fn declared(
+        &self,
+        modes: &Modes,
+        record: &SinkRecord,
+        field: &str,
+        target: Target,
+    ) -> Option<FieldEncoding> {
+        let reported = || {
+            let time = record.record.timestamp?;
+            let mut all = self.reported.iter().filter_map(|it| match target.family {
+                Family::Bytes => it.binary(time),
+                _ => it.field(field, time),
+            });
+            all.next().filter(|first| all.all(|it| it == *first))
+        };
+        let unit = match target.family {
+            Family::Bytes => return modes.binary.or_else(reported),
+            Family::Numeric => return modes.decimal.or_else(reported),
+            Family::Time => modes.time,
+            _ => modes.timestamp,
+        };
+        unit.or_else(|| reported().filter(|it| *it != Plain && !modes.converts_times))
+            .or_else(|| modes.is_adaptive.then(|| adaptive_unit(target)))
+    }
+}
+
+/// Looks for a proof in the same column of the batch's later records.
+fn search(change: &Change<'_>, field: &str, target: Target) -> Option<FieldEncoding> {
+    let table = change.source.and_then(|it| it.field("table"));
+    change.later.iter().filter(|it| it.topic == change.record.topic).find_map(|later| {
+        let mut row = later.record.value.view();
+        if change.source.is_some() {
+            let is_same_table = row.field("source")?.field("table") == table;
+            row = row.field("after").filter(|_| is_same_table)?;
+        }
+        proof(target.family, encoded(target, row.field(field)?)?)
+    })
+}
+
+/// The encodings of all columns that a task writes.
+#[derive(Default)]
+pub(super) struct Encodings {
+    config: Config,
+    inherited_topics: Vec<String>,
+    /// By `TABLE <- TOPIC` and field. It outlasts a rollback, because a half of the batch may lack
+    /// the proof.
+    settled: BTreeMap<String, BTreeMap<String, FieldEncoding>>,
+    /// The keys of `settled` whose changes are not committed.
+    unsaved: BTreeSet<String>,
+    pub(super) selected: Vec<Fields>,
+}
+
+impl Encodings {
+    pub(super) fn new(config: &Config) -> Self {
+        Self { config: config.clone(), ..Self::default() }
+    }
+
+    pub(super) async fn load(&mut self, db: &mut Connection, store: &OffsetStore) -> Result<()> {
+        let is_tolerant = self.config.string("errors.tolerance") == "all";
+        store.query(db, NOTE_INHERITED, &[&is_tolerant.to_string()]).await?;
+        for row in store.query(db, LOAD, &[]).await? {
+            if row.text(0).is_empty() {
+                self.inherited_topics = row.list(1);
+            } else {
+                let settled = serde_json::from_str(row.text(1)).unwrap_or_default();
+                self.settled.insert(row.text(0).to_owned(), settled);
+            }
+        }
+        Ok(())
+    }
+
+    /// The index in `selected` of the fields that `topic` brings to `table`.
+    pub(super) fn select(&mut self, table: &str, topic: &str) -> usize {
+        let name = format!("{table} <- {topic}");
+        self.selected.iter().position(|it| it.name == name).unwrap_or_else(|| {
+            self.selected.push(Fields {
+                reported: self.config.reported_encodings(topic),
+                settled: self.settled.get(&name).cloned().unwrap_or_default(),
+                searched: BTreeSet::new(),
+                is_inherited: self.inherited_topics.iter().any(|it| it == topic),
+                has_changed: self.unsaved.remove(&name),
+                name,
+            });
+            self.selected.len() - 1
+        })
+    }
+
+    /// Whether a source is known to write `topic`.
+    pub(super) fn has_source(&self, topic: &str) -> bool {
+        !self.config.reported_encodings(topic).is_empty()
+    }
+
+    /// Stores what has been settled, in the open transaction.
+    pub(super) async fn save(&self, db: &mut Connection, store: &OffsetStore) -> Result<()> {
+        for fields in self.selected.iter().filter(|it| it.has_changed) {
+            store
+                .query(db, SAVE, &[&fields.name, &serde_json::json!(fields.settled).to_string()])
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_batch(&mut self, is_committed: bool) {
+        for fields in self.selected.drain(..).filter(|it| it.has_changed) {
+            if !is_committed {
+                self.unsaved.insert(fields.name.clone());
+            }
+            self.settled.insert(fields.name, fields.settled);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MICROS_OF_1972: i64 = 73_526_400_000_000;
+    const MILLIS_OF_2024: i64 = 1_709_212_455_123;
+
+    fn new_column(name: &str, modifier: i32) -> Undeclared {
+        let target = Target { family: Family::of(name), is_array: false, modifier };
+        Undeclared { target, is_event: true, is_inherited: false, settled: None }
+    }
+
+    #[test]
+    fn an_ambiguous_value_is_read_like_the_rest_of_its_column() {
+        let micros = Value::Int(MILLIS_OF_2024 * 1000);
+        for (name, modifier, ambiguous, clear, encoding) in [
+            ("timestamp", -1, Value::Int(MICROS_OF_1972), micros.clone(), Micros),
+            ("timestamp", -1, Value::Int(MILLIS_OF_2024), micros, Micros),
+            ("time", -1, Value::Int(47_655_123), Value::Int(47_655_123_000), Micros),
+            ("bytea", -1, "00ff".into(), "AP8Q".into(), Base64),
+            ("numeric", (9 << 16) + 4, "1234".into(), "950".into(), Plain),
+        ] {
+            let new = new_column(name, modifier);
+            assert_eq!(proof(new.target.family, &ambiguous), None);
+            assert_eq!(new.encoding(&ambiguous), None, "{name}");
+            let settled = Undeclared { settled: proof(new.target.family, &clear), ..new };
+            for column in [settled, Undeclared { is_inherited: true, ..new }] {
+                assert_eq!(column.encoding(&ambiguous), Some(encoding), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_timestamps_of_plain_rows_keep_one_unit() {
+        for (settled, number, unit) in [
+            (None, MILLIS_OF_2024, Some(Millis)),
+            (None, MILLIS_OF_2024 * 1000, Some(Micros)),
+            (None, MICROS_OF_1972, None),
+            (Some(Micros), MICROS_OF_1972, Some(Micros)),
+            (Some(Micros), MILLIS_OF_2024, None),
+            (Some(Millis), MAX_MILLIS as i64 - 1, Some(Millis)),
+        ] {
+            let column = Undeclared { is_event: false, settled, ..new_column("timestamp", -1) };
+            assert_eq!(column.encoding(&Value::Int(number)), unit, "{number}");
+        }
+    }
+}
