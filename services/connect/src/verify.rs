@@ -18,6 +18,8 @@ const MAX_IDLE_POLLS: u32 = 600;
 #[non_exhaustive]
 pub struct Verification {
     pub source: Pipeline,
+    /// The source's offsets, by the JSON of their partitions.
+    pub offsets: std::collections::BTreeMap<String, serde_json::Value>,
     /// `None` compares with the source's topics.
     pub sink: Option<Pipeline>,
     /// Empty for all tables.

@@ -141,6 +141,15 @@ impl<'a> Writer<'a> {
         });
         let aborted = ProduceError::Refused(ResponseError::TransactionAbortable);
         let first = causes.into_iter().min_by_key(|(_, cause)| *cause == aborted);
-        first.map_or(Ok(()), |(topic, cause)| Err(ottla_client::Error::send(topic, cause).into()))
+        let Some((topic, cause)) = first else { return Ok(()) };
+        let is_invalid = cause == ProduceError::Refused(ResponseError::InvalidRecord);
+        let error = ottla_client::Error::send(topic, cause);
+        if is_invalid {
+            return Err(Error::fatal(format!(
+                "{error}. In a compacted topic, each record needs a key: for a table without a \
+                 primary key, name one in message.key.columns"
+            )));
+        }
+        Err(error.into())
     }
 }

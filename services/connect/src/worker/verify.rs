@@ -10,6 +10,7 @@ use super::handle::Reply;
 use super::shared::Shared;
 use super::tables::Stored;
 use super::{Creator, Worker};
+use crate::source::offsets;
 use crate::status::Monitor;
 use crate::{Error, Pipeline, Result, Verification};
 
@@ -48,7 +49,8 @@ impl Worker {
             let sink = sink.as_ref().map(open).transpose()?.map(|(_, pipeline)| pipeline);
             let mut config = source.config().clone();
             config.secrets.extend(sink.iter().flat_map(|it| it.config().secrets.clone()));
-            let report = verify(Verification { source, sink, tables }).await;
+            let offsets = offsets::read(&shared.client, &shared.storage, config.name()).await?;
+            let report = verify(Verification { source, offsets, sink, tables }).await;
             report.map_err(|error| Error::fatal(config.scrub(&error)))
         };
         Ok(self.on_thread_for(Self::VERIFY_TIMEOUT, compare).await??)

@@ -35,7 +35,7 @@ const COLUMNS: &str = "
     ORDER BY ordinality, depth DESC";
 
 /// A deferrable key is not unique between changes, and a generated one is not in them. Several
-/// rows may have a null.
+/// rows may have a null, which only `$2` allows.
 const UNIQUE_INDEXES: &str = "
     SELECT indisprimary, indisreplident, (
         SELECT json_agg(attname ORDER BY n) FROM unnest(indkey) WITH ORDINALITY AS k(number, n)
@@ -43,7 +43,7 @@ const UNIQUE_INDEXES: &str = "
     FROM pg_index WHERE indrelid = $1 AND indisunique AND indisvalid AND indpred IS NULL
         AND indexprs IS NULL AND indimmediate AND NOT EXISTS (SELECT FROM pg_attribute
             WHERE attrelid = indrelid AND attnum = ANY (indkey[0:indnkeyatts - 1])
-                AND (attgenerated <> '' OR NOT attnotnull))
+                AND (attgenerated <> '' OR NOT (attnotnull OR $2)))
     ORDER BY indisprimary DESC, indisreplident DESC, indexrelid::regclass::text";
 
 /// A table as it was when its rows were logged or read.
@@ -133,8 +133,13 @@ impl Relation {
     }
 
     /// The indexes whose columns are all in this relation, with the primary key first.
-    pub(super) async fn unique_indexes(&self, db: &mut Connection) -> DbResult<Vec<UniqueIndex>> {
-        let rows = db.query(UNIQUE_INDEXES, &[&self.oid.to_string()]).await?;
+    pub(super) async fn unique_indexes(
+        &self,
+        db: &mut Connection,
+        allows_nulls: bool,
+    ) -> DbResult<Vec<UniqueIndex>> {
+        let rows =
+            db.query(UNIQUE_INDEXES, &[&self.oid.to_string(), &allows_nulls.to_string()]).await?;
         let index = |row: &Row| {
             let columns = row.list(2).iter().map(|it| self.position(it)).collect::<Option<_>>()?;
             Some(UniqueIndex { is_primary: row.flag(0), is_identity: row.flag(1), columns })

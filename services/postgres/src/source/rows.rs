@@ -1,6 +1,6 @@
 //! The captured tables as they are now, and the stream's progress, for `verify`.
 
-use ottla_connect::{Config, Data, Error, Record, Result, Schema};
+use ottla_connect::{Data, Error, Record, Result, Schema, Verification};
 use postgres_protocol::escape::escape_identifier;
 
 use super::column::Cell;
@@ -8,6 +8,7 @@ use super::events::Events;
 use super::publication::{Listed, Publication};
 use super::scan;
 use super::settings::Settings;
+use super::state::has_nullable_keys;
 use super::table::Table;
 use crate::connection::{Connection, Row};
 
@@ -56,8 +57,10 @@ pub(crate) struct CapturedTable {
 }
 
 impl SourceDatabase {
-    pub(crate) async fn open(config: &Config) -> Result<Self> {
-        let settings = Settings::new(config).map_err(crate::error::invalid)?;
+    pub(crate) async fn open(request: &Verification) -> Result<Self> {
+        let mut settings = Settings::new(request.source.config()).map_err(crate::error::invalid)?;
+        settings.has_nullable_keys =
+            has_nullable_keys(settings.prefix(), |it| request.offsets.get(&it.to_string()));
         let mut db = settings.connect(&[]).await?;
         let publication = Publication::find(&mut db, &settings).await?;
         let mut tables = publication.tables(&mut db, &settings).await?;

@@ -109,7 +109,7 @@ impl Scan {
         let (rows, filter) = published(db, &task.publication, listed).await?;
         let relation = relation(listed, &rows);
         let table = Table::load(db, &relation, task.settings).await?;
-        let mut indexes = relation.unique_indexes(db).await?.into_iter();
+        let mut indexes = relation.unique_indexes(db, false).await?.into_iter();
         let key = indexes.rfind(|it| it.is_identity || it.is_primary).map(|it| it.columns);
         // Logged changes lack generated columns.
         let is_logged = |position: &usize| rows.get(*position).is_some_and(|row| row.flag(4));

@@ -179,6 +179,8 @@ pub(super) struct Settings {
     pub(super) messages: Filter,
     pub(super) masks: Vec<(Mask, Patterns)>,
     pub(super) keys: Vec<CustomKey>,
+    /// Whether a unique index that allows nulls can be a key. The offsets decide this.
+    pub(super) has_nullable_keys: bool,
     pub(super) described_columns: Patterns,
     pub(super) described_types: Patterns,
     pub(super) schemas: Filter,
@@ -219,6 +221,7 @@ impl Settings {
             messages: Filter::of(config, "message.prefix")?,
             masks,
             keys: custom_keys(config)?,
+            has_nullable_keys: false,
             described_columns: Patterns::of(config, "column.propagate.source.type")?,
             described_types: Patterns::of(config, "datatype.propagate.source.type")?,
             schemas: Filter::of(config, "schema")?,

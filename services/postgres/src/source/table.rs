@@ -60,7 +60,7 @@ async fn key_of(
     if !key.is_empty() {
         return Ok(key);
     }
-    let index = relation.unique_indexes(db).await?.into_iter().next();
+    let index = relation.unique_indexes(db, settings.has_nullable_keys).await?.into_iter().next();
     let current = index.map(|it| it.columns).unwrap_or_default();
     // The log knows the primary key of its time, even if the table has been altered or dropped.
     key.extend(

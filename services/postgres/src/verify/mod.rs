@@ -93,7 +93,7 @@ pub(crate) fn run(request: Verification) -> Pin<Box<dyn Future<Output = Result<J
 }
 
 async fn compare_all(request: Verification) -> Result<Json> {
-    let source = SourceDatabase::open(request.source.config()).await?;
+    let source = SourceDatabase::open(&request).await?;
     let names = source.names();
     let qualify = |it: &String| if it.contains('.') { it.clone() } else { format!("public.{it}") };
     let wanted = Vec::from_iter(request.tables.iter().map(qualify));
