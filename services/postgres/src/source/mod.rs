@@ -186,10 +186,13 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
         }
     }
     let position = &task.state.position;
-    if let Some(reason) = replication.gap(slot.as_ref(), position).filter(|_| mode == "when_needed")
-    {
-        tracing::warn!("the replication slot {name} {reason}: taking a new snapshot");
-        return begin(task, replication, slot).await;
+    if let Some(reason) = replication.gap(slot.as_ref(), position) {
+        if mode == "when_needed" || signal::is_pending(task).await? {
+            tracing::warn!("the replication slot {name} {reason}: taking a new snapshot");
+            return begin(task, replication, slot).await;
+        }
+        // A request that names no captured table gets its answer.
+        signal::read_setting(task).await?;
     }
     task.check_slot(&replication).await?;
     history::adopt(task, &replication);
@@ -262,12 +265,15 @@ async fn begin(
         tables.iter().for_each(|it| task.state.topics.note_gap(it.label()));
     }
     let mut signals = task.state.position.signals.clone();
-    signals.request = settings.config.get(settings::REQUEST).map(str::to_owned);
+    if task.state.position.lsn == 0 {
+        signals.request = settings.config.get(settings::REQUEST).map(str::to_owned);
+    }
     let system = replication.system.clone();
     task.state.reset(Position { lsn, system, signals, ..Position::default() });
     history::adopt(task, &replication);
     let snapshot = Snapshot::import(task, replication, &exported).await?;
     snapshot.tables.iter().for_each(|it| task.state.cover(it.oid, Coverage::Missing));
+    signal::read_setting(task).await?;
     task.state.checkpoint(task.context).await?;
     snapshot.run(task, &mut Turns::default()).await
 }

@@ -38,6 +38,17 @@ async fn request(task: &mut Task<'_>, wanted: &Patterns) -> Result<Vec<String>> 
     Ok(wanted.unmatched(&paths).into_iter().map(str::to_owned).collect())
 }
 
+/// Whether the setting holds a new request for a captured table.
+pub(super) async fn is_pending(task: &mut Task<'_>) -> Result<bool> {
+    let settings = task.settings;
+    Ok(settings.config.get(REQUEST) != task.state.position.signals.request.as_deref()
+        && task
+            .tables()
+            .await?
+            .iter()
+            .any(|it| it.is_captured && settings.requested.matches(&it.path())))
+}
+
 pub(super) async fn read_setting(task: &mut Task<'_>) -> Result<()> {
     let settings = task.settings;
     let value = settings.config.get(REQUEST);

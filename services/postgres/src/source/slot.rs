@@ -142,7 +142,10 @@ impl Replication {
         } else if position.history.has_diverged {
             Some(DIVERGED)
         } else if slot.confirmed_lsn > position.lsn {
-            Some("was created again, or another client has read it")
+            Some(
+                "is ahead of the offsets (the brokers were restored from a backup, or else the slot \
+                 was created again or read by another client)",
+            )
         } else {
             None
         }

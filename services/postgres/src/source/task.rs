@@ -74,8 +74,10 @@ impl<'a> Task<'a> {
         Err(match self.settings.snapshot_mode() {
             "when_needed" => Error::retriable(message),
             _ => Error::fatal(format!(
-                "{message}: for a new snapshot, stop the connector and delete its offsets, or set \
-                 snapshot.mode=when_needed"
+                "{message}: for a new snapshot of all tables, run `ottla connect snapshot {} \
+                 TABLE`, stop the connector and delete its offsets, or set \
+                 snapshot.mode=when_needed",
+                self.settings.config.name()
             )),
         })
     }

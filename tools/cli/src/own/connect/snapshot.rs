@@ -18,7 +18,12 @@ pub(super) async fn request(rest: &Rest, name: &str, tables: &[String]) -> Outco
     if !is_postgres(&rest.get(&config).await?) {
         return Err(format!("{name} is no PostgreSQL source"));
     }
-    if rest.get(&path_of(name, "/status")).await?["connector"]["state"] != "RUNNING" {
+    let status = rest.get(&path_of(name, "/status")).await?;
+    // A source whose slot lacks changes has failed with the advice to run this command.
+    let has_gap = status["tasks"][0]["trace"]
+        .as_str()
+        .is_some_and(|it| it.contains("ottla connect snapshot"));
+    if status["connector"]["state"] != "RUNNING" && !has_gap {
         return Err(format!("{name} is not running: see `ottla connect explain {name}`"));
     }
     let request = format!("{}:{}", ottla_runtime::now().wall_ms, table_patterns(tables));
@@ -32,7 +37,9 @@ pub(super) async fn request(rest: &Rest, name: &str, tables: &[String]) -> Outco
         if let Some(table) = position["unmatched"][0].as_str() {
             return Err(format!("{name} does not capture {}", table.replace('\\', "")));
         }
-        let text = format!("The snapshot has started. `ottla connect wait {name}` follows it.\n");
+        let scope = if has_gap { " of all tables" } else { "" };
+        let text =
+            format!("The snapshot{scope} has started. `ottla connect wait {name}` follows it.\n");
         return Ok((text, json!({"name": name, "tables": tables})));
     }
     Err(format!("{name} has not taken the request yet: see `ottla connect explain {name}`"))
