@@ -26,6 +26,7 @@ pub(crate) struct Plugin {
     pub(crate) validate: fn(&Config) -> LocalBoxFuture<'_, Vec<Problem>>,
     pub(crate) planned_resources: fn(&Config) -> Call<'_, Vec<String>>,
     pub(crate) remove_resources: fn(&Config, bool) -> Call<'_, Vec<String>>,
+    pub(crate) review: fn(&Config) -> Call<'_, Json>,
     pub(crate) code: Code,
     pub(crate) verify: Option<fn(crate::Verification) -> Call<'static, Json>>,
 }
@@ -76,6 +77,7 @@ impl Plugins {
             remove_resources: |config, has_offsets| {
                 Box::pin(S::remove_resources(config, has_offsets))
             },
+            review: |config| Box::pin(S::review(config)),
             code: Code::Source(|config, context| Box::pin(S::run(config, context))),
         });
         self
@@ -91,6 +93,7 @@ impl Plugins {
             verify: None,
             planned_resources: |_| Box::pin(async { Ok(Vec::new()) }),
             remove_resources: |_, _| Box::pin(async { Ok(Vec::new()) }),
+            review: |config| Box::pin(S::review(config)),
             code: Code::Sink {
                 start: |config| {
                     Box::pin(async { Ok(Box::new(S::start(config).await?) as Box<dyn AnySink>) })

@@ -9,6 +9,7 @@
 mod calendar;
 mod connection;
 mod cutoff;
+mod definition;
 mod endpoint;
 mod error;
 mod placeholder;

@@ -5,6 +5,8 @@ mod bypass;
 mod continuity;
 mod copy;
 pub(crate) mod database;
+mod definitions;
+mod encodings;
 mod kills;
 mod rewrites;
 mod rig;

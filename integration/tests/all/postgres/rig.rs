@@ -1,6 +1,7 @@
 //! A database, and a broker that runs connectors.
 
 use std::fs;
+use std::path::PathBuf;
 
 use ottla_integration::cluster::free_ports;
 use ottla_integration::tools::kcat;
@@ -58,8 +59,16 @@ impl Rig {
     }
 
     pub(super) fn on(db: Database) -> Self {
+        Self::with_options(db, OttlaOptions::default())
+    }
+
+    pub(super) fn of_release(db: Database, binary: PathBuf) -> Self {
+        Self::with_options(db, OttlaOptions::default().binary(binary))
+    }
+
+    fn with_options(db: Database, options: OttlaOptions) -> Self {
         let http = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let broker = OttlaOptions::default()
+        let broker = options
             .set("ottla.http.listener", &http)
             .set("ottla.connect.allowed.paths", db.dir().display())
             .set("offsets.topic.num.partitions", 1)

@@ -152,3 +152,19 @@ fn an_idle_slot_advances_and_a_lost_one_stops_the_connector() {
     rig.rest.call("PATCH", "/connectors/source/config", &json!({ "snapshot.mode": "when_needed" }));
     rig.assert_events("t", "r1 r1 r2");
 }
+
+#[test]
+#[ignore = "full"]
+fn a_requested_snapshot_ends_the_failure_of_a_slot_that_is_ahead() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY)");
+    rig.capture(&json!({}));
+    rig.stop_capture();
+    rig.db.sql("INSERT INTO t VALUES (1); INSERT INTO u VALUES (2)");
+    rig.db.sql("SELECT pg_replication_slot_advance('debezium', pg_current_wal_lsn())");
+    rig.control("source", "resume");
+    rig.assert_status("restored from a backup");
+    assert!(rig.printed_by("snapshot source t").contains("snapshot of all tables has started"));
+    rig.assert_events("t", "r1");
+    rig.assert_events("u", "r2");
+}

@@ -114,6 +114,12 @@ pub trait Sink: Sized + 'static {
         None
     }
 
+    /// What validation reports as `review` about valid settings, such as `warnings`.
+    #[doc(hidden)]
+    async fn review(_: &Config) -> Result<serde_json::Value> {
+        Ok(serde_json::Value::Null)
+    }
+
     /// The most records for one [`Self::put`].
     fn max_batch(&self) -> usize {
         10_000

@@ -57,6 +57,12 @@ pub trait Source: 'static {
         Ok(Vec::new())
     }
 
+    /// What validation reports as `review` about valid settings, such as `warnings`.
+    #[doc(hidden)]
+    async fn review(_: &Config) -> Result<serde_json::Value> {
+        Ok(serde_json::Value::Null)
+    }
+
     /// Removes what the stopped connector has created in the other system, and describes it.
     /// Without offsets, a resource of the configured name may be another connector's.
     async fn remove_resources(config: &Config, has_offsets: bool) -> Result<Vec<String>> {

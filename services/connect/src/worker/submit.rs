@@ -163,7 +163,7 @@ impl Worker {
         let settings = self.shared.plugin(&properties)?.all_settings();
         let shown = self.shared.masked(&properties);
         let (problems, Validated { planned, ignored }) =
-            match self.validate(&mut properties, Some(creator)).await {
+            match self.validate(&mut properties, Some(creator.clone())).await {
                 Err(WorkerError::Invalid(problems)) => (problems, Validated::default()),
                 other => (Vec::new(), other?),
             };
@@ -193,6 +193,23 @@ impl Worker {
         if !ignored.is_empty() {
             report["ignored_settings"] = json!(ignored);
         }
+        if problems.is_empty() {
+            let review = self.review(properties, creator).await;
+            if !review.is_null() {
+                report["review"] = review;
+            }
+        }
         Ok(report)
+    }
+
+    /// Asks the connector what else to report about valid settings. A failure is only a warning.
+    async fn review(&self, properties: Properties, creator: Creator) -> Json {
+        let failure = |reason| json!({"warnings": [format!("not all checks could run: {reason}")]});
+        let review = async move |shared: Arc<Shared>, stop| {
+            let prepared = shared.prepare(&properties, Some(&creator), Monitor::default(), stop);
+            let Ok((plugin, task)) = prepared else { return Json::Null };
+            (plugin.review)(&task.config).await.unwrap_or_else(|it| failure(task.config.scrub(&it)))
+        };
+        self.on_thread(review).await.unwrap_or_else(|error| failure(error.to_string()))
     }
 }

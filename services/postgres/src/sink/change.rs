@@ -3,6 +3,8 @@
 use ottla_connect::{Error, Result, SinkRecord, Value, View};
 
 use super::settings::{KeyMode, Settings};
+use crate::cutoff::header;
+use crate::definition;
 
 /// A value for the column of that name.
 #[derive(Clone, Copy)]
@@ -16,6 +18,7 @@ pub(super) enum Action {
     Write,
     Delete,
     Truncate,
+    Define,
 }
 
 pub(super) struct Change<'a> {
@@ -75,6 +78,9 @@ impl<'a> Change<'a> {
             "d" if settings.deletes => Action::Delete,
             // Without `truncate.enabled`, it can still start a repeated snapshot.
             "t" if settings.truncates || settings.deletes => Action::Truncate,
+            "m" if settings.mirrors && header(&record.record, definition::HEADER).is_some() => {
+                Action::Define
+            }
             "d" | "t" | "m" => return Ok(None),
             _ => return Err(Error::bad_record("the change event lacks `after` or a known `op`")),
         };

@@ -113,6 +113,10 @@ fn proof(family: Family, value: &Value) -> Option<FieldEncoding> {
     }
 }
 
+fn is_usual_as_millis(value: &Value) -> bool {
+    value.as_i64().is_some_and(|it| it.unsigned_abs() < USUAL_MILLIS)
+}
+
 /// Debezium's default unit for a column.
 fn adaptive_unit(target: Target) -> FieldEncoding {
     if (0..=3).contains(&target.modifier) { Millis } else { Micros }
@@ -152,9 +156,12 @@ impl Undeclared {
             _ if is_event && adaptive_unit(target) == Micros => {
                 (is_inherited || size >= USUAL_MICROS).then_some(Micros)
             }
-            Some(Millis) => Some(Millis),
+            // The end of the year 9999 often stands for "never".
+            Some(Millis) if !(USUAL_MICROS..MAX_MILLIS - 2 * MILLIS_PER_DAY).contains(&size) => {
+                Some(Millis)
+            }
             _ if size >= USUAL_MICROS => (is_inherited || !is_event).then_some(Micros),
-            _ => (is_inherited || is_event || size < USUAL_MILLIS).then_some(Millis),
+            _ => (is_event || size < USUAL_MILLIS).then_some(Millis),
         }
     }
 }
@@ -214,9 +221,10 @@ impl Fields {
             None | Some(Millis) => proof(target.family, value).or(known),
             _ => known,
         };
-        if settled.is_none() && !self.searched.contains(cell.name) {
+        let is_open = settled.is_none() || (settled == Some(Millis) && !is_usual_as_millis(value));
+        if is_open && !self.searched.contains(cell.name) {
             self.searched.insert(cell.name.to_owned());
-            settled = search(change, cell.name, target);
+            settled = search(change, cell.name, target).or(settled);
         }
         let column = Undeclared { target, is_event, is_inherited: self.is_inherited, settled };
         let encoding = column.encoding(value).ok_or_else(|| unknown(target.family))?;
@@ -254,17 +262,20 @@ impl Fields {
     }
 }
 
-/// Looks for a proof in the same column of the batch's later records.
+/// What the same column shows in the batch's later records: a proof, or else usual milliseconds.
 fn search(change: &Change<'_>, field: &str, target: Target) -> Option<FieldEncoding> {
     let table = change.source.and_then(|it| it.field("table"));
-    change.later.iter().filter(|it| it.topic == change.record.topic).find_map(|later| {
-        let mut row = later.record.value.view();
-        if change.source.is_some() {
-            let is_same_table = row.field("source")?.field("table") == table;
-            row = row.field("after").filter(|_| is_same_table)?;
-        }
-        proof(target.family, encoded(target, row.field(field)?)?)
-    })
+    let mut values =
+        change.later.iter().filter(|it| it.topic == change.record.topic).filter_map(|later| {
+            let mut row = later.record.value.view();
+            if change.source.is_some() {
+                let is_same_table = row.field("source")?.field("table") == table;
+                row = row.field("after").filter(|_| is_same_table)?;
+            }
+            encoded(target, row.field(field)?)
+        });
+    let proven = values.clone().find_map(|it| proof(target.family, it));
+    proven.or_else(|| values.any(is_usual_as_millis).then_some(Millis))
 }
 
 /// The encodings of all columns that a task writes.

@@ -8,6 +8,7 @@ use postgres_protocol::escape::escape_literal;
 use serde_json::json;
 
 use super::change::Cell;
+use super::partitions;
 use super::render::{Encoding, Family, Target, column_type};
 use super::settings::Settings;
 use super::table::{Column, PENDING_TRIGGERS, Table, blame};
@@ -25,6 +26,16 @@ const PRIMARY_KEY: &str = "
     SELECT quote_ident(conname), (SELECT json_agg(attname) FROM pg_attribute
         WHERE attrelid = conrelid AND attnum = ANY (conkey))
     FROM pg_constraint WHERE conrelid = $1 AND contype = 'p'";
+
+/// The highest table from which `$1` inherits the column `$2`, or else `$1`.
+const OWNER: &str = "
+    WITH RECURSIVE up AS (SELECT $1::oid AS id, 0 AS depth
+        UNION ALL SELECT inhparent, depth + 1 FROM up JOIN pg_inherits ON inhrelid = id
+        JOIN pg_attribute ON attrelid = inhparent AND attname = $2)
+    SELECT id::regclass FROM up ORDER BY depth DESC LIMIT 1";
+const ROOT: &str = "SELECT coalesce(pg_partition_root($1::oid), $1::oid::regclass)";
+const OWN_PARENTS: &str = "SELECT inhparent::regclass FROM pg_inherits \
+    WHERE inhrelid = $1 AND obj_description(inhparent, 'pg_class') = $2";
 
 /// In each list, a type holds every value of those before it.
 const WIDENINGS: [&[&str]; 5] = [
@@ -157,7 +168,60 @@ impl Table {
             target.render(View::new(cell.view.schema, default), Encoding::default(), &mut text)?;
             action += &format!(" DEFAULT {}", escape_literal(&text.replace('\0', "")));
         }
-        self.alter(db, &action).await
+        // A partition can gain a column only through its root.
+        let root = db.query_row(ROOT, &[&self.oid.to_string()]).await?;
+        self.define(db, format!("ALTER TABLE {} {action}", root.text(0))).await
+    }
+
+    /// Adds the columns that a definition has and the table lacks.
+    pub(super) async fn add_missing(
+        &mut self,
+        db: &mut Connection,
+        settings: &Settings,
+        cells: &[Cell<'_>],
+    ) -> Result<()> {
+        for cell in cells {
+            if self.lacks(cell, 0) {
+                self.add_column(db, settings, cell, true).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn missing_columns(&self, cells: &[Cell<'_>]) -> Vec<String> {
+        let missing = cells.iter().filter(|it| self.lacks(it, 0));
+        missing.map(|it| format!("the copy lacks the column {}", it.name)).collect()
+    }
+
+    /// How the table differs from one that [`Self::create`] would make. It may have more columns.
+    pub(super) async fn differences(
+        &self,
+        db: &mut Connection,
+        settings: &Settings,
+        cells: &[Cell<'_>],
+        keys: usize,
+    ) -> Result<Vec<String>> {
+        let mut found = self.missing_columns(cells);
+        for (cell, wanted) in cells.iter().zip(types(db, settings, cells, keys).await?) {
+            let column = self.position(cell.name, 0).map(|it| &self.columns[it]);
+            // A type outside the search path is unknown to `types`, but can be the right one.
+            let differs = |it: &&Column| {
+                it.declared != wanted.declared && !it.is_generated && !it.declared.contains('.')
+            };
+            found.extend(column.filter(differs).map(|it| {
+                format!(
+                    "the column {} is {} in the copy, not {}",
+                    it.name, it.declared, wanted.declared
+                )
+            }));
+        }
+        let present = db.query_row(PRIMARY_KEY, &[&self.oid.to_string()]).await?.list(1);
+        let key = Vec::from_iter(cells[..keys].iter().map(|it| it.name));
+        let is_present = |name: &&str| present.iter().any(|it| it.eq_ignore_ascii_case(name));
+        if keys > 0 && !(present.len() == keys && key.iter().all(is_present)) {
+            found.push(format!("the copy lacks the primary key ({})", key.join(", ")));
+        }
+        Ok(found)
     }
 
     /// Adapts the existing columns to `cells`, which are a whole row of a change event.
@@ -173,17 +237,26 @@ impl Table {
             self.match_names(db, settings, cells).await?;
         }
         for (cell, wanted) in cells.iter().zip(types(db, settings, cells, keys).await?) {
+            // Another partition may have widened the column further since it was read.
+            if self.position(cell.name, 0).is_some_and(|it| {
+                wanted.declared != self.columns[it].declared
+                    && wanted.is_wider(&self.columns[it], settings)
+            }) {
+                self.load(db).await?;
+            }
             let Some(column) = self.position(cell.name, 0).map(|it| &self.columns[it]) else {
                 continue;
             };
             let is_typed = cell.view.schema.is_some() && !column.is_generated;
-            if is_typed
-                && wanted.declared != column.declared
-                && (redefines || wanted.is_wider(column, settings))
-            {
-                let using = if redefines { " USING NULL" } else { "" };
-                let action = format!("ALTER {} TYPE {}{using}", column.quoted, wanted.declared);
-                self.alter(db, &action).await?;
+            if !is_typed || wanted.declared == column.declared {
+                continue;
+            }
+            let action = format!("ALTER {} TYPE {}", column.quoted, wanted.declared);
+            if wanted.is_wider(column, settings) {
+                let owner = db.query_row(OWNER, &[&self.oid.to_string(), &column.name]).await?;
+                self.define(db, format!("ALTER TABLE {} {action}", owner.text(0))).await?;
+            } else if redefines {
+                self.alter(db, &format!("{action} USING NULL")).await?;
             }
         }
         if redefines {
@@ -249,6 +322,11 @@ impl Table {
     }
 
     async fn alter(&mut self, db: &mut Connection, action: &str) -> Result<()> {
+        // An inherited column cannot change. `partitions` joins the table again.
+        for parent in db.query(OWN_PARENTS, &[&self.oid.to_string(), partitions::COMMENT]).await? {
+            self.define(db, format!("ALTER TABLE {} NO INHERIT {}", self.quoted, parent.text(0)))
+                .await?;
+        }
         self.define(db, format!("ALTER TABLE {} {action}", self.quoted)).await
     }
 
@@ -260,6 +338,7 @@ impl Table {
                 false => blame(&self.quoted, error),
             }
         })?;
+        self.was_altered = true;
         tracing::info!(statement = ?sql, "changing a table to fit a record");
         self.load(db).await
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::{Action, Change};
 use super::offsets::OffsetStore;
+use super::partitions::Parent;
 use super::settings::{InsertMode, Settings};
 use super::table::Table;
 use super::writer::{Writer, finish_part};
@@ -117,6 +118,9 @@ impl Feed {
         if is_new {
             let table = &context.writer.table;
             refuse_loop(context.db, table, change).await?;
+            if context.settings.takes_definitions {
+                Parent { db: context.db, store: context.store, name: &name }.dissolve().await?;
+            }
             let others =
                 context.db.query(&context.store.sql(SHARE), &[&name, &table.quoted]).await?;
             let was_empty = context.settings.deletes && table.is_empty(context.db).await?;
@@ -214,6 +218,9 @@ impl Feed {
         self.lsns.clear();
         context.store.query(context.db, CLEAR_LSNS, &[&self.name]).await?;
         context.writer.reload(context.db).await?;
+        if context.settings.takes_definitions {
+            Parent { db: context.db, store: context.store, name: &self.name }.dissolve().await?;
+        }
         let table = &context.writer.table;
         // An append-only sink may lack the right to read its table.
         self.state.was_empty =

@@ -9,11 +9,15 @@
 
 mod batch;
 mod change;
+mod definition;
 mod encoding;
+mod enums;
 mod evolve;
 mod feed;
 mod offsets;
+mod partitions;
 mod render;
+mod review;
 mod rows;
 mod settings;
 mod statement;
@@ -24,7 +28,7 @@ use ottla_connect::{
     Config, Epochs, Error, ErrorKind, Offsets, Problem, Result, Setting, Sink, SinkRecord,
 };
 
-use self::change::Change;
+use self::change::{Action, Change};
 use self::encoding::Encodings;
 use self::feed::Feed;
 use self::offsets::OffsetStore;
@@ -34,6 +38,7 @@ use self::table::{Table, blame};
 use self::writer::{Writer, finish_part};
 use crate::connection::Connection;
 use crate::cutoff::header;
+use crate::definition::TableDefinition;
 use crate::error::{DbResult, LOGIN_FAILURE};
 use crate::placeholder::GENERATION;
 
@@ -116,6 +121,9 @@ async fn check_table(db: &mut Connection, settings: &Settings, topic: &str) -> R
 
 impl PostgresSink {
     async fn write(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()> {
+        if self.settings.mirrors {
+            Box::pin(self.extend_enums(records)).await?;
+        }
         self.db.run(BEGIN).await?;
         self.offsets.store(&mut self.db, offsets).await?;
         let uses_origin = self.settings.table_format.contains("${source.");
@@ -132,13 +140,18 @@ impl PostgresSink {
                 index = self.writer(Table::of(&self.settings, topic, origin)?).await?;
                 fields = self.encodings.select(&self.writers[index].table.quoted, &record.topic);
             }
-            if self.admit(&mut feeds, index, &change).await? {
+            if change.action == Action::Define {
+                Box::pin(self.define(&mut feeds, index, &change)).await?;
+            } else if self.admit(&mut feeds, index, &change).await? {
                 let fields = &mut self.encodings.selected[fields];
                 self.writers[index].add(&mut self.db, &self.settings, fields, &change).await?;
             }
         }
         for writer in &mut self.writers {
             writer.flush(&mut self.db).await?;
+        }
+        if self.settings.takes_definitions && self.writers.iter().any(|it| it.table.was_altered) {
+            Box::pin(partitions::join_all(&mut self.db, &self.offsets)).await?;
         }
         self.encodings.save(&mut self.db, &self.offsets).await?;
         for feed in &mut feeds {
@@ -148,6 +161,94 @@ impl PostgresSink {
             self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
         }
         self.db.run("COMMIT").await.map(drop).map_err(|error| blame("at the commit", error))
+    }
+
+    /// Adds the labels that the batch's definitions bring, before its transaction.
+    async fn extend_enums(&mut self, records: &[SinkRecord]) -> Result<()> {
+        for record in records {
+            if let Some(definition) = TableDefinition::of(&record.record)
+                && !definition.enums.is_empty()
+                && let Some(change) = Change::of(record, &self.settings)?
+            {
+                let table = self.table_of(&change).await?;
+                enums::extend(&mut self.db, &table, &definition.enums).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn table_of(&mut self, change: &Change<'_>) -> Result<Table> {
+        let mut table = Table::of(&self.settings, &change.record.record.topic, change.origin())?;
+        table.load(&mut self.db).await?;
+        Ok(table)
+    }
+
+    /// Applies the definition in `change` to the table of the writer at `index`.
+    async fn define(
+        &mut self,
+        feeds: &mut Vec<Feed>,
+        index: usize,
+        change: &Change<'_>,
+    ) -> Result<()> {
+        let definition = TableDefinition::of(&change.record.record);
+        let Some(definition) =
+            definition.filter(|it| self.settings.takes_definitions && !it.has_only_enums)
+        else {
+            return Ok(());
+        };
+        if definition.partitions.is_some() {
+            // A parent has no feed, and its DDL reaches the tables of other writers.
+            for writer in &mut self.writers {
+                writer.flush(&mut self.db).await?;
+            }
+            self.writers[index].table.was_altered = true;
+        } else if !self.admit(feeds, index, change).await? {
+            return Ok(());
+        }
+        let Self { settings, db, offsets, writers, .. } = self;
+        let context = feed::Context { db, store: offsets, settings, writer: &mut writers[index] };
+        if let Some(error) = definition::apply(context, change, &definition).await? {
+            tracing::warn!(%error, "cannot give a table its definition");
+        }
+        Ok(())
+    }
+
+    /// Decides about a record that the database has rejected. A captured row was valid in its own
+    /// database, so it must not become a dead letter for what only the copy lacks.
+    async fn judge(&mut self, record: &SinkRecord, error: Error) -> Result<Error> {
+        let Some(change) = Change::of(record, &self.settings)? else { return Ok(error) };
+        let schema = record.record.value.schema.as_ref().and_then(|it| it.name());
+        let is_unwrapped = schema.is_some_and(|it| it.ends_with(".Value"))
+            || self.encodings.has_source(&record.topic);
+        if change.source.is_none() && !is_unwrapped {
+            return Ok(error);
+        }
+        let message = error.to_string();
+        let has_code = |code| message.ends_with(&format!("(SQLSTATE {code})"));
+        // A sink that only inserts meets a row's primary key again with each of its changes.
+        let is_repeat = self.settings.insert_mode == InsertMode::Insert
+            && (!self.settings.deletes || message.contains("_pkey"));
+        let cure = if has_code("23503") {
+            format!(
+                "topics have no common order, so drop the foreign key, or add \
+                 options=-csession_replication_role=replica to the parameters of {URL}"
+            )
+        } else if (has_code("23505") || has_code("23P01")) && !is_repeat {
+            "a value can reach its new row before it has left the old one, so drop this \
+             constraint in the sink's table"
+                .to_owned()
+        } else if has_code("22P02") && message.contains(" enum ") {
+            let table = self.table_of(&change).await?;
+            if self.settings.mirrors
+                && enums::extend(&mut self.db, &table, &enums::of_schema(&change)).await?
+            {
+                return Ok(Error::retriable("an enum has got the values that a row needs"));
+            }
+            "run ALTER TYPE … ADD VALUE in the sink's database, and restart the sink".to_owned()
+        } else {
+            return Ok(error);
+        };
+        Ok(Error::fatal(format!("{error}: {cure}")))
     }
 
     /// Says whether the writer at `index` should get `change`. A sink that removes no rows has
@@ -212,6 +313,10 @@ impl Sink for PostgresSink {
         check(config).await.err().into_iter().collect()
     }
 
+    async fn review(config: &Config) -> Result<serde_json::Value> {
+        review::run(config).await
+    }
+
     async fn start(config: &Config) -> Result<Self> {
         let settings = Settings::new(config).map_err(crate::error::invalid)?;
         let mut db = connect(&settings).await?;
@@ -236,17 +341,12 @@ impl Sink for PostgresSink {
             _ = self.db.finish_copy().await;
             self.db.run("ROLLBACK").await?;
         }
-        // The event's row was valid in its database, so it must not become a dead letter.
-        if let (Err(error), [record]) = (&result, records)
-            && error.to_string().ends_with("(SQLSTATE 23503)")
-            && Change::of(record, &self.settings)?.is_some_and(|it| it.source.is_some())
-        {
-            return Err(Error::fatal(format!(
-                "{error}: topics have no common order, so drop the foreign key, or add \
-                 options=-csession_replication_role=replica to the parameters of {URL}"
-            )));
+        match (result, records) {
+            (Err(error), [record]) if error.kind() == ErrorKind::BadRecord => {
+                Err(Box::pin(self.judge(record, error)).await?)
+            }
+            (result, _) => result,
         }
-        result
     }
 
     fn status_warning(&self) -> Option<&str> {

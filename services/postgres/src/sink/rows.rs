@@ -1,7 +1,8 @@
 //! Where a sink keeps the rows of a captured table, for `verify`.
 
-use ottla_connect::{Config, Error, Result};
+use ottla_connect::{Config, Error, Record, Result};
 
+use super::definition;
 use super::offsets::OffsetStore;
 use super::settings::Settings;
 use super::table::Table;
@@ -28,6 +29,21 @@ impl SinkDatabase {
         let mut table = Table::of(&self.settings, topic, origin)?;
         table.load(&mut self.db).await?;
         Ok(table)
+    }
+
+    /// Whether the sink promises the source's definitions.
+    pub(crate) fn takes_definitions(&self) -> bool {
+        self.settings.takes_definitions
+    }
+
+    /// How `table` differs from the definition in `event`. Types and keys count only if `is_exact`.
+    pub(crate) async fn differences(
+        &mut self,
+        table: &Table,
+        event: &Record,
+        is_exact: bool,
+    ) -> Result<Vec<String>> {
+        definition::differences(&mut self.db, &self.settings, table, event, is_exact).await
     }
 
     pub(crate) fn writes(&self, topic: &str, field: &str) -> bool {

@@ -96,6 +96,8 @@ pub(super) struct Settings {
     pub(super) evolves: bool,
     /// Whether tables get exactly the captured tables' columns, types and keys.
     pub(super) mirrors: bool,
+    /// Whether each captured table has a mirror of its own, to which its definition applies.
+    pub(super) takes_definitions: bool,
     pub(super) modes: Modes,
     pub(super) table_format: String,
     /// Debezium's sink turns a topic's dots into underscores; in Confluent's they qualify the name.
@@ -132,6 +134,11 @@ impl Settings {
             creates: evolution != "none" || config.boolean("auto.create"),
             evolves: evolution != "none" || config.boolean("auto.evolve"),
             mirrors: evolution == "full",
+            takes_definitions: evolution == "full"
+                && config.get("transforms").is_none()
+                && ["${topic}", "${source.table}"]
+                    .iter()
+                    .any(|it| config.string("table.name.format").contains(it)),
             modes: Modes::new(config),
             table_format: config.string("table.name.format").to_owned(),
             replaces_dots: is_debezium,

@@ -62,6 +62,8 @@ pub(crate) struct Table {
     pub(super) accepts_copy: bool,
     pub(super) columns: Vec<Column>,
     pub(super) schema: Option<String>,
+    /// Whether the open transaction has created or altered it.
+    pub(super) was_altered: bool,
     keeps_case: bool,
 }
 

@@ -64,6 +64,7 @@ impl Writer {
     /// round or reject a good value.
     pub(super) fn reset(&mut self) {
         (self.batch, self.table.oid) = (Batch::default(), 0);
+        self.table.was_altered = false;
         self.followed = None;
     }
 

@@ -8,6 +8,7 @@ use pg_walstream::protocol::{ColumnData, LogicalReplicationMessage as Message, T
 
 use super::catalog::{Attribute, Relation};
 use super::column::Cell;
+use super::definitions;
 use super::events::Events;
 use super::order::Order;
 use super::publication::label;
@@ -285,14 +286,27 @@ impl Decoder {
         if change.op == "t" && !self.is_replay {
             task.state.restart_shape(oid, Shape::logged(relation));
         }
+        let is_copied = task.settings.sends_definitions;
+        let unlisted = |table: &Table| {
+            change
+                .new
+                .iter()
+                .chain(&change.old)
+                .find_map(|row| table.unlisted_label(row, is_copied))
+        };
         if let Some(table) = known.table.as_mut().filter(|it| it.conflict.is_none())
-            && let Some(label) =
-                change.new.iter().chain(&change.old).find_map(|row| table.unlisted_label(row))
-            && known.labels.insert(label.to_owned())
+            && unlisted(table).is_some_and(|label| known.labels.insert(label))
         {
             *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;
             // The value may be a renamed one, which other rows have too.
             known.is_compared = false;
+            // The label has been renamed since, and the copy's type may never have had it.
+            if is_copied
+                && unlisted(table).is_some()
+                && task.settings.follows_migrations(&relation.schema, &relation.name)
+            {
+                task.state.invalidate(oid);
+            }
         }
         if !std::mem::replace(&mut known.is_compared, true) {
             Box::pin(known.compare(task, &mut self.events)).await?;
@@ -334,6 +348,7 @@ impl Known {
     async fn compare(&mut self, task: &mut Task<'_>, events: &mut Events) -> Result<()> {
         let Relation { oid, schema, name, .. } = &self.relation;
         let Some(table) = &mut self.table else { return Ok(()) };
+        definitions::send_enums(task, events, table)?;
         let follows_migrations = task.settings.follows_migrations(schema, name);
         let state = &mut task.state;
         if state.topics.get(self.label).is_some_and(|it| it.table == *oid) {

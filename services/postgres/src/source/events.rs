@@ -10,6 +10,7 @@ use super::column::Cell;
 use super::schemas::{self, Schemas};
 use super::settings::{SNAPSHOT_TRUNCATE, Settings};
 use super::table::Table;
+use crate::definition::{self, TableDefinition};
 use crate::placeholder::{GENERATION, NEW_KEY, OLD_KEY, STALE};
 
 /// Where and when the current change happened: the variable part of an event's `source`.
@@ -157,8 +158,26 @@ impl Events {
     }
 
     fn event(&mut self, table: &Table, op: &'static str, before: Value, after: Value) -> Record {
-        let source = self.source(table.schema.clone(), table.name.clone());
         let transaction = self.count(|| format!("{}.{}", table.schema, table.name));
+        self.envelope(table, op, before, after, transaction)
+    }
+
+    /// The event that carries a table's definition. It is no part of a transaction.
+    pub(super) fn definition(&self, table: &Table, definition: &TableDefinition) -> Record {
+        let json = Value::from(serde_json::json!(definition).to_string());
+        self.envelope(table, "m", Value::Null, Value::Null, Value::Null)
+            .with_header(definition::HEADER, json)
+    }
+
+    fn envelope(
+        &self,
+        table: &Table,
+        op: &'static str,
+        before: Value,
+        after: Value,
+        transaction: Value,
+    ) -> Record {
+        let source = self.source(table.schema.clone(), table.name.clone());
         let [ms, us, ns] = [1, 1000, 1_000_000].map(|it| Value::Int(self.now_ms * it));
         let fields = vec![before, after, source, transaction, constant(op), ms, us, ns];
         let value = Data::new(table.schemas.value.clone(), Value::Struct(fields));

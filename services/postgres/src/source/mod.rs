@@ -15,6 +15,7 @@ mod checks;
 mod codec;
 mod column;
 mod decoder;
+mod definitions;
 mod events;
 mod filter;
 mod geometry;
@@ -26,6 +27,7 @@ mod order;
 mod partitions;
 mod publication;
 mod resources;
+mod review;
 mod route;
 mod rows;
 mod scan;
@@ -88,6 +90,10 @@ impl Source for PostgresSource {
 
     async fn validate(config: &Config) -> Vec<Problem> {
         checks::validate(config).await
+    }
+
+    async fn review(config: &Config) -> Result<serde_json::Value> {
+        review::run(&Settings::new(config)?).await
     }
 
     async fn planned_resources(config: &Config) -> Result<Vec<String>> {

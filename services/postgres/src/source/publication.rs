@@ -239,15 +239,23 @@ impl Publication {
         let stem = &self.stem;
         let mut objects = vec![format!("the publication {}", self.name)];
         objects.extend(self.is_managed.then(|| format!("the publication {}", self.inserts())));
-        let has_trigger = match self.exists {
-            true => !db.query(TRIGGER_BODY, &[stem]).await?.is_empty(),
-            false => self.may_have_trigger(db).await? && settings.config.boolean(EVENT_TRIGGER),
-        };
-        if has_trigger {
+        if self.has_trigger(db, settings).await? {
             objects.push(format!("the schema {stem}, with the function publish"));
             objects.push(format!("the event trigger {stem}"));
         }
         Ok(objects)
+    }
+
+    /// Whether the event trigger exists, or `create` is going to make it.
+    pub(super) async fn has_trigger(
+        &self,
+        db: &mut Connection,
+        settings: &Settings,
+    ) -> DbResult<bool> {
+        Ok(match self.exists {
+            true => !db.query(TRIGGER_BODY, &[&self.stem]).await?.is_empty(),
+            false => self.may_have_trigger(db).await? && settings.config.boolean(EVENT_TRIGGER),
+        })
     }
 
     async fn may_have_trigger(&self, db: &mut Connection) -> DbResult<bool> {

@@ -1,9 +1,12 @@
 //! The captured tables as they are now, and the stream's progress, for `verify`.
 
+use std::collections::BTreeMap;
+
 use ottla_connect::{Data, Error, Record, Result, Schema, Verification};
 use postgres_protocol::escape::escape_identifier;
 
 use super::column::Cell;
+use super::definitions;
 use super::events::Events;
 use super::publication::{Listed, Publication};
 use super::scan;
@@ -50,6 +53,8 @@ pub(crate) struct CapturedTable {
     pub(crate) from: String,
     /// The event for a row of nulls, which shows where transforms send the rows.
     pub(crate) sample: Record,
+    /// The event with its definition.
+    pub(crate) definition: Record,
     /// The table, its schema and its database.
     pub(crate) origin: [String; 3],
     row_schema: Schema,
@@ -105,11 +110,28 @@ impl SourceDatabase {
             columns,
             from: format!("FROM {only} {} t WHERE ({filter})", listed.quoted),
             sample,
+            definition: events.definition(&table, &table.definition()),
             origin: [&*listed.name, &*listed.schema, settings.endpoint.get("dbname")]
                 .map(str::to_owned),
             row_schema: after.expect("an event has a schema"),
             table,
         })
+    }
+
+    pub(crate) fn sends_definitions(&self) -> bool {
+        self.settings.sends_definitions
+    }
+
+    /// The definitions of the partitioned tables that have no rows of their own, by `SCHEMA.TABLE`.
+    pub(crate) async fn parents(&mut self) -> Result<BTreeMap<String, Record>> {
+        let Self { db, settings, publication, tables } = self;
+        let events = Events::new(settings);
+        let mut found = BTreeMap::new();
+        for parent in definitions::parents(db, publication, settings, tables).await? {
+            let event = parent.event(db, settings, &events).await?;
+            found.insert(format!("{}.{}", parent.schema, parent.name), event);
+        }
+        Ok(found)
     }
 
     /// `None` if there is no slot.

@@ -39,7 +39,7 @@ const PUBLISHED: &str = "
 pub(super) const ATTRIBUTES: &str = "
     SELECT attname, atttypid, atttypmod, format_type(atttypid, atttypmod)
         || coalesce(' COLLATE ' || nullif(attcollation, 0)::regcollation, ''), attgenerated = '',
-        atttypid < 16384
+        atttypid < 16384, attgenerated = 's'
     FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 pub(super) struct Scan {
@@ -56,20 +56,25 @@ pub(super) struct Scan {
     from: String,
 }
 
-/// The table `listed` with the columns in `rows`, which come from [`ATTRIBUTES`].
-pub(super) fn relation(listed: &Listed, rows: &[Row]) -> Relation {
+/// `rows` come from [`ATTRIBUTES`].
+pub(super) fn attributes(rows: &[Row]) -> Vec<Attribute> {
     let attributes = rows.iter().map(|row| Attribute {
         name: row.text(0).to_owned(),
         type_id: row.number(1),
         modifier: row.number(2),
         is_identity: false,
     });
+    attributes.collect()
+}
+
+/// The table `listed` with the columns in `rows`, which come from [`ATTRIBUTES`].
+pub(super) fn relation(listed: &Listed, rows: &[Row]) -> Relation {
     Relation {
         oid: listed.oid,
         schema: listed.schema.clone(),
         name: listed.name.clone(),
         has_default_identity: false,
-        attributes: attributes.collect(),
+        attributes: attributes(rows),
     }
 }
 

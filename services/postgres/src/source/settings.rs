@@ -25,6 +25,7 @@ pub(super) const REQUEST: &str = "ottla.snapshot.request";
 pub(super) const SIGNAL_TABLE: &str = "signal.data.collection";
 pub(super) const SIGNAL_CHANNELS: &str = "signal.enabled.channels";
 
+const DEFINITIONS: &str = "ottla.definitions";
 const ADJUSTMENTS: &[&str] = &["none", "avro", "avro_unicode"];
 
 pub(super) const SETTINGS: &[Setting] = &[
@@ -86,6 +87,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::string("signal.kafka.topic", "The topic of signals; PREFIX-signal if unset"),
     Setting::boolean(LOSSLESS_TYPES, "Sends text where Debezium's form would lose detail")
         .default("false"),
+    Setting::boolean(DEFINITIONS, "Sends the tables' definitions; true for a copy if unset"),
     choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
     choice(
         "time.precision.mode",
@@ -171,6 +173,7 @@ impl MigrationMode {
 
 pub(super) struct Settings {
     pub(super) migration_mode: MigrationMode,
+    pub(super) sends_definitions: bool,
     pub(super) config: Config,
     pub(super) endpoint: Endpoint,
     /// Holds only characters that need no quoting.
@@ -214,6 +217,7 @@ impl Settings {
             migration_mode: MigrationMode::of(config),
             requested: Patterns::new(REQUEST, requested)?,
             signal_table: signal_table.map(|it| it.replace('"', "")),
+            sends_definitions: sends_definitions(config),
             config: config.clone(),
             endpoint: Endpoint::default().configure("", config, &["database.", "driver."])?,
             slot,
@@ -325,6 +329,19 @@ impl Settings {
         };
         name.char_indices().map(adjust).collect()
     }
+}
+
+/// By default only for the settings of `--copy-to`, so that other consumers meet no new events.
+fn sends_definitions(config: &Config) -> bool {
+    if config.get(DEFINITIONS).is_some() {
+        return config.boolean(DEFINITIONS);
+    }
+    config.boolean(SNAPSHOT_TRUNCATE)
+        && config.boolean(LOSSLESS_TYPES)
+        && MigrationMode::of(config) == MigrationMode::Snapshot
+        && !config.list("skipped.operations").contains(&"t")
+        && config.get("transforms").is_none()
+        && config.string("value.converter.schemas.enable") != "false"
 }
 
 fn fits_topic(c: char) -> bool {

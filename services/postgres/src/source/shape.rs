@@ -33,7 +33,7 @@ const DEFINITIONS: &str = "
                 WHERE (adrelid, adnum) = (a.attrelid, a.attnum)), a.xmin::text::int8),
             atthasmissing OR cardinality(parts) > 1 AND EXISTS (SELECT FROM pg_attribute m
                 WHERE m.attrelid = ANY (parts) AND m.attname = a.attname AND m.atthasmissing),
-            atthasdef OR attidentity <> '', coalesce(labels, '[]')) ORDER BY attnum)
+            atthasdef OR attidentity <> '', coalesce(labels, '[]'), atttypmod) ORDER BY attnum)
             FILTER (WHERE attgenerated::text IN ('', sent)), '[]'),
         coalesce(json_agg(attname) FILTER (WHERE attgenerated::text NOT IN ('', sent)), '[]'),
         coalesce((SELECT (array_agg(relfilenode::int8 ORDER BY oid))[1] FROM pg_class
@@ -58,6 +58,7 @@ struct Column {
     has_default: bool,
     /// The OIDs and labels of its enum.
     labels: Vec<(u32, String)>,
+    modifier: i32,
 }
 
 #[derive(Default, Deserialize)]
@@ -145,6 +146,12 @@ pub(super) enum Migration {
 }
 
 impl Definition {
+    /// Covers what a copy's table must have.
+    pub(super) fn fingerprint(&self) -> u32 {
+        let Shape { names, key, labels, .. } = self.shape();
+        digest(self.columns.iter().map(|it| it.modifier as u32).chain([names, key, labels]))
+    }
+
     pub(super) fn shape(&self) -> Shape {
         let labels = self.columns.iter().flat_map(|it| &it.labels);
         self.shape_within(Shape {

@@ -15,6 +15,7 @@ use postgres_protocol::escape::escape_literal;
 use tokio::time::{Instant, timeout};
 
 use super::column::Cell;
+use super::definitions;
 use super::events::{Events, Moment};
 use super::publication::Listed;
 use super::scan::Scan;
@@ -212,6 +213,8 @@ impl Snapshot {
             self.budget = None;
         }
         if task.state.position.cursor.is_some() {
+            // A later chunk can hold labels that were added after the first.
+            definitions::send_enums(task, &self.events, &scan.table)?;
             return Ok(scan);
         }
         tracing::info!(table = listed.quoted, "reading a table's snapshot");
@@ -230,6 +233,12 @@ impl Snapshot {
                 self.events.start_generation(&mut scan.table)?;
                 self.events.records.drain(..).try_for_each(|it| task.context.send(it))?;
             }
+        }
+        if task.settings.sends_definitions {
+            scan.table.generation =
+                task.state.topics.get(listed.label()).map_or(0, |it| it.generation);
+            task.context.send(self.events.definition(&scan.table, &scan.table.definition()))?;
+            task.definitions.note_sent(listed);
         }
         Ok(scan)
     }

@@ -4,9 +4,11 @@ use ottla_connect::{Data, Error, Problem, Result, Schema, Text, Type, Value};
 
 use super::catalog::{ColumnType, Relation};
 use super::column::{Cell, Column, MIN_KEY_DIGITS};
+use super::literals;
 use super::schemas::{self, Schemas};
 use super::settings::Settings;
 use crate::connection::Connection;
+use crate::definition::{Enum, TableDefinition};
 use crate::error::{DbResult, invalid};
 
 pub(super) struct Table {
@@ -155,11 +157,31 @@ impl Table {
     }
 
     /// A value of an enum in `row` that its schema does not list. No message announces new ones.
-    pub(super) fn unlisted_label<'a>(&self, row: &'a [Cell]) -> Option<&'a str> {
+    pub(super) fn unlisted_label(&self, row: &[Cell], in_arrays: bool) -> Option<String> {
         self.types.iter().zip(row).find_map(|(kind, cell)| {
-            let labels = kind.labels.as_ref().filter(|_| kind.array_delimiter.is_none())?;
-            cell.text().filter(|text| !labels.iter().any(|it| it == text))
+            let labels = kind.labels.as_ref()?;
+            let text = cell.text()?;
+            let Some(delimiter) = kind.array_delimiter else {
+                return (!labels.iter().any(|it| it == text)).then(|| text.to_owned());
+            };
+            let (_, items) = text.split_once('{').filter(|_| in_arrays)?;
+            let items = literals::items(items, &['{', '}', delimiter])?;
+            items.into_iter().flatten().find(|it| !labels.contains(it))
         })
+    }
+
+    pub(super) fn definition(&self) -> TableDefinition {
+        let shown = self.value.iter().filter(|it| !self.hidden.contains(&it.position));
+        let enums = shown.filter_map(|column| {
+            let kind = &self.types[column.position];
+            let labels = kind.labels.clone()?;
+            Some(Enum { field: column.field.name.to_string(), name: kind.name.clone(), labels })
+        });
+        TableDefinition {
+            enums: enums.collect(),
+            key: self.key.iter().map(|it| it.field.name.to_string()).collect(),
+            ..TableDefinition::default()
+        }
     }
 
     /// Whether `row` lacks a part of the key, because the replica identity does.

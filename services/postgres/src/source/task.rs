@@ -6,6 +6,7 @@ use std::rc::Rc;
 use ottla_connect::{Error, Result, SourceContext};
 
 use super::checks::{self, MAX_FINDINGS};
+use super::definitions::{self, Definitions};
 use super::order::Order;
 use super::publication::{Listed, Publication};
 use super::route;
@@ -36,6 +37,7 @@ pub(super) struct Task<'a> {
     /// The order of the cursor's table, without which its changes cannot be streamed.
     pub(super) order: Option<Rc<Order>>,
     pub(super) signal_failure: Option<String>,
+    pub(super) definitions: Definitions,
     dropped: Option<Dropped>,
     warnings: Vec<String>,
 }
@@ -58,6 +60,7 @@ impl<'a> Task<'a> {
             session: None,
             order: None,
             signal_failure: None,
+            definitions: Definitions::default(),
             dropped: None,
             warnings: Vec::new(),
         })
@@ -157,6 +160,9 @@ impl<'a> Task<'a> {
         self.state.hidden.review(&mut self.db, self.settings, &tables).await?;
         self.state.retain_routes(&tables);
         self.follow_routes(tables.iter().filter(|it| !it.is_locked)).await?;
+        if self.settings.sends_definitions {
+            definitions::review(self, &tables).await?;
+        }
         let published = tables.iter().filter(|it| it.is_published);
         warnings
             .extend(published.filter_map(|it| checks::difference(it, &self.state, self.settings)));

@@ -4,6 +4,7 @@
 //! may rightly differ only if the topic has a change of it after those offsets. So if any row
 //! differs, it waits until the source has sent all that the reads can have seen, and looks there.
 
+mod definitions;
 mod ledger;
 mod plan;
 mod rows;
@@ -21,10 +22,11 @@ use self::ledger::{Difference, Ledger, Operation, Tally};
 use self::plan::Plan;
 use self::rows::{Event, Rows};
 use crate::connection::{Connection, Row};
-use crate::cutoff::{Cutoff, Stamp};
+use crate::cutoff::{Cutoff, Stamp, header};
+use crate::definition;
 use crate::placeholder::{self, Placeholder};
 use crate::sink::SinkDatabase;
-use crate::source::SourceDatabase;
+use crate::source::{CapturedTable, SourceDatabase};
 
 /// A connector that makes no progress for this long counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,6 +43,8 @@ struct Report {
     different: u64,
     changing: u64,
     differences: Vec<Json>,
+    /// How the definition of the sink's table differs.
+    definition_differences: Vec<String>,
     ignored_columns: Vec<String>,
     /// Why the comparison failed, or why its differences may not be the copy's fault.
     problem: Option<String>,
@@ -66,6 +70,7 @@ impl Report {
             different: tally.different,
             changing: tally.changing,
             differences: tally.examples.into_iter().map(describe).collect(),
+            definition_differences: Vec::new(),
             ignored_columns: plan.ignored_fields(),
             problem: problem.map(str::to_owned),
             // A copy that was far behind has caught up by now.
@@ -85,6 +90,8 @@ struct Verifier {
     sink: Option<SinkDatabase>,
     /// Shortened once a connector has stalled, so that not every table waits long for it.
     patience: Duration,
+    /// Until when a definition may still be on its way; `None` before the first that differs.
+    definitions_due: Option<Instant>,
 }
 
 /// The future is boxed so that this crate compiles it.
@@ -93,15 +100,18 @@ pub(crate) fn run(request: Verification) -> Pin<Box<dyn Future<Output = Result<J
 }
 
 async fn compare_all(request: Verification) -> Result<Json> {
-    let source = SourceDatabase::open(&request).await?;
+    let mut source = SourceDatabase::open(&request).await?;
+    let mut parents = source.parents().await?;
+    parents.retain(|_, _| request.sink.is_some());
     let names = source.names();
     let qualify = |it: &String| if it.contains('.') { it.clone() } else { format!("public.{it}") };
     let wanted = Vec::from_iter(request.tables.iter().map(qualify));
-    if let Some(name) = wanted.iter().find(|it| !names.contains(it)) {
+    if let Some(name) = wanted.iter().find(|it| !names.contains(it) && !parents.contains_key(*it)) {
         return Err(Error::fatal(format!("the source captures no table {name}")));
     }
     let sink = open_sink(&request).await?;
-    let mut verifier = Verifier { request, source, sink, patience: STALL_TIMEOUT };
+    let mut verifier =
+        Verifier { request, source, sink, patience: STALL_TIMEOUT, definitions_due: None };
     let mut reports = Vec::new();
     let mut not_copied = Vec::new();
     for (index, table) in names.into_iter().enumerate() {
@@ -128,10 +138,20 @@ async fn compare_all(request: Verification) -> Result<Json> {
             }
         }
     }
+    // Only a mirror promises the definitions. For another sink, their differences are notes.
+    let is_mirror = verifier.sink.as_ref().is_some_and(SinkDatabase::takes_definitions);
+    parents.retain(|name, _| is_mirror && (wanted.is_empty() || wanted.contains(name)));
+    for (table, event) in parents {
+        reports.extend(verifier.compare_definition(&event).await?.map(|it| Report { table, ..it }));
+    }
     if reports.is_empty() {
         return Err(Error::fatal("the connectors copy no table"));
     }
-    let is_equal = reports.iter().all(|it| it.different == 0 && it.problem.is_none());
+    let is_equal = reports.iter().all(|it| {
+        it.different == 0
+            && it.problem.is_none()
+            && (it.definition_differences.is_empty() || !is_mirror)
+    });
     Ok(json!({ "equal": is_equal, "tables": reports, "not_copied": not_copied }))
 }
 
@@ -186,6 +206,13 @@ async fn catch_up(
 impl Verifier {
     async fn compare(&mut self, index: usize) -> Result<Option<Report>> {
         let table = self.source.table(index).await?;
+        let definition = self.compare_definition(&table.definition).await?.unwrap_or_default();
+        let report = self.compare_rows(table).await?;
+        Ok(report
+            .map(|it| Report { definition_differences: definition.definition_differences, ..it }))
+    }
+
+    async fn compare_rows(&mut self, table: CapturedTable) -> Result<Option<Report>> {
         let Some(plan) = Plan::new(table, &mut self.request, self.sink.as_mut()).await? else {
             return Ok(None);
         };
@@ -237,7 +264,7 @@ impl Verifier {
             let stamp = Stamp::of(record, event.source);
             if rows.is_foreign(&event) {
                 return Err(Error::fatal("its topic also holds another table"));
-            } else if cutoff.supersedes(stamp) {
+            } else if cutoff.supersedes(stamp) || header(record, definition::HEADER).is_some() {
                 return Ok(());
             }
             if stamp.generation > cutoff.generation {
@@ -262,7 +289,7 @@ impl Verifier {
         rows: &mut Rows,
         reached: &[i64],
     ) -> Result<Option<&'static str>> {
-        let Self { request, source, sink, patience } = self;
+        let Self { request, source, sink, patience, .. } = self;
         let Some(goal) = source.progress().await? else { return Ok(Some(SOURCE_STALLED)) };
         let source_lag = async || -> Result<u64> {
             let confirmed = source.progress().await?.map_or(0, |it| it.confirmed_lsn);
@@ -276,7 +303,7 @@ impl Verifier {
         let mut is_reloaded = false;
         let mut visit = |record: &Record| {
             let event = Event::of(record);
-            if rows.is_foreign(&event) {
+            if rows.is_foreign(&event) || header(record, definition::HEADER).is_some() {
                 return Ok(());
             }
             let stamp = Stamp::of(record, event.source);

@@ -3,9 +3,12 @@
 use ottla_connect::{Properties, Submission};
 use serde_json::{Value, json};
 
+use super::resources::{review_source, sentences, warnings};
 use super::rest::{Rest, path_of};
-use super::show::{items, table};
+use super::show::{items, printable, table};
 use super::{New, Outcome};
+
+const VALIDATE_SINK: &str = "/connector-plugins/JdbcSinkConnector/config/validate";
 
 /// What a source needs so that its events describe their tables, and a gap is repaired.
 const SOURCE_SETTINGS: [(&str, &str); 10] = [
@@ -54,19 +57,46 @@ fn sink_settings(source: &Properties, url: &str) -> Result<Properties, String> {
     Ok(settings)
 }
 
+/// Has the sink compare the source's tables with those that its database already has.
+async fn compare_definitions(
+    rest: &Rest,
+    source: &Properties,
+    mut sink: Properties,
+) -> Result<(), String> {
+    let tables = &review_source(rest, source).await["tables"];
+    if items(tables).is_empty() {
+        return Ok(());
+    }
+    // A name must not pass for a placeholder.
+    sink.insert("ottla.review.tables".to_owned(), tables.to_string().replace('$', "\\u0024"));
+    let review = match rest.call("PUT", VALIDATE_SINK, Some(json!(sink))).await {
+        Ok(report) => report["review"].clone(),
+        Err(reason) => json!({"warnings": [format!("the tables were not compared: {reason}")]}),
+    };
+    eprint!("{}", printable(&warnings(&review)));
+    let obstacles = sentences("--copy-to:", &review["obstacles"]);
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{obstacles}To keep foreign keys, let a superuser connect with \
+         ?options=-csession_replication_role=replica in the URL."
+    ))
+}
+
 /// Creates the source, and a sink that writes to `url`.
 pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: &New) -> Outcome {
     source.extend(SOURCE_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     source.extend(new.set.iter().cloned());
     let sink = sink_settings(&source, url)?;
     // Neither connector is created unless both are valid.
-    let path = "/connector-plugins/JdbcSinkConnector/config/validate";
-    let report = rest.call("PUT", path, Some(json!(sink))).await?;
+    let report = rest.call("PUT", VALIDATE_SINK, Some(json!(sink))).await?;
     if let Some(errors) =
         items(&report["configs"]).iter().find_map(|it| joined(&it["value"]["errors"]))
     {
         return Err(format!("--copy-to: {errors}"));
     }
+    compare_definitions(rest, &source, sink.clone()).await?;
     let name = source.get("name").cloned().unwrap_or_default();
     let options = New { name: None, set: Vec::new(), no_wait: true, ..new.clone() };
     let submission = |properties| Submission { properties, ..Submission::default() };
@@ -102,6 +132,7 @@ pub(super) async fn verify(rest: &Rest, arguments: &Verify) -> Outcome {
     let mut text = table(&["table", "copy", "rows", "different", "changing"], tables);
     for table in tables {
         let name = table["table"].as_str().unwrap_or_default();
+        text += &sentences(&format!("{name}:"), &table["definition_differences"]);
         for difference in items(&table["differences"]) {
             let [key, kind] = ["key", "kind"].map(|it| difference[it].as_str().unwrap_or_default());
             text += &match joined(&difference["columns"]) {
@@ -116,7 +147,8 @@ pub(super) async fn verify(rest: &Rest, arguments: &Verify) -> Outcome {
     }
     text.extend(joined(&report["not_copied"]).map(|it| format!("Not copied: {it}\n")));
     if report["equal"] == true {
-        text += "The copy is equal.\n";
+        let has_notes = tables.iter().any(|it| !items(&it["definition_differences"]).is_empty());
+        text += if has_notes { "The rows are equal.\n" } else { "The copy is equal.\n" };
     }
     Ok((text, report))
 }

@@ -236,13 +236,16 @@ async fn create(rest: &Rest, submission: Submission, new: &New) -> Outcome {
     if new.dry_run {
         return resources::plan(rest, &properties).await;
     }
+    let advice = resources::warnings(&resources::review_source(rest, &properties).await);
     let body = json!({"name": name, "config": properties, "initial_state": create_as});
     let info = rest.call("POST", "/connectors", Some(body)).await?;
     show::warn_of_ignored(&info);
     if new.no_wait {
+        eprint!("{}", show::printable(&advice));
         return Ok((format!("Created connector {name}.\n"), info));
     }
     eprintln!("Created connector {name}. It continues if you press Ctrl-C.");
+    eprint!("{}", show::printable(&advice));
     show::wait(rest, name).await
 }
 

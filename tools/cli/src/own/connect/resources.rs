@@ -5,10 +5,25 @@ use serde_json::{Value, json};
 
 use super::Outcome;
 use super::rest::{Rest, encoded, path_of};
-use super::show::items;
+use super::show::{items, printable};
 
-fn sentences(start: &str, list: &Value) -> String {
+pub(super) fn sentences(start: &str, list: &Value) -> String {
     items(list).iter().filter_map(Value::as_str).flat_map(|it| [start, " ", it, ".\n"]).collect()
+}
+
+/// What a PostgreSQL source reports about its database; null for any other connector.
+pub(super) async fn review_source(rest: &Rest, settings: &Properties) -> Value {
+    let settings = json!(settings);
+    if !super::is_postgres(&settings) {
+        return Value::Null;
+    }
+    // If the request fails, so does the connector's creation, which then says why.
+    let path = "/connector-plugins/PostgresConnector/config/validate";
+    rest.call("PUT", path, Some(settings)).await.unwrap_or_default()["review"].clone()
+}
+
+pub(super) fn warnings(review: &Value) -> String {
+    sentences("Warning:", &review["warnings"])
 }
 
 /// Validates the settings of a new connector, and says what it would create.
@@ -26,6 +41,7 @@ pub(super) async fn plan(rest: &Rest, settings: &Properties) -> Outcome {
     }
     super::show::warn_of_ignored(&report);
     let planned = sentences("The connector would create", &report["creates"]);
+    eprint!("{}", printable(&warnings(&report["review"])));
     Ok((
         format!("The settings are valid.\n{planned}"),
         json!({"creates": items(&report["creates"])}),
