@@ -49,11 +49,8 @@ fn a_sink_reads_values_as_their_source_has_written_them() {
         "binary.handling.mode": "hex",
     });
     pipe(&rig, "events", &modes);
-    pipe(
-        &rig,
-        "flat",
-        &json!({"transforms": "u", "transforms.u.type": "io.debezium.transforms.ExtractNewRecordState"}),
-    );
+    let unwrap = "io.debezium.transforms.ExtractNewRecordState";
+    pipe(&rig, "flat", &json!({"transforms": "u", "transforms.u.type": unwrap}));
     assert_copied(&rig, "events");
     assert_copied(&rig, "flat");
 

@@ -23,7 +23,7 @@ const MISPLACED: &str = "
     WHERE (name IS NULL OR inhrelid IS NULL)
         AND (SELECT relkind IN ('r', 'p') FROM pg_class WHERE oid = $1)";
 
-/// Runs `work` under a savepoint. Returns the reason if the database refuses it, and then undoes it.
+/// Runs `work` under a savepoint. If the database refuses it, undoes it and returns the reason.
 pub(super) async fn attempt(
     db: &mut Connection,
     work: impl AsyncFnOnce(&mut Connection) -> Result<()>,

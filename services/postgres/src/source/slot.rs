@@ -143,8 +143,8 @@ impl Replication {
             Some(DIVERGED)
         } else if slot.confirmed_lsn > position.lsn {
             Some(
-                "is ahead of the offsets (the brokers were restored from a backup, or else the slot \
-                 was created again or read by another client)",
+                "is ahead of the offsets (the brokers were restored from a backup, or else the \
+                 slot was created again or read by another client)",
             )
         } else {
             None
