@@ -32,9 +32,13 @@ class Link:
                 near = server.accept()[0]
                 far = socket.create_connection(("127.0.0.1", self.target))
                 for arguments in ((near, far, False), (far, near, True)):
-                    threading.Thread(target=self.relay, args=arguments, daemon=True).start()
+                    threading.Thread(
+                        target=self.relay, args=arguments, daemon=True
+                    ).start()
 
-    def relay(self, reader: socket.socket, writer: socket.socket, is_response: bool) -> None:
+    def relay(
+        self, reader: socket.socket, writer: socket.socket, is_response: bool
+    ) -> None:
         """Copies one direction of a connection."""
         due: queue.Queue[tuple[float, bytes] | None] = queue.Queue()
 
@@ -61,10 +65,15 @@ def string(text: str) -> bytes:
 def commit(source: Cluster, groups: int, topics: int, offset: int) -> None:
     """Commits `offset` for each group in one of the topics, with OffsetCommit v2."""
     address = ("127.0.0.1", source.ports[0])
-    with socket.create_connection(address, 60) as link, link.makefile("rb") as responses:
+    with (
+        socket.create_connection(address, 60) as link,
+        link.makefile("rb") as responses,
+    ):
         for group in range(groups):
             request = struct.pack(">hhih", 8, 2, group, 0) + string(f"group-{group}")
-            request += struct.pack(">ihqi", -1, 0, -1, 1) + string(f"topic-{group % topics}")
+            request += struct.pack(">ihqi", -1, 0, -1, 1) + string(
+                f"topic-{group % topics}"
+            )
             request += struct.pack(">iiqh", 1, 0, offset, 0)
             link.sendall(struct.pack(">i", len(request)) + request)
             response = responses.read(int.from_bytes(responses.read(4), "big"))
@@ -73,7 +82,9 @@ def commit(source: Cluster, groups: int, topics: int, offset: int) -> None:
 
 def age(target: Cluster) -> float:
     """The age of the copied offsets in seconds; infinite if there are none."""
-    found = json.loads(target.call("mirror status old --output json"))["group_offsets_age_seconds"]
+    found = json.loads(target.call("mirror status old --output json"))[
+        "group_offsets_age_seconds"
+    ]
     return float("inf" if found is None else found)
 
 
@@ -82,7 +93,9 @@ def linked(run: Run) -> Iterator[tuple[Cluster, Cluster, Link]]:
     """A source, a target, and the link over which the target reaches the source."""
     inner = free_port()
     outer = free_port()
-    source = Cluster("ottla", run.ottla, run.ottla, run.scratch / f"source-{inner}", Setup())
+    source = Cluster(
+        "ottla", run.ottla, run.ottla, run.scratch / f"source-{inner}", Setup()
+    )
     source.root.mkdir()
     own = f"PLAINTEXT://{source.address}"
     controller = f"CONTROLLER://127.0.0.1:{source.controller_ports[0]}"
@@ -125,15 +138,21 @@ def distant(run: Run, groups: int, _: str) -> Figures:
     ages = []
     with mirrored(run, 1, groups, 0.15) as (source, target, _link):
         for offset in range(2, 8):
-            committer = threading.Thread(target=commit, args=[source, groups, 1, offset])
+            committer = threading.Thread(
+                target=commit, args=[source, groups, 1, offset]
+            )
             committer.start()
             until = time.monotonic() + 5
             while time.monotonic() < until or committer.is_alive():
                 ages.append(age(target))
                 time.sleep(0.5)
         target.call("mirror promote old")
-        described = target.call(f"consumer-groups --describe --group group-{groups - 1}")
-        require("topic-0 0 7 " in " ".join(described.split()), "the last commit is missing")
+        described = target.call(
+            f"consumer-groups --describe --group group-{groups - 1}"
+        )
+        require(
+            "topic-0 0 7 " in " ".join(described.split()), "the last commit is missing"
+        )
     return {"max_age_seconds": max(ages)}
 
 
@@ -162,6 +181,12 @@ def way_back(run: Run, megabytes: int, _: str) -> Figures:
 
 def standby(run: Run, groups: int = 3000, megabytes: int = 100) -> None:
     """Idle traffic, the age of the offsets of --groups at 150 ms, and a return of --megabytes."""
-    run.turns("idle, 200 topics and 200 groups", ["ottla"], partial(idle, run), rounds=1)
-    run.turns(f"distant, {groups} groups", ["ottla"], partial(distant, run, groups), rounds=1)
-    run.turns("return, 1 % new data", ["ottla"], partial(way_back, run, megabytes), rounds=1)
+    run.turns(
+        "idle, 200 topics and 200 groups", ["ottla"], partial(idle, run), rounds=1
+    )
+    run.turns(
+        f"distant, {groups} groups", ["ottla"], partial(distant, run, groups), rounds=1
+    )
+    run.turns(
+        "return, 1 % new data", ["ottla"], partial(way_back, run, megabytes), rounds=1
+    )

@@ -20,12 +20,13 @@ use crate::machine::ends::LocalOffsets;
 use crate::source::{Source, TOPICS_PER_REQUEST};
 
 /// The limit for one call with its retries.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This cluster.
 pub(super) struct Local {
     pub(super) host: Arc<dyn Host>,
     pub(super) admin: Admin,
+    pub(super) config: ClientConfig,
     network: Arc<dyn Transport>,
 }
 
@@ -52,8 +53,8 @@ impl Local {
             // This transport finds brokers by their ids, and uses no address.
             ..ClientConfig::new("localhost:0")
         };
-        let admin = Admin::start(config).expect("the address is valid");
-        Self { host, admin, network: transports.network }
+        let admin = Admin::start(config.clone()).expect("the address is valid");
+        Self { host, admin, config, network: transports.network }
     }
 
     pub(super) async fn connect(&self, mirror: &Arc<Mirror>) -> Result<Source, ApiError> {

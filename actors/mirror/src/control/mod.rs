@@ -12,6 +12,7 @@ mod offsets;
 mod poll;
 mod promote;
 mod queues;
+mod schemas;
 mod status;
 
 use std::collections::BTreeMap;

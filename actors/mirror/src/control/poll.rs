@@ -79,6 +79,8 @@ pub(super) struct State {
     pub(super) has_recalled: bool,
     /// Since when the source has lacked some of `groups`.
     pub(super) absent_since_ms: BTreeMap<String, u64>,
+    /// Whether `_schemas` is being promoted while the source may have further schemas.
+    pub(super) must_skip_schema_ids: bool,
     /// The names of the differences that need attention.
     problems: BTreeSet<String>,
     pub(super) skipped: Vec<SkippedTopic>,

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use ottla_client::admin::AbortMarker;
 use ottla_client::{ClientError, IsolationLevel};
-use ottla_metadata::ApiError;
 use ottla_metadata::mirror::{
     AbortedTransaction, Attention, CutOver, Difference, DifferenceKind, Effect, MirrorChange,
     MirrorState, MirroredTopic, PromotedTopic, Promotion, TopicState,
 };
+use ottla_metadata::{ApiError, SCHEMAS};
 use ottla_runtime::{monotonic_ms, sleep, timeout};
 use ottla_wire::base::TopicPartition;
 
@@ -95,6 +95,9 @@ impl Poller {
         };
         let mut promotion = Promotion { waiting_for: sentences(true), ..Promotion::default() };
         if promotion.waiting_for.is_empty() && !attempt.is_dry_run {
+            let is_forced =
+                |it: &Difference| it.topics == [SCHEMAS] && it.is_named_in(attempt.ignore);
+            self.state.borrow_mut().must_skip_schema_ids |= differences.iter().any(is_forced);
             promotion = self.end_copies(&topics, patterns).await?;
         }
         Ok(Promotion { warnings: sentences(false), differences, ..promotion })
@@ -174,6 +177,9 @@ impl Poller {
 
     pub(super) async fn fail_over(&self, patterns: &[String]) -> Result<Promotion, ApiError> {
         let topics = self.choose(patterns)?;
+        let has_schemas =
+            topics.iter().any(|it| *it.name == *SCHEMAS && it.state != TopicState::Promoted);
+        self.state.borrow_mut().must_skip_schema_ids |= has_schemas;
         let recall = timeout(RECALL_TIMEOUT, self.recall_groups());
         let (promotion, _) = join(self.end_copies(&topics, patterns), recall).await;
         let positions = self.positions(&partitions_of(&self.local.host.image(), &topics));
@@ -231,6 +237,7 @@ impl Poller {
         if !topics.is_empty() {
             self.finish(&topics, &ends).await?;
         }
+        self.skip_schema_ids().await?;
         let silent = partitions.iter().filter(|at| !ends.contains_key(*at));
         let silent: Vec<_> = silent.map(ToString::to_string).collect();
         if silent.is_empty() {

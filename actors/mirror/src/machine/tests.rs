@@ -210,7 +210,7 @@ fn a_topic_must_be_quiet_for_longer_than_its_producers_pause() {
     assert_eq!(writes.activity(&[partition()]).remaining_ms, 9_000);
 }
 
-/// The names of the obstacles, if the source ended at `before` and `billing` is at `committed` here.
+/// The obstacles, if the source ended at `before` and `billing` is at `committed` here.
 fn obstacles(
     before: i64,
     source: &Snapshot,

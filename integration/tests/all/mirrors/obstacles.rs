@@ -27,6 +27,9 @@ fn an_obstacle_is_listed_by_a_dry_run_and_overridden_by_its_name() {
     copy.wait_for("mirror status old", "_schemas mirroring");
     let printed = copy.succeed(&format!("{promote} --ignore schemas:_schemas"));
     assert!(printed.contains("Warning: topic _schemas: both clusters"), "{printed}");
+    let added =
+        brokers[1].http().post("/subjects/other/versions", &json!({"schema": "\"long\""})).ok();
+    assert_eq!(added["id"], 100_002);
 }
 
 #[test]

@@ -15,6 +15,9 @@ const ERASED_ID: &str = "ottla.erased.id";
 /// The field of a NOOP record that holds the abandoned timelines whose ids a context has skipped.
 const SKIPPED_TIMELINES: &str = "ottla.skipped.timelines";
 
+/// The field of the NOOP record that a mirror appends when it fails over.
+const FAILOVER: &str = "ottla.failover";
+
 /// More ids than a context assigns between a restore point and the end of its timeline.
 const IDS_PER_TIMELINE: i32 = 100_000;
 
@@ -52,6 +55,11 @@ pub struct Skipped {
 
 impl State {
     pub(super) fn reserve_ids(&mut self, subject: &str, record: &Value) {
+        if number(record, FAILOVER).is_some() {
+            let highest =
+                self.ids.values().map(|it| it.highest).fold(self.highest_source_id, i32::max);
+            self.highest_source_id = highest.saturating_add(IDS_PER_TIMELINE);
+        }
         if let Some(count) = number(record, SKIPPED_TIMELINES) {
             let context = subject::split(subject).0.to_owned();
             self.ids.entry(context).or_default().skipped_timelines = count;
@@ -76,7 +84,7 @@ impl State {
     }
 
     /// The highest id that clients may know. After a restore, that includes the ids that were
-    /// assigned after the restore point.
+    /// assigned after the restore point, and after a failover those that were not copied.
     pub(crate) fn highest_possible_id(&self, context: &str) -> i32 {
         let timelines = match self.skipped_timelines(context) {
             skipped @ 0.. if skipped <= self.abandoned_timelines => {
@@ -85,7 +93,8 @@ impl State {
             // The topic is a copy from another cluster.
             _ => self.abandoned_timelines,
         };
-        self.highest_id(context).saturating_add(timelines.saturating_mul(IDS_PER_TIMELINE))
+        let highest = self.highest_id(context).max(self.highest_source_id);
+        highest.saturating_add(timelines.saturating_mul(IDS_PER_TIMELINE))
     }
 
     fn skipped_timelines(&self, context: &str) -> i32 {

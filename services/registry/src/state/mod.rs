@@ -38,6 +38,8 @@ pub(crate) struct State {
     pub(crate) position: Option<i64>,
     /// How many timelines the cluster has abandoned by restoring a backup.
     pub(crate) abandoned_timelines: i32,
+    /// The highest id that the source of a mirror may have assigned before a failover.
+    highest_source_id: i32,
     subjects: BTreeMap<String, BTreeMap<i32, Arc<Version>>>,
     /// The estimated memory of all versions, without their parsed schemas.
     pub(crate) bytes: usize,
