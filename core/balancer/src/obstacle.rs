@@ -116,7 +116,9 @@ impl fmt::Display for Obstacle {
                 "the new replica of {partition} is not catching up: check its brokers, or raise \
                  ottla.reassignment.rate above its traffic"
             ),
-            Self::Plan(obstacle) if self.is_alert() => write!(f, "{obstacle}: add a broker"),
+            Self::Plan(obstacle) if self.is_alert() => {
+                write!(f, "{obstacle}: start it, or add a broker")
+            }
             Self::Plan(obstacle) => obstacle.fmt(f),
         }
     }

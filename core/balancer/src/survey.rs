@@ -150,12 +150,10 @@ fn log_dir(report: &DirReport, was_relieving: bool) -> LogDir {
         future_replicas: report.futures.iter().map(|it| size(&it.log)).collect(),
     };
     let threshold = if was_relieving { LOW_DISK_PERCENT } else { HIGH_DISK_PERCENT };
-    // The files of a replica outlast its move. Unless they count as free, relief would empty the
-    // disk. Their space cannot be given to other replicas yet.
-    if dir.used_percent() > threshold && report.deleted_bytes > dir.total / 100 {
-        dir.free += report.deleted_bytes;
-        dir.is_cordoned = true;
-    }
+    // The files of a replica outlast its move. Unless they count as free, too many replicas would
+    // follow it. A disk that is full until they are deleted receives none meanwhile.
+    dir.is_cordoned |= dir.used_percent() > threshold && report.deleted_bytes > dir.total / 100;
+    dir.free += report.deleted_bytes;
     dir.is_relieving = dir.used_percent() > threshold;
     dir
 }
