@@ -16,6 +16,8 @@ use crate::controller::{BrokerRequest, CONTROL_CORE};
 
 /// The shortest time between two looks at the metadata.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// For how long the changes of a round are retried when other changes win the race.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Starts the actor, unless the node is only a controller or has nowhere to move a replica to.
 pub(crate) fn start(handles: BalancerHandles, supervisor: &Supervisor) {
@@ -108,7 +110,8 @@ impl BalancerHandles {
         }
         join_all(dir_moves).await;
         if !changes.is_empty() {
-            self.local.controller.try_request(BrokerRequest::Balance(changes)).await;
+            let request = self.local.controller.request(BrokerRequest::Balance(changes));
+            timeout(PROPOSAL_TIMEOUT, request).await;
         }
     }
 }
