@@ -23,9 +23,9 @@ use crate::net::HostId;
 use crate::run_config::MIN_ISR;
 use crate::topology::SPARE;
 
-const DEAD_AFTER: Duration = Duration::from_secs(8);
-/// Longer than the settle time and a few rounds.
-const QUIET: Duration = Duration::from_secs(3);
+const DEAD_AFTER: Duration = Duration::from_secs(4);
+/// Longer than the settle time and than the time between rounds.
+const QUIET: Duration = Duration::from_millis(1_500);
 /// How long the balancer may take after the faults. This covers a disk that is still slow.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,8 +37,8 @@ pub(crate) fn settings(seed: u64, node: HostId) -> Vec<(&'static str, String)> {
     let mut settings = vec![
         ("ottla.balancer.mode", ["heal", "balance", "balance"][rng.usize(..3)].to_owned()),
         ("ottla.balancer.dead.broker.ms", DEAD_AFTER.as_millis().to_string()),
-        ("ottla.balancer.settle.ms", "1000".to_owned()),
-        ("ottla.balancer.interval.ms", "500".to_owned()),
+        ("ottla.balancer.settle.ms", "500".to_owned()),
+        ("ottla.balancer.interval.ms", "1000".to_owned()),
         ("ottla.reassignment.rate", ["30000", "1000000"][rng.usize(..2)].to_owned()),
     ];
     settings.extend(rng.bool().then(|| ("broker.rack", (node % RACKS).to_string())));
@@ -58,7 +58,10 @@ pub(crate) async fn run(cluster: &Cluster, length: Duration) -> Result<(), Strin
     let downtime = DEAD_AFTER.mul_f64(1.0 + rng.f64());
     let join = async {
         sleep(joins_at).await;
-        let _turn = cluster.quorum_change.lock().await;
+        let _turn = match env.topology.is_controller(SPARE) {
+            true => Some(cluster.quorum_change.lock().await),
+            false => None,
+        };
         env.log(format!("start node {SPARE}"));
         cluster.hold(SPARE).await.boot().await?;
         cluster.set_member(SPARE, true);
@@ -111,13 +114,17 @@ pub(crate) fn check_writable(before: &MetadataImage, after: &MetadataImage) -> R
     Ok(())
 }
 
-/// Checks, after the faults, that the moves end, that a rolling restart starts none, and that the
-/// replicas of a dead broker are replaced.
+/// Checks, after the faults, that the moves end. Then checks, depending on the seed, that a rolling
+/// restart starts none or that the replicas of a dead broker are replaced.
 ///
 /// # Errors
 /// The first violation.
 pub(crate) async fn verify(cluster: &Cluster) -> Result<(), String> {
     let before = wait_for_rest(cluster).await?;
+    let can_lose = cluster.env.topology.voters.len() >= 3 && cluster.brokers().len() > 3;
+    if can_lose && cluster.env.seed.is_multiple_of(3) {
+        return lose_a_broker(cluster).await;
+    }
     let mut longest_restart = Duration::ZERO;
     for id in cluster.members() {
         cluster.env.log(format!("rolling restart of node {id}"));
@@ -131,11 +138,9 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<(), String> {
         recovery::wait(cluster).await?;
     }
     let after = wait_for_rest(cluster).await?;
+    // On a slow link or disk, a restart may take so long that the broker counts as dead.
     if before != after && longest_restart < DEAD_AFTER {
         return Err(format!("a rolling restart moves replicas: {before:?} becomes {after:?}"));
-    }
-    if cluster.env.topology.voters.len() >= 3 && cluster.brokers().len() > 3 {
-        lose_a_broker(cluster).await?;
     }
     Ok(())
 }

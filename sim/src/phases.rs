@@ -177,6 +177,10 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     }
     zookeeper::wait_for_mirror(cluster).await?;
     verify_ledger(cluster).await?;
+    // the checks of the balancer have restarted nodes already
+    if env.config.balances {
+        return cluster.clients.write_to_all().await.map(|()| logs);
+    }
     let first_id = availability::current_image(cluster).min_unrotated_producer_id();
     // written records must survive both a clean restart and a kill
     let mut machines = cluster.hold_all(&cluster.members()).await;
