@@ -207,6 +207,9 @@ fn plan(survey: &mut Survey<'_>, has_violations: bool, obstacles: &mut Obstacles
         planner.unavailable.retain(|id, _| !image.is_cordoned(BrokerId(*id)));
         plan = planner.plan(placement, Goal::Balance);
     }
-    plan.obstacles.drain(..).for_each(|it| obstacles.add(Obstacle::Plan(it)));
+    plan.obstacles
+        .drain(..)
+        .filter(|it| survey.matters(it))
+        .for_each(|it| obstacles.add(Obstacle::Plan(it)));
     plan
 }

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{MetadataImage, PartitionImage, PartitionVersion, TopicImage};
-use ottla_placement::{HIGH_DISK_PERCENT, LOW_DISK_PERCENT, LogDir, Placement, Planner};
+use ottla_placement::{
+    HIGH_DISK_PERCENT, LOW_DISK_PERCENT, LogDir, Obstacle as PlanObstacle, Placement, Planner,
+    is_nearly_full,
+};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use crate::brokers::{Brokers, Condition};
@@ -100,6 +103,13 @@ impl<'a> Survey<'a> {
                 self.planner.pinned.insert(partition);
             }
         }
+    }
+
+    /// A disk that other programs fill is not worth a mention while the logs have plenty of room.
+    pub(crate) fn matters(&self, obstacle: &PlanObstacle) -> bool {
+        let PlanObstacle::FullDisk { broker, path, .. } = obstacle else { return true };
+        let mut dirs = self.planner.dirs[broker].iter().filter(|dir| dir.path == *path);
+        dirs.any(|dir| is_nearly_full(dir.total, dir.free, dir.replicas.values().sum()))
     }
 
     pub(crate) fn is_dead(&self, broker: i32) -> bool {
