@@ -45,7 +45,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         0 if failures.is_empty() => "No replica is moving.".to_owned(),
         count => format!(
             "Cancelled {}. A running `decommission` starts its moves again, and so does the \
-             balancer unless ottla.balancer.mode is off.",
+             balancer after a pause, unless ottla.balancer.mode is off.",
             counted(count, "move")
         ),
     };
