@@ -1,6 +1,7 @@
 """What a librdkafka producer notices while the balancer fills a new broker."""
 
 import os
+import re
 import statistics
 import time
 from collections.abc import Callable
@@ -67,14 +68,15 @@ def fill_new_broker(cluster: Cluster) -> None:
     wait("the new broker to fill", is_filled, limit=900, pause=0.25)
 
 
-def balancer(run: Run, fill: float = 1.2e9) -> None:
+def balancer(run: Run, fill: float = 1.2e9, settings: str = "") -> None:
     """The p99 with acks=all before, while and after a fourth broker fills at the default rate.
 
-    `--fill` is the size of the topic in bytes, without its replicas.
+    `--fill` is the size of the topic in bytes, without its replicas. `--settings` are for brokers.
     """
+    setup = Setup(nodes=4, settings=f"ottla.balancer.settle.ms=0 {settings}")
 
     def measure(_: str) -> Figures:
-        with run.cluster(Setup(nodes=4, settings="ottla.balancer.settle.ms=0")) as cluster:
+        with run.cluster(setup) as cluster:
             load(cluster, fill)
             # The write-back of the load is no part of any phase.
             os.sync()
@@ -86,7 +88,8 @@ def balancer(run: Run, fill: float = 1.2e9) -> None:
             seconds = time.monotonic() - began
             after = p99_during(producer, lambda: time.sleep(run.seconds))
             logs = "".join(cluster.log(node).read_text("utf-8") for node in cluster.nodes)
-        moves = logs.count(f"balancer: moving {TOPIC}-")
+        # A move whose start has lost a race is logged again.
+        moves = len(set(re.findall(rf"balancer: moving ({TOPIC}-\d+) from \d+ to (\d+)", logs)))
         return {
             "p99_before_ms": before,
             "p99_during_ms": during,
