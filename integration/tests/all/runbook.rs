@@ -5,6 +5,7 @@
 use ottla_integration::binary;
 use ottla_integration::cluster::free_ports;
 use ottla_integration::tools::Python;
+use tempfile::TempDir;
 
 use crate::postgres::database::Database;
 
@@ -13,8 +14,11 @@ const PORTS: usize = 100;
 
 /// Runs the named procedures, or without names those that the seed chooses.
 fn run(seed: u32, procedures: &str) {
+    run_in(TempDir::new().unwrap(), seed, procedures);
+}
+
+fn run_in(home: TempDir, seed: u32, procedures: &str) {
     let database = Database::start();
-    let home = tempfile::tempdir().unwrap();
     let ports = Vec::from_iter(free_ports(PORTS).iter().map(u16::to_string));
     let mut command = Python::fetch().program("runbook/main.py");
     command.arg("--ottla").arg(binary::ottla()).arg("--home").arg(home.path());
@@ -42,7 +46,8 @@ fn a_short_sequence_loses_only_what_was_announced() {
 #[test]
 #[ignore = "full"]
 fn a_cluster_grows_and_heals_unattended() {
-    run(2, "unattended_growth");
+    // The balancer avoids full disks, and this machine's may be one. The run needs about 300 MB.
+    run_in(TempDir::new_in("/dev/shm").unwrap(), 2, "unattended_growth");
 }
 
 #[test]

@@ -123,8 +123,12 @@ class Growth:
         """Writes until the replicas that the disk has now no longer fit on it."""
         hosted = sum(SMALL in it.replicas for it in self.partitions(SCANS))
         assert hosted, "the small disk has no replica that grows"
+        slowest = 0.0
         while hosted * self.scans_per_partition * SCAN_BYTES <= DISK_BYTES:
+            start = time.monotonic()
             self.write_scans()
+            slowest = max(slowest, time.monotonic() - start)
+        announce(f"the slowest write took {slowest:.1f} s")
 
     def check_scans(self) -> None:
         with closing(self.shop.clients().consumer("audit", {})) as consumer:
