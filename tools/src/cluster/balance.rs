@@ -130,6 +130,9 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         // Wait even if `begun` is an error: some reassignments may have started.
         let (state, outcome) = await_moves(admin, &plan, &mut waiter, out).await?;
         begun = begun.and(outcome);
+        if begun.is_ok() && !plan.moves.is_empty() {
+            out.line(format!("Moved {}", counted(plan.moves.len(), "replica")))?;
+        }
         throttle.undo(&state.moving_topics(), out).await?;
     }
     moves::elect_preferred_leaders(admin, out).await?;
