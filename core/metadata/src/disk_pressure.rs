@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::image::{BrokerImage, MetadataImage};
 use super::reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
-use super::record::MetadataRecord;
+use super::record::{MetadataRecord, RegisterBrokerRecord};
 
 /// The registered feature whose level is the pressure. Older nodes keep it and ignore it.
 const FEATURE: &str = "ottla.disk.pressure";
@@ -34,6 +34,16 @@ impl BrokerImage {
     }
 }
 
+impl RegisterBrokerRecord {
+    /// Sets the pressure that the broker registers with.
+    pub fn set_disk_pressure(&mut self, pressure: DiskPressure) {
+        self.features.retain(|(name, ..)| name != FEATURE);
+        if pressure != DiskPressure::None {
+            self.features.push((FEATURE.to_owned(), 1, pressure as i16));
+        }
+    }
+}
+
 /// Records a change of pressure in the registration of the process `incarnation`.
 #[must_use]
 pub fn report_disk_pressure(
@@ -44,10 +54,7 @@ pub fn report_disk_pressure(
 ) -> Option<MetadataRecord> {
     let known = image.broker(broker).filter(|it| it.incarnation_id == incarnation)?;
     let mut record = known.registration();
-    record.features.retain(|(name, ..)| name != FEATURE);
-    if pressure != DiskPressure::None {
-        record.features.push((FEATURE.to_owned(), 1, pressure as i16));
-    }
+    record.set_disk_pressure(pressure);
     (known.disk_pressure() != pressure).then_some(MetadataRecord::RegisterBroker(record))
 }
 

@@ -147,13 +147,9 @@ impl LogDirHandles {
         let Some(own) = own.filter(|it| it.is_active() && it.has_broker_role()) else { return };
         let reported = own.disk_pressure();
         let settings = self.dynamic.load_full();
-        let mut dirs = self.storage.dirs().to_vec();
-        dirs.retain(|dir| {
-            dir.is_online()
-                && settings.cordoned_log_dirs.iter().all(|it| it != dir.log_dir().path())
-        });
-        let lowest = blocking(move || dirs.iter().map(|dir| dir.pressure(reported)).min()).await;
-        if let Some(pressure) = lowest.ok().flatten().filter(|it| *it != reported) {
+        let storage = Arc::clone(&self.storage);
+        let measured = blocking(move || storage.pressure(&settings.cordoned_log_dirs, reported));
+        if let Some(pressure) = measured.await.ok().filter(|it| *it != reported) {
             let request =
                 BrokerRequest::ReportDiskPressure { incarnation: self.incarnation, pressure };
             self.controller.try_request(request).await;

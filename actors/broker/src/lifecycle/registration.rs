@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_cluster::timing::session_feature;
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, LossReport, RegisterBrokerRecord};
+use ottla_metadata::{BrokerEndpoint, DiskPressure, LossReport, RegisterBrokerRecord};
 use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
@@ -119,6 +119,11 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
     }
     if node.storage.dirs().iter().any(|dir| dir.log_dir().has_legacy_loss()) {
         record.add_legacy_loss();
+    }
+    // Until its first report, the broker would look emptier than others on equally full disks.
+    if serves(node) && node.controller.cluster().is_some() {
+        let cordoned = &node.settings.cordoned_log_dirs;
+        record.set_disk_pressure(node.storage.pressure(cordoned, DiskPressure::None));
     }
     if serves(node) { record } else { record.controller_only() }
 }

@@ -4,6 +4,7 @@
 //! all the same, the copy gives its space back.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::DiskSpace;
@@ -12,8 +13,8 @@ use ottla_placement::{headroom, is_nearly_full};
 use ottla_wire::base::TopicPartition;
 use parking_lot::Mutex;
 
-use super::StorageDir;
 use super::slot::Slot;
+use super::{Storage, StorageDir};
 
 /// What the storage actors of a directory share about its space.
 pub(super) struct Room {
@@ -35,6 +36,15 @@ impl Room {
 
     fn log_bytes(&self) -> u64 {
         self.log_bytes.iter().map(|it| it.load(Ordering::Relaxed)).sum()
+    }
+}
+
+impl Storage {
+    /// The pressure in the best directory for a new replica; see [`StorageDir::pressure`].
+    pub(crate) fn pressure(&self, cordoned: &[PathBuf], previous: DiskPressure) -> DiskPressure {
+        let online = self.dirs().iter().filter(|dir| dir.is_online());
+        let open = online.filter(|dir| cordoned.iter().all(|it| it != dir.log_dir().path()));
+        open.map(|dir| dir.pressure(previous)).min().unwrap_or(previous)
     }
 }
 
