@@ -111,6 +111,7 @@ impl Engine {
             tls.map(|it| handshakes(async move |stream, peer| it.handshake(stream, peer).await));
         let server = Server::start(self.http().0, socket, tls).map_err(StartError::Cores)?;
         self.warn_of_exposure(server.address());
+        self.http.gateway.advertise(server.address());
         self.http.server = Some(server);
         let url = self.http_url().unwrap_or_default();
         tracing::info!("console, schema registry and HTTP API at {url}");

@@ -124,6 +124,13 @@ fn advice(denial: Denial<'_>, request: &str) -> String {
             format!(" and may write to no topic{remedy}")
         }
         _ if matches!(denial.verdict, Verdict::ByAcl(_)) => run(denial, ""),
+        _ if denial.resource == Resource::topic(ottla_metadata::SCHEMAS) => {
+            let remedy = run(denial, " only for a mirror or another registry");
+            format!(
+                "; an application should use the registry at ottla.http.listener, because a right \
+                 on this topic covers all subjects{remedy}"
+            )
+        }
         (Operation::Describe, ResourceKind::Topic) => run(
             denial,
             "; a producer needs --producer, and a consumer --consumer --group GROUP, in place of \

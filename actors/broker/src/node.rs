@@ -127,6 +127,8 @@ pub struct Node {
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
     /// The server of those listeners, set once it has started.
     pub(crate) server: OnceLock<Weak<Server>>,
+    /// The address of the HTTP listener, once it is open.
+    pub(crate) http_address: OnceLock<std::net::SocketAddr>,
     /// The offsets in ZooKeeper; set before clients are served, if the node uses ZooKeeper.
     pub zookeeper_offsets: OnceLock<Arc<ConsumerOffsets>>,
     /// Lists the connector tasks that run here; set if the node is a worker.

@@ -77,6 +77,7 @@ mod client_settings;
 pub mod contexts;
 pub mod exception;
 mod formats;
+pub mod http_access;
 pub mod java;
 mod joptsimple;
 mod json_file;

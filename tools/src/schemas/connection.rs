@@ -3,12 +3,22 @@
 use std::path::Path;
 
 use ottla_client::{Admin, Client, ClientConfig};
+use ottla_metadata::reports::HttpReport;
 use ottla_registry::{Definition, Format, Reference, Registry};
 use serde_json::Value;
 
+use crate::kit::http_access::{find_report, is_private, origin, sasl_login};
 use crate::kit::{Kind, ParsedArgs, Properties, Spec, Stop};
 
 const URL: &str = "schema.registry.url";
+const USER_INFO: &str = "basic.auth.user.info";
+
+/// What a command does with the registry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
 
 impl Spec {
     pub(crate) fn schema_registry(self) -> Self {
@@ -18,19 +28,31 @@ impl Spec {
 }
 
 impl ParsedArgs {
-    /// The registry at a URL, or else in the cluster's topic. Nothing is sent before its first use.
-    pub(super) fn registry(&self) -> Result<Registry, Stop> {
-        let properties = self.properties()?;
-        let Some(url) = self.value("schema-registry")?.or(properties.get(URL)) else {
-            return Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?)));
-        };
-        remote(url, &properties)
+    /// The registry at a URL, or else the cluster's own: its topic if the user has the rights for
+    /// that, and its REST API if not.
+    pub(super) async fn registry(&self, access: Access) -> Result<Registry, Stop> {
+        let mut properties = self.properties()?;
+        let mut url = self.value("schema-registry")?.or(properties.get(URL)).map(str::to_owned);
+        let has_own_login = properties
+            .iter()
+            .any(|(key, _)| key.ends_with(USER_INFO) || key.ends_with("bearer.auth.token"));
+        if let Some(login) = sasl_login(&properties).filter(|_| !has_own_login)
+            && let Ok(config) = self.client_with(&properties)
+            && let Some(own) = own_url(config, url.as_deref(), access).await
+        {
+            properties.set(USER_INFO, &login);
+            url.get_or_insert(own);
+        }
+        match url {
+            Some(url) => remote(&url, &properties),
+            None => Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?))),
+        }
     }
 
     /// The registry, if one is configured or the user can see its topic.
     pub(super) async fn existing_registry(&self, config: &ClientConfig) -> Option<Registry> {
         if self.has("schema-registry") || self.properties().ok()?.get(URL).is_some() {
-            return self.registry().ok();
+            return self.registry(Access::Read).await.ok();
         }
         // Asking for the topic by name would make the broker log a denial for most users.
         let topics = Admin::start(config.clone()).ok()?.list_topics().await.ok()?;
@@ -38,6 +60,17 @@ impl ParsedArgs {
         let exists = names.any(|name| name.as_str() == "_schemas");
         exists.then(|| Registry::from_client(&Client::from_config(config.clone())))
     }
+}
+
+/// The URL of a broker's REST API, if it is the `given` one, or if the user cannot do without it.
+/// The SASL password goes to no other server.
+async fn own_url(config: ClientConfig, given: Option<&str>, access: Access) -> Option<String> {
+    let uses_topic = |it: &HttpReport| {
+        given.is_none() && it.may_read_schemas && (access == Access::Read || it.may_write_schemas)
+    };
+    let fits = |url: &str| is_private(url) && given.is_none_or(|it| origin(it) == origin(url));
+    let report = find_report(config, |it| uses_topic(it) || it.url.as_deref().is_some_and(fits));
+    report.await.filter(|it| !uses_topic(it))?.url
 }
 
 /// The registry at `url`, with the login and the TLS settings in `properties`.

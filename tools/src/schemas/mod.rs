@@ -87,11 +87,15 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.output()?;
     let subject = given.value("subject")?.unwrap_or_default();
     let version = given.value("schema-version")?;
-    let command = Command { given, registry: given.registry()?, subject, version };
+    let changes = ["register", "delete", "import"].contains(&action)
+        || given.has("compatibility")
+        || given.has("mode");
+    let access = if changes { connection::Access::Write } else { connection::Access::Read };
     let (value, text) = block_on(async {
         for option in ["schema-registry", "from"] {
             await_local_start(given.value(option)?.unwrap_or_default()).await;
         }
+        let command = Command { given, registry: given.registry(access).await?, subject, version };
         match action {
             "list" => command.list().await,
             "describe" => command.describe().await,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_client::{ClientConfig, ConsumerRecord, Header, NewRecord};
 use ottla_registry::{Framed, JsonStyle, Part, Registry, RegistryError, Schema, SchemaId};
 
-use super::connection::{format_of, read, versioned};
+use super::connection::{Access, format_of, read, versioned};
 use crate::kit::{ParsedArgs, Stop};
 
 /// Binary keys that only look as if they had a schema id can name any number of them.
@@ -51,10 +51,12 @@ impl Encoder {
         let mut all = Vec::new();
         for (part, option) in OPTIONS {
             let Some(text) = given.value(option)? else { continue };
-            let (registry, subject) = (given.registry()?, part.subject(topic));
+            let subject = part.subject(topic);
             let (source, message) = text
                 .rsplit_once('#')
                 .map_or((text, None), |(it, name)| (it, Some(name.to_owned())));
+            let access = if format_of(source).is_some() { Access::Write } else { Access::Read };
+            let registry = given.registry(access).await?;
             let id = match (source.parse(), versioned(source)) {
                 (Ok(id), _) => Ok(id),
                 _ if format_of(source).is_some() => {
@@ -99,7 +101,7 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     /// Scripts get the bytes unless they ask, and people at a terminal get JSON.
-    pub(crate) fn of(given: &ParsedArgs) -> Result<Option<Self>, Stop> {
+    pub(crate) async fn of(given: &ParsedArgs) -> Result<Option<Self>, Stop> {
         given.exclude("raw", &["decode", "schema-registry"])?;
         let is_explicit = given.has("decode") || given.has("schema-registry");
         let expects_bytes = ["raw", "formatter", "key-deserializer", "value-deserializer"];
@@ -108,8 +110,8 @@ impl Decoder {
         {
             return Ok(None);
         }
-        let (registry, schemas) = (given.registry()?, BTreeMap::new());
-        Ok(Some(Self { registry, is_explicit, has_given_up: false, schemas }))
+        let registry = given.registry(Access::Read).await?;
+        Ok(Some(Self { registry, is_explicit, has_given_up: false, schemas: BTreeMap::new() }))
     }
 
     /// What does not decode stays as it is. Fails if the registry cannot be asked.

@@ -98,6 +98,13 @@ impl Gateway {
         }
     }
 
+    /// Lets the broker tell its clients that the listener is open at `address`.
+    pub fn advertise(&self, address: SocketAddr) {
+        if let Some(node) = self.0.upgrade() {
+            node.http_address.get_or_init(|| address);
+        }
+    }
+
     /// Whether the broker has an authorizer, or a listener for clients that authenticates them.
     #[must_use]
     pub fn requires_login(&self) -> bool {

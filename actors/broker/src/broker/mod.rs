@@ -420,6 +420,7 @@ fn make_node(
         zookeeper_offsets: OnceLock::new(),
         connector_tasks: OnceLock::new(),
         server: OnceLock::new(),
+        http_address: OnceLock::new(),
     })
 }
 

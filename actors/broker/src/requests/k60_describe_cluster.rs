@@ -6,7 +6,8 @@
 //! | 2 | fenced brokers, if requested (KIP-1073) |
 //!
 //! Ottla's tagged fields add the [`NodeDirectory`], the [`ActorReport`] and the [`ClientReport`],
-//! if the client may describe the cluster. Others carry the requests of [`operations`].
+//! if the client may describe the cluster. Any client gets the [`HttpReport`]. Other fields carry
+//! the requests of [`operations`].
 
 use std::sync::Weak;
 
@@ -17,10 +18,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::reports::{ActorReport, ClientReport};
+use ottla_metadata::reports::{ActorReport, ClientReport, HttpReport};
 use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
-use super::{Request, actor_report, advertise, operations};
+use super::{Request, actor_report, advertise, http_report, operations};
 use crate::node::Node;
 
 const BROKERS: i8 = 1;
@@ -45,6 +46,10 @@ pub(crate) fn handle(mut request: Request) {
             format!("unknown endpoint type {other}"),
         ),
     };
+    if body.unknown_tagged_fields.contains_key(&HttpReport::TAG) {
+        let json = serde_json::to_vec(&http_report::of(&request));
+        response.unknown_tagged_fields.extend(json.map(|json| (HttpReport::TAG, json.into())));
+    }
     let actor_filter = body.unknown_tagged_fields.get(&ActorReport::TAG);
     let actor_filter = actor_filter.map(|it| String::from_utf8_lossy(it).into_owned());
     let wants_clients = body.unknown_tagged_fields.contains_key(&ClientReport::TAG);

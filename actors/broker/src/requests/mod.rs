@@ -18,6 +18,7 @@ mod denied;
 mod fan_out;
 mod first_batch;
 mod group_call;
+mod http_report;
 mod k00_produce;
 mod k01_fetch;
 mod k02_list_offsets;

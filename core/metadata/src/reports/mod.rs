@@ -9,6 +9,7 @@ mod balancer;
 mod cleaner;
 mod clients;
 mod damage;
+mod http;
 mod topic_recovery;
 
 pub use actors::{ActorReport, ReportedActor, ReportedExit, ReportedKind};
@@ -20,4 +21,5 @@ pub use balancer::{BalancerReport, ReportedMove, ReportedObstacle};
 pub use cleaner::{CleanerReport, ReportedFailure};
 pub use clients::{ClientIdentity, ClientReport, ReportedClient};
 pub use damage::{DamageReport, ReportedDamage};
+pub use http::HttpReport;
 pub use topic_recovery::{RecoveryOptions, RecoveryReport, RecoveryRequest, RecoveryState};

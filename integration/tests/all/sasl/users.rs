@@ -1,9 +1,10 @@
 //! SCRAM users: how they are created and deleted, and real clients that log in as them.
 
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
-use ottla_integration::OttlaProcess;
 use ottla_integration::tools::{Java, kcat};
+use ottla_integration::{OttlaProcess, binary};
 
 use super::{AUTHORIZER, Home, SECRET, login, options};
 
@@ -134,6 +135,30 @@ fn an_added_user_can_do_what_was_granted_and_no_more() {
     app("users add other").unwrap_err();
     let mut kcat = kcat();
     assert!(home.execute(kcat.args(["-F", "app.conf", "-L"])).unwrap().contains("orders-1"));
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_file_of_an_added_user_is_enough_for_the_schemas_of_its_topics() {
+    let home = Home::new();
+    let broker = options("PLAIN,SCRAM-SHA-512")
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("super.users", "User:admin")
+        .set("ottla.http.listener", "http://127.0.0.1:0")
+        .start();
+    let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
+    home.ottla(&format!("users add app --produce orders --consume orders {admin}")).unwrap();
+    home.write("cents.avsc", r#""long""#);
+
+    let app = |line: &str| home.ottla(&format!("{line} --command-config app.properties"));
+    app("schemas register orders-value --file cents.avsc").unwrap();
+    app("schemas register payments-value --file cents.avsc").unwrap_err();
+    let produce =
+        r#"echo 70 | "$0" produce orders --schema latest --command-config app.properties"#;
+    home.execute(Command::new("/bin/sh").args(["-c", produce]).arg(binary::ottla())).unwrap();
+    let read = app("consume orders --decode --from-beginning --max-messages 1").unwrap();
+    assert!(read.contains("70"), "{read}");
+    assert!(!broker.log().contains("covers all subjects"), "{}", broker.log());
 }
 
 #[test]

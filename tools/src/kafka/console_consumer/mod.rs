@@ -107,7 +107,7 @@ fn write_failure(error: io::Error) -> End {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    consume(given, &Options::read(given, out)?, None, async {}, None, out)
+    consume(given, &Options::read(given, out)?, None, async {}, async { Ok(None) }, out)
 }
 
 /// Runs the command, but joins a group only if the user names one. That spares the wait for the
@@ -123,7 +123,7 @@ pub(crate) fn run_without_generated_group(
     if options.is_group_generated || start.is_some() {
         options.consumer.group = None;
     }
-    consume(given, &options, start, explain_wait, Decoder::of(given)?, out)
+    consume(given, &options, start, explain_wait, Decoder::of(given), out)
 }
 
 fn consume(
@@ -131,13 +131,14 @@ fn consume(
     options: &Options,
     start: Option<Start>,
     explain_wait: impl Future<Output = ()>,
-    decoder: Option<Decoder>,
+    decoder: impl Future<Output = Result<Option<Decoder>, Stop>>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
     let include = include_pattern(&options.source)?;
     block_on(async {
+        let decoder = decoder.await?;
         let consumer =
             Consumer::start_with_protocol(options.consumer.clone(), options.protocol.clone())?;
         warn_of_unreachable(options.consumer.client.bootstrap.clone());

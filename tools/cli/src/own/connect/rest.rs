@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ottla_client::{Admin, ClientConfig, HttpEndpoint, Properties};
 use ottla_tools::kit::contexts::{self, Context};
+use ottla_tools::kit::http_access::sasl_login;
 use ottla_tools::kit::local_start::await_local_start;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -71,19 +72,6 @@ fn with_scheme(address: &str, file: &Properties) -> String {
         "SSL" | "SASL_SSL" => format!("https://{address}"),
         _ => format!("http://{address}"),
     }
-}
-
-/// `NAME:PASSWORD` from a client's properties, in Java's form or librdkafka's.
-fn sasl_login(file: &Properties) -> Option<String> {
-    let option = |name: &str| -> Option<String> {
-        let Some(jaas) = file.get("sasl.jaas.config") else {
-            return file.get(&format!("sasl.{name}")).map(str::to_owned);
-        };
-        let pattern =
-            regex_lite::Regex::new(&format!(r#"\s{name}\s*=\s*("(?:[^"\\]|\\.)*")"#)).ok()?;
-        serde_json::from_str(pattern.captures(jaas)?.get(1)?.as_str()).ok()
-    };
-    Some(format!("{}:{}", option("username")?, option("password")?))
 }
 
 impl Rest {
