@@ -176,7 +176,7 @@ fn describe_adoption(plan: &AdoptionPlan) -> Vec<String> {
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
         lines.push("These records exist only here, and move to diverged.TOPIC.TIME:".to_owned());
-        lines.extend(aligned(["TOPIC", "PARTITION", "OFFSETS", "RECORDS"], rows.into_iter()));
+        lines.extend(aligned(["TOPIC", "PARTITION", "OFFSETS", "RECORDS"], rows));
     }
     for topic in &plan.topics {
         lines.extend(topic.notes.iter().map(|note| format!("Note: {}: {note}.", topic.name)));

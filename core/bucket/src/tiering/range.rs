@@ -38,7 +38,11 @@ pub fn next_range(
     if range.is_empty() {
         range = TieredRange::empty_at(range.log_start(local.start));
     }
-    if let Some(saved) = saved.filter(|_| copies) {
+    // A saved tail that this log has truncated may decide earlier transactions differently.
+    let log_end = local.segments.last().map_or(local.high_watermark, |it| it.end_offset);
+    let is_prefix =
+        |it: &SavedLog| it.common_end(local.start, log_end, &local.epochs) == Some(it.end);
+    if let Some(saved) = saved.filter(|it| copies && is_prefix(it)) {
         // The next leader may replace an extent that reaches beyond the high watermark.
         let mut limit = saved.offloadable_end(local.start, local.high_watermark, &local.epochs);
         if Bug::SegmentDeletedBeforeUpload.is_planted() {

@@ -53,10 +53,12 @@ fn the_end_follows_the_segments_of_a_leader_that_rolled_elsewhere() {
     let local = local(&[15, 25, 35, 45, 55]);
     let next = |saved, copies| next_range(range(0, 20), &local, saved, FOREVER, copies, 0);
     let complete = saved(40);
+    let with_old_tail = saved(60);
     let undecided = SavedLog { stable: Offset(30), ..saved(40) };
     assert_eq!(next(Some(&complete), true), range(0, 35));
     assert_eq!(next(Some(&undecided), true), range(0, 25));
     assert_eq!(next(Some(&complete), false), range(0, 20));
+    assert_eq!(next(Some(&with_old_tail), true), range(0, 20));
     assert_eq!(next(None, true), range(0, 20));
 }
 
