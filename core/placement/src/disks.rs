@@ -39,14 +39,10 @@ impl Layout<'_> {
                 if report.has_room_for(0) {
                     indexes.retain(|index| self.partitions[*index].bytes > 0);
                 }
-                self.relieve(broker, dir, indexes, |layout, index| {
-                    layout.find_room(index, broker, Room::Ample)
-                });
-                if (0..self.dirs.len()).any(|other| self.has_room(other, 0, Room::Ample)) {
-                    self.relieve(broker, dir, indexes, |layout, index| {
-                        let keeps_racks = |to| layout.keeps_racks(index, broker, to);
-                        layout.best_location(index, Some(broker), Room::Ample, keeps_racks)
-                    });
+                self.relieve_into(Room::Ample, broker, dir, indexes);
+                // A large disk that other files fill to a high percentage is the last resort.
+                if self.dirs[dir].is_nearly_full() {
+                    self.relieve_into(Room::SpareFor(dir), broker, dir, indexes);
                 }
                 let percent = self.dirs[dir].percent_with(0);
                 if self.dirs[dir].is_nearly_full() && !indexes.is_empty() {
@@ -60,6 +56,17 @@ impl Layout<'_> {
             }
         }
         obstacles
+    }
+
+    /// Relieves `dir` with the directories that have `room`, first those of the same broker.
+    fn relieve_into(&mut self, room: Room, broker: usize, dir: usize, indexes: &mut Vec<usize>) {
+        self.relieve(broker, dir, indexes, |layout, index| layout.find_room(index, broker, room));
+        if (0..self.dirs.len()).any(|other| self.has_room(other, 0, room)) {
+            self.relieve(broker, dir, indexes, |layout, index| {
+                let keeps_racks = |to| layout.keeps_racks(index, broker, to);
+                layout.best_location(index, Some(broker), room, keeps_racks)
+            });
+        }
     }
 
     /// Moves partitions out of `dir` to where `target` says, and removes them from `indexes`.

@@ -65,6 +65,8 @@ pub(crate) enum Room {
     Enough,
     /// The disk stays well below the upper threshold.
     Ample,
+    /// Whatever its percentage, the disk has space to spare for the replicas of this directory.
+    SpareFor(usize),
     /// The space is ample, or no less than where the replica is now.
     NoWorseThan(Location),
 }
@@ -270,6 +272,7 @@ impl<'a> Layout<'a> {
             && match room {
                 Room::Enough => true,
                 Room::Ample => space.is_ample_for(bytes),
+                Room::SpareFor(source) => space.has_spare_for(&self.dirs[source], bytes),
                 Room::NoWorseThan(source) => {
                     space.is_ample_for(bytes) || source.dir.is_some_and(is_no_worse)
                 }

@@ -9,6 +9,9 @@ pub const LOW_DISK_PERCENT: u64 = 75;
 /// Optional moves fill a disk up to here, so that it does not need relief right afterwards.
 const FILL_PERCENT: u64 = u64::midpoint(LOW_DISK_PERCENT, HIGH_DISK_PERCENT);
 
+/// Less free space than this is little, however small the logs are.
+const MIN_SPARE: u64 = 1 << 30;
+
 /// The default of `ottla.disk.min.free.bytes`.
 const DEFAULT_MIN_FREE: u64 = 64 << 20;
 /// A broker caps that setting at the size of the disk divided by this.
@@ -26,7 +29,8 @@ pub fn headroom(log_bytes: u64) -> u64 {
 /// Whether a disk is above [`HIGH_DISK_PERCENT`], and that matters to its logs: they have less than
 /// a GiB left, or cannot double.
 pub fn is_nearly_full(total: u64, free: u64, log_bytes: u64) -> bool {
-    percent(total.saturating_sub(free), total) > HIGH_DISK_PERCENT && free < log_bytes.max(1 << 30)
+    percent(total.saturating_sub(free), total) > HIGH_DISK_PERCENT
+        && free < log_bytes.max(MIN_SPARE)
 }
 
 /// An online log directory, as its broker reports it.
@@ -126,6 +130,13 @@ impl<'a> Space<'a> {
     /// Whether the disk stays well below the upper threshold with `bytes` more.
     pub(crate) fn is_ample_for(&self, bytes: u64) -> bool {
         self.percent_with(bytes) <= FILL_PERCENT
+    }
+
+    /// Whether this is another disk than `source`, and far from nearly full with `bytes` more.
+    pub(crate) fn has_spare_for(&self, source: &Self, bytes: u64) -> bool {
+        let added = self.incoming + bytes;
+        self.report.total != source.report.total
+            && self.report.free > added + 2 * (self.log_bytes + added).max(MIN_SPARE)
     }
 
     /// Whether a replica of `bytes` has as much space here as in `source`, to within a percent.

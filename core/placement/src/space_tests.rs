@@ -88,6 +88,15 @@ fn relief_runs_from_the_upper_threshold_to_the_lower_and_prefers_the_same_broker
 }
 
 #[test]
+fn a_small_full_disk_is_relieved_by_a_large_one_that_other_files_have_nearly_filled() {
+    let before = placed("t", 10, |_| vec![1]);
+    let mut planner = planner(1);
+    add_disks(&mut planner, &before, |_| 10 * GB, |_| GB);
+    dirs(&mut planner, 1).push(LogDir { free: 100 * GB, ..disk("/b", 1_000 * GB) });
+    assert_eq!(planner.plan(&before, Goal::Heal).moves.len(), 3);
+}
+
+#[test]
 fn a_new_disk_is_filled_once() {
     let before = placed("t", 6, |_| vec![1]);
     let mut planner = planner(1);
