@@ -107,7 +107,10 @@ fn plan(state: &ClusterState, request: &PlanRequest) -> Result<Moves, Error> {
     }
     let goal = if request.replication_factor.is_some() { Goal::Replace } else { Goal::Balance };
     let plan = planner.plan(&before, goal);
-    let is_refusal = |it: &&Obstacle| matches!(it, Obstacle::NoRoom { reason, .. } if *reason != Reason::SharedRack);
+    let is_refusal = |it: &&Obstacle| match it {
+        Obstacle::NoRoom { reason, .. } => *reason != Reason::SharedRack,
+        _ => false,
+    };
     if let Some(obstacle) = plan.obstacles.iter().find(is_refusal) {
         return Err(Error::Invalid(obstacle.to_string()));
     }
