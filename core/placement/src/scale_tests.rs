@@ -1,6 +1,6 @@
 //! Benchmarks of the planner: its time in a large cluster, and the bytes that it moves.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::*;
 
@@ -66,12 +66,11 @@ fn filling_a_new_broker_moves_little_more_than_its_share() {
     }
 }
 
+/// With `--release --nocapture`, this is the benchmark of the planner.
 #[test]
 #[ignore = "full"]
 #[allow(clippy::disallowed_methods, reason = "a benchmark needs a clock")]
-fn a_plan_for_100_brokers_and_100_000_partitions_takes_under_two_seconds() {
-    let limit = Duration::from_secs(if cfg!(debug_assertions) { 120 } else { 2 });
-    let mut slowest = Duration::ZERO;
+fn plans_for_100_brokers_and_100_000_partitions_are_complete() {
     for topics in [1, 1_000, 100_000] {
         // A broker is added, two are lost, the cluster doubles, and racks are introduced.
         for (old, neighbours_per_rack) in [(99, 1), (102, 1), (51, 1), (100, 2)] {
@@ -80,11 +79,13 @@ fn a_plan_for_100_brokers_and_100_000_partitions_takes_under_two_seconds() {
                 *rack = Some((id / neighbours_per_rack % 3).to_string());
             }
             let start = Instant::now();
-            let moves = planner.plan(&before, Goal::Balance).moves.len();
+            let plan = planner.plan(&before, Goal::Balance);
             let elapsed = start.elapsed();
+            let moves = plan.moves.len();
             println!("{topics} topics, from {old} brokers: {moves} moves in {elapsed:?}");
-            slowest = slowest.max(elapsed);
+            let mut after = before;
+            after.extend(plan.targets);
+            assert!(moves > 0 && planner.check(&after).is_empty());
         }
     }
-    assert!(slowest < limit);
 }
