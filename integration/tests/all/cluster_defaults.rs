@@ -34,6 +34,28 @@ fn an_added_broker_takes_the_defaults_of_the_cluster_and_cannot_lower_its_retent
 }
 
 #[test]
+#[ignore = "gate"]
+fn a_default_survives_the_replacement_of_the_last_broker_that_set_it() {
+    let plain = OttlaOptions::default();
+    let for_ever = plain.clone().set("log.retention.ms", -1);
+    let mut cluster = OttlaCluster::start_single(&for_ever);
+    cluster.join(&for_ever, false);
+    cluster.node(1).set("log.retention.ms", 1);
+    cluster.node(1).restart();
+    cluster.join(&plain, false);
+    command_output("topics create t --replica-assignment 1", &cluster.node(1).bootstrap());
+
+    cluster.node(2).stop();
+    std::fs::remove_dir_all(cluster.node(2).data_dir()).unwrap();
+    cluster.node(2).set("log.retention.ms", 1);
+    cluster.start_again(&[2]);
+    let replaced = cluster.node(2).bootstrap();
+    wait_for_line("is 1 on brokers 1, 2; not set on broker 3: all use -1", || {
+        command_output("doctor", &replaced)
+    });
+}
+
+#[test]
 fn the_schemas_require_two_replicas_once_they_get_three() {
     let options = OttlaOptions::default();
     let mut cluster = OttlaCluster::start_single(&options);

@@ -29,6 +29,12 @@ pub(crate) fn imposed_defaults(
     defaults.imposed_on(&declared)
 }
 
+/// Whether `broker` has registered with none of its former log directories.
+fn has_new_disks(before: &MetadataImage, after: &MetadataImage, broker: BrokerId) -> bool {
+    let registrations = before.broker(broker).zip(after.broker(broker));
+    registrations.is_some_and(|(old, new)| old.log_dirs.iter().all(|it| !new.log_dirs.contains(it)))
+}
+
 /// Returns the records that update the agreed defaults when a node has `registered` or has been
 /// removed, which turned the image `before` into `after`.
 pub(super) fn update_agreement(
@@ -48,6 +54,10 @@ pub(super) fn update_agreement(
         if let Some(BrokerId(node)) = registered
             && let Some(declared) = brokers.get(&node).or(controllers.get(&node))
         {
+            if has_new_disks(before, after, BrokerId(node)) {
+                // Like an added broker, its replacement may lack a line by mistake.
+                previous.brokers.remove(&node);
+            }
             previous.register(node, brokers.contains_key(&node), declared);
         }
         defaults = ClusterDefaults::new(brokers, controllers, previous.agreed);
