@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_wire::base::BrokerId;
+
 use super::image::{ConfigResource, MetadataImage, ResourceType};
 use super::level::MetadataLevel;
 use super::record::{ConfigRecord, MetadataRecord, RegisterBrokerRecord};
@@ -57,6 +59,26 @@ impl MetadataImage {
     fn declared_defaults(&self, is_broker: bool) -> BTreeMap<i32, Defaults> {
         let nodes = self.brokers().filter(|node| node.has_broker_role() == is_broker);
         nodes.filter_map(|node| Some((node.id.0, declared_in(&node.features)?))).collect()
+    }
+
+    /// Whether `broker` is down and has no replicas, as after the balancer has replaced them.
+    #[must_use]
+    pub fn is_retired(&self, broker: BrokerId) -> bool {
+        self.broker(broker).is_some_and(|it| it.fenced)
+            && self.partition_refs().all(|it| !it.replicas.contains(&broker))
+    }
+
+    /// Returns the record that replaces the defaults of `broker` until it starts again.
+    #[must_use]
+    pub fn replace_declaration(
+        &self,
+        broker: BrokerId,
+        defaults: &Defaults,
+    ) -> Option<MetadataRecord> {
+        let mut record = self.broker(broker)?.registration();
+        record.clear_defaults();
+        record.declare_defaults(defaults);
+        Some(MetadataRecord::RegisterBroker(record))
     }
 
     /// Whether all brokers have declared their defaults, and an agreement may be stored.

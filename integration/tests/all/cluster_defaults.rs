@@ -56,6 +56,22 @@ fn a_default_survives_the_replacement_of_the_last_broker_that_set_it() {
 }
 
 #[test]
+fn a_lost_broker_without_replicas_does_not_hold_up_a_rolling_change() {
+    let options = OttlaOptions::default().set("log.retention.ms", -1);
+    let mut cluster = OttlaCluster::start_single(&options);
+    cluster.join(&options, false);
+    cluster.node(2).stop();
+    let first = cluster.node(1).bootstrap();
+    wait_for_line("fenced", || command_output("cluster status", &first));
+    cluster.node(1).set("log.retention.ms", 1);
+    cluster.node(1).restart();
+    let settings = || command_output("configs --describe --all --broker 1", &first);
+    wait_for_line("  log.retention.ms=1 ", settings);
+    cluster.start_again(&[2]);
+    wait_for_line("  log.retention.ms=-1 ", settings);
+}
+
+#[test]
 fn the_schemas_require_two_replicas_once_they_get_three() {
     let options = OttlaOptions::default();
     let mut cluster = OttlaCluster::start_single(&options);

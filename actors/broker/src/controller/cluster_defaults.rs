@@ -35,6 +35,29 @@ fn has_new_disks(before: &MetadataImage, after: &MetadataImage, broker: BrokerId
     registrations.is_some_and(|(old, new)| old.log_dirs.iter().all(|it| !new.log_dirs.contains(it)))
 }
 
+/// The new declarations of retired brokers, if `node` was the last other one with one of their
+/// values and has now `declared` another. Nobody can edit the file of a lost machine.
+fn outdated_declarations(
+    previous: &ClusterDefaults,
+    image: &MetadataImage,
+    node: i32,
+    declared: &BTreeMap<String, String>,
+) -> Vec<(i32, BTreeMap<String, String>)> {
+    let others = previous.brokers.iter().filter(|(id, _)| **id != node);
+    let (retired, in_service): (Vec<_>, Vec<_>) =
+        others.partition(|(id, _)| image.is_retired(BrokerId(**id)));
+    let mut ended = previous.brokers.get(&node).cloned().unwrap_or_default();
+    for other in in_service.into_iter().map(|(_, it)| it).chain([declared]) {
+        ended.retain(|key, value| other.get(key) != Some(&*value));
+    }
+    let changed = retired.into_iter().filter_map(|(id, old)| {
+        let mut kept = old.clone();
+        kept.retain(|key, value| ended.get(key) != Some(&*value));
+        (kept != *old).then_some((*id, kept))
+    });
+    changed.collect()
+}
+
 /// Returns the records that update the agreed defaults when a node has `registered` or has been
 /// removed, which turned the image `before` into `after`.
 pub(super) fn update_agreement(
@@ -47,18 +70,24 @@ pub(super) fn update_agreement(
     if !after.can_agree_on_defaults() || is_alone && registered.is_some() {
         return Vec::new();
     }
+    let mut records = Vec::new();
     let mut defaults = defaults_in(after);
     if before.can_agree_on_defaults() {
-        let ClusterDefaults { brokers, controllers, .. } = defaults;
+        let ClusterDefaults { mut brokers, controllers, .. } = defaults;
         let mut previous = defaults_in(before);
         if let Some(BrokerId(node)) = registered
-            && let Some(declared) = brokers.get(&node).or(controllers.get(&node))
+            && let Some(declared) = brokers.get(&node).or(controllers.get(&node)).cloned()
         {
             if has_new_disks(before, after, BrokerId(node)) {
                 // Like an added broker, its replacement may lack a line by mistake.
                 previous.brokers.remove(&node);
             }
-            previous.register(node, brokers.contains_key(&node), declared);
+            for (retired, kept) in outdated_declarations(&previous, after, node, &declared) {
+                records.extend(after.replace_declaration(BrokerId(retired), &kept));
+                previous.brokers.insert(retired, kept.clone());
+                brokers.insert(retired, kept);
+            }
+            previous.register(node, brokers.contains_key(&node), &declared);
         }
         defaults = ClusterDefaults::new(brokers, controllers, previous.agreed);
     } else {
@@ -68,5 +97,6 @@ pub(super) fn update_agreement(
     if after.topics().all(|topic| is_own(&topic.name)) {
         defaults.agree_without_records();
     }
-    after.store_agreed_defaults(&defaults.agreed)
+    records.extend(after.store_agreed_defaults(&defaults.agreed));
+    records
 }
