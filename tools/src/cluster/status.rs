@@ -35,10 +35,10 @@ fn to_text(status: &Assessment) -> String {
         format!("Active controller: {}", or_else(status.active_controller, "none")),
         format!("Metadata level:    {}", level_text(status)),
         format!("Partitions:        {}", status.partitions),
+        String::new(),
     ];
-    lines.extend(status.balancer.iter().flat_map(balancer_lines));
-    lines.push(String::new());
     lines.extend(table(&status.nodes));
+    lines.extend(status.balancer.iter().flat_map(balancer_lines));
     lines.push(format!("\nStatus: {}", status.verdict.name()));
     lines.extend(status.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")
@@ -47,7 +47,7 @@ fn to_text(status: &Assessment) -> String {
 /// The balancer's mode, its obstacles and the moves in progress.
 fn balancer_lines(balancer: &BalancerStatus) -> Vec<String> {
     let BalancerStatus { mode, moving, moves, queued, obstacles } = balancer;
-    let mut lines = vec![format!("Balancer:          {mode}, {moving} moving, {queued} queued")];
+    let mut lines = vec![format!("\nBalancer: {mode}, {moving} moving, {queued} queued")];
     lines.extend(obstacles.iter().map(|obstacle| format!("  {obstacle}")));
     let rows = moves.iter().map(|it| {
         let progress = it.copied_bytes.zip(it.bytes).map(|(copied, bytes)| {
