@@ -123,3 +123,16 @@ fn followers_pass_a_range_that_was_cut_from_all_replicas() {
     assert_eq!(cluster.succeed("cat -C -t t -o 4 -e -q", ""), "later\n");
     assert!(cluster.run("doctor").out.contains("no other replica has them"));
 }
+
+#[test]
+#[ignore = "gate"]
+fn doctor_names_whole_batches_that_were_cut_from_all_replicas() {
+    let mut cluster = with_topic(3);
+    (0..2).for_each(|_| write(&mut cluster, 0, 10));
+    for id in [3, 2, 1] {
+        cluster.nodes.node(id).stop();
+        cut(&first_segment(&mut cluster, id), |length| length / 2);
+    }
+    cluster.nodes.start_again(&[1, 2, 3]);
+    wait_for("the report", LIMIT, || cluster.run("doctor").out.find("offsets 2 to 3 were lost"));
+}

@@ -90,13 +90,11 @@ pub(super) async fn attempt(
             // A follower that has passed the lost range must not make it look repaired.
             Answer::Supplied(supply) if !damage.awaits_repair && !supply.has_records() => {}
             Answer::Supplied(supply) => {
-                if supply.gap > 0 {
-                    tracing::warn!(
-                        %partition, from_offset = %damage.offsets.start, count = supply.gap,
-                        "no other replica has records at these offsets: the repair leaves a gap"
-                    );
-                }
+                let lost = plan.wanted(damage).lost_with(&supply);
                 if let Some(outcome) = repair.try_sources(damage, || plan.rewrite(damage)).await {
+                    if let (Outcome::Repaired, Some(lost)) = (&outcome, lost) {
+                        handles.storage.damaged().note_loss(&partition, lost);
+                    }
                     return outcome;
                 }
             }

@@ -57,7 +57,9 @@ impl RepairStatus {
                 waits_for: self.waits.lock().get(name).cloned().unwrap_or_default(),
             })
         });
+        let losses = damaged.losses().into_iter().filter(|(name, _)| wanted(name));
         DamageReport {
+            losses: losses.map(|(name, it)| (name.to_string(), it.start.0..it.end.0)).collect(),
             found_ranges: damaged.found_ranges(),
             damaged_logs: logs.len() as u64,
             damage: listed.take(MAX_LISTED).collect(),

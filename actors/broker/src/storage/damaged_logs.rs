@@ -1,6 +1,7 @@
 //! The damaged logs of a broker, as its storage actors publish them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ottla_log::storage::Damage;
 use ottla_runtime::monotonic_ms;
@@ -12,6 +13,9 @@ use uuid::Uuid;
 /// For how long a log is not compacted after another replica has fetched from it for a repair. That
 /// replica could otherwise get a value, and then miss its tombstone.
 const SOURCE_PAUSE_MS: u64 = 3_000;
+
+/// The most partitions whose lost records are remembered. The log names them all.
+const MAX_LOSSES: usize = 100;
 
 /// A log with known damage.
 #[derive(Clone, Debug)]
@@ -45,6 +49,8 @@ struct State {
     found: u64,
     /// The logs that other replicas are repaired from, with the time at which their pause ends.
     sources: BTreeMap<TopicPartition, u64>,
+    /// The last offsets of each log that were given up since the start, and left no damage behind.
+    losses: BTreeMap<TopicPartition, Range<Offset>>,
 }
 
 impl DamagedLogs {
@@ -71,6 +77,22 @@ impl DamagedLogs {
         if !log.damage.is_empty() {
             state.logs.insert(partition.clone(), log);
         }
+    }
+
+    /// Records and logs that a log goes on without the records at `offsets`.
+    pub(crate) fn note_loss(&self, partition: &TopicPartition, offsets: Range<Offset>) {
+        tracing::warn!(
+            %partition, from_offset = %offsets.start, next_offset = %offsets.end,
+            "records are lost: no other replica has supplied them"
+        );
+        let losses = &mut self.state.lock().losses;
+        if losses.len() < MAX_LOSSES {
+            losses.insert(partition.clone(), offsets);
+        }
+    }
+
+    pub(crate) fn losses(&self) -> BTreeMap<TopicPartition, Range<Offset>> {
+        self.state.lock().losses.clone()
     }
 
     /// Forgets a log that is no longer open in the directory `dir`.

@@ -3,6 +3,8 @@
 //! Every truncation here runs on a worker thread and takes its cause from [`Slot::truncation`], so
 //! that the removed tail is saved in a separate file if it may hold committed records.
 
+use std::ops::Range;
+
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
 use ottla_log::mirror::MirrorWrite;
@@ -130,6 +132,9 @@ impl StorageActor {
         if !msg.writes {
             return;
         }
+        if let Some(lost) = slot.take_unreported_loss().filter(|_| msg.is_replicated) {
+            self.dir.damaged().note_loss(slot.log.log().partition(), lost);
+        }
         let flush =
             match slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
                 Ok(None) => return,
@@ -234,6 +239,15 @@ impl StorageActor {
 }
 
 impl Slot {
+    /// The lost offsets at the end of a new leader's log, which no replica will supply any more.
+    fn take_unreported_loss(&mut self) -> Option<Range<Offset>> {
+        let log = self.log.log();
+        let end = log.log_end_offset();
+        let lost =
+            log.lost_tail_start().unwrap_or(end)..self.dropped_tail_end.take().unwrap_or(end);
+        (!lost.is_empty()).then_some(lost)
+    }
+
     /// Whether applying a follower action may truncate the log.
     pub(super) fn may_truncate(&self, message: &FollowLog) -> bool {
         let truncates = match &message.action {
@@ -272,6 +286,9 @@ impl Slot {
         // the loss begins, so that they are fetched from the leader again.
         let is_merge = message.is_merge();
         let lost_end = self.log.log().lost_tail_start().filter(|_| !is_merge);
+        if lost_end.is_some() {
+            self.dropped_tail_end = Some(self.log.log().log_end_offset());
+        }
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
         let begun = begun.and_then(|()| match message.is_mirrored {

@@ -58,6 +58,8 @@ pub(super) struct Slot {
     pub(super) is_copied: bool,
     /// The bytes for which such a replica has found no room; 0 unless it is paused.
     pub(super) awaited_room: u64,
+    /// The end of a lost tail that the log has dropped as a follower, until it leads.
+    pub(super) dropped_tail_end: Option<Offset>,
 }
 
 /// The reply to a partition after a write.
@@ -112,6 +114,7 @@ impl Slot {
             was_mirrored: false,
             is_copied: false,
             awaited_room: 0,
+            dropped_tail_end: None,
         }
     }
 

@@ -1,5 +1,7 @@
 //! The damage that a broker has found and repaired.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
@@ -24,6 +26,8 @@ pub struct DamageReport {
     pub damaged_logs: u64,
     /// The first range of the first few of them.
     pub damage: Vec<ReportedDamage>,
+    /// The partitions that have gone on without some records, and the offsets of those.
+    pub losses: Vec<(String, Range<i64>)>,
 }
 
 /// A damaged range of a log.
@@ -81,6 +85,11 @@ impl DamageReport {
             out.bool(it.awaits_repair);
         });
         out.list(&self.damage, |out, it| out.string(&it.waits_for));
+        out.list(&self.losses, |out, (partition, offsets)| {
+            out.string(partition);
+            out.i64(offsets.start);
+            out.i64(offsets.end);
+        });
         out.into_bytes().into()
     }
 
@@ -106,12 +115,15 @@ impl DamageReport {
                     waits_for: String::new(),
                 })
             })?,
+            losses: Vec::new(),
         };
         // The report of an older broker ends here.
         let reasons = fields.list(Reader::string).unwrap_or_default();
         for (damage, reason) in report.damage.iter_mut().zip(reasons) {
             damage.waits_for = reason;
         }
+        let losses = fields.list(|it| Ok((it.string()?, it.i64()?..it.i64()?)));
+        report.losses = losses.unwrap_or_default();
         Ok(report)
     }
 }

@@ -43,6 +43,18 @@ pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section:
         let what = format!("{unlisted} more logs are damaged");
         section.add(Severity::Error, place, what, "its log names them");
     }
+    for (partition, offsets) in &report.losses {
+        if report.damage.iter().all(|it| it.partition != *partition || it.from != offsets.start) {
+            let what = format!(
+                "the records at offsets {} to {} were lost, and no other replica supplied them",
+                offsets.start,
+                offsets.end - 1
+            );
+            let advice = "check the disks, and the groups that had read that far; this is \
+                          reported until the broker restarts";
+            section.add(Severity::Warning, format!("{place} {partition}"), what, advice);
+        }
+    }
     if report.repairs > 0 {
         let what = format!(
             "has repaired damage from other replicas since it started (repairs: {}, bytes: {})",

@@ -66,6 +66,15 @@ impl Wanted {
         self.offsets.start
     }
 
+    /// The offsets at the start that stay without records if `supply` repairs the range.
+    #[must_use]
+    pub fn lost_with(&self, supply: &Supply) -> Option<Range<Offset>> {
+        let first = supply.headers.iter().find(|it| it.records_count > 0);
+        let lost = self.offsets.start..first.map_or(supply.next, |it| it.base_offset);
+        let is_loss = supply.gap > 0 || first.is_none() && !self.is_compacted;
+        (is_loss && !lost.is_empty()).then_some(lost)
+    }
+
     /// The most offsets that may be skipped if no replica has the start of the range.
     #[must_use]
     pub fn max_skip(&self) -> i64 {
