@@ -67,3 +67,19 @@ fn the_throttle_of_an_interrupted_command_ends_with_its_moves() {
     wait_for("the rate to be removed", LIMIT, || (!is_set()).then_some(()));
     wait_for_isrs(&cluster, |isr| isr.iter().eq(&[1, 2, 4]));
 }
+
+#[test]
+#[ignore = "full"]
+fn a_throttled_decommission_takes_over_the_moves_of_the_balancer() {
+    let mut cluster = cluster_with_records(&options());
+    let first = cluster.node(1).bootstrap();
+    let status = || command_output("cluster status", &first);
+    cluster.join(&options(), false);
+    set(&first, "ottla.reassignment.rate=1,ottla.balancer.dead.broker.ms=2000");
+    cluster.node(3).stop();
+    wait_for_line("dead broker", status);
+    command_output("cluster decommission 3 --throttle 1 --timeout 0", &first);
+    wait_for("only requested moves", LIMIT, || {
+        Some(status()).filter(|it| it.contains("requested") && !it.contains("dead broker"))
+    });
+}

@@ -4,7 +4,7 @@
 //! [`Step`], so the command can be interrupted and repeated, and it also moves replicas of topics
 //! that are created while it runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{ConfigChange, ResourceKind};
@@ -209,6 +209,9 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     if state.brokers.get(&id).is_some_and(|it| !it.is_fenced && !it.is_cordoned) {
         cordon(admin, id, out).await?;
     }
+    if rate.is_some() {
+        take_over_moves(admin, id).await?;
+    }
     let mut throttle = CommandRate::new(admin);
     let (requested_rate, mut is_drained) = (rate, false);
     loop {
@@ -298,6 +301,19 @@ fn print_dry_run(
     let proposed = json!({"version": 1, "partitions": rows});
     let text = format!("Broker {id} can be decommissioned. Nothing was changed.");
     given.report(&json!({"broker": id, "unregistered": false, "proposed": proposed}), &text, out)
+}
+
+/// Requests the running moves off the broker again. Those of the balancer then count as the
+/// command's, so that the cluster does not remove the command's rate as unused.
+async fn take_over_moves(admin: &Admin, id: i32) -> Result<(), Stop> {
+    let state = ClusterState::fetch(admin).await?;
+    let leaving = state.partitions.iter().filter(|(_, it)| it.removing.contains(&id));
+    let targets: BTreeMap<_, _> = leaving.map(|(at, it)| (at.clone(), Some(it.target()))).collect();
+    if !targets.is_empty() {
+        // A move whose repetition is refused goes on as it was.
+        admin.reassign(&targets, true).await?;
+    }
+    Ok(())
 }
 
 /// Throttles the moves off the broker: those in progress, and the `new` ones.
