@@ -81,12 +81,13 @@ impl MetadataImage {
         Some(MetadataRecord::RegisterBroker(record))
     }
 
-    /// Whether all brokers have declared their defaults, and an agreement may be stored.
+    /// Whether all brokers have declared their defaults, and an agreement may be stored. A retired
+    /// one does not count, because nobody restores a broker that was already lost.
     #[must_use]
     pub fn can_agree_on_defaults(&self) -> bool {
         let mut brokers = self.brokers().filter(|node| node.has_broker_role());
         self.metadata_level() >= MetadataLevel::CLUSTER_DEFAULTS
-            && brokers.all(|node| declared_in(&node.features).is_some())
+            && brokers.all(|node| declared_in(&node.features).is_some() || self.is_retired(node.id))
     }
 
     /// The stored topic defaults for brokers that set none.
