@@ -101,6 +101,15 @@ fn a_parent_follows_its_partitions_and_verify_names_other_definitions() {
     ] {
         pair.assert_follows(migration, "SELECT to_jsonb(t) FROM payments t ORDER BY id");
     }
+    // The copy keeps the table of the former name, so `first` has several parents there.
+    for migration in [
+        "ALTER TABLE payments RENAME TO paid; ALTER TABLE paid ADD note varchar(3)",
+        "ALTER TABLE paid RENAME TO settled",
+        "ALTER TABLE settled ALTER note TYPE varchar(9); UPDATE settled SET note = 'longer'",
+    ] {
+        let table = if migration.contains("settled") { "settled" } else { "paid" };
+        pair.assert_follows(migration, &format!("SELECT id, note FROM {table}"));
+    }
     assert_says(&pair.0.printed_by("verify shop shop-copy"), &["The copy is equal"]);
     let damage = "DROP TABLE refunds; ALTER TABLE orders DROP state, ALTER id TYPE bigint;
         ALTER TABLE late NO INHERIT old";

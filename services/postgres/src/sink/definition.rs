@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_connect::{Error, ErrorKind, Record, Result, Schema, Value, View};
+use ottla_connect::{Error, Record, Result, Schema, Value, View};
 
 use super::change::{Cell, Change};
 use super::enums;
 use super::feed::Context;
 use super::partitions::Parent;
 use super::settings::{KeyMode, Settings};
-use super::table::Table;
+use super::table::{Table, attempt};
 use crate::connection::Connection;
 use crate::definition::{Partition, TableDefinition};
 
@@ -22,23 +22,6 @@ const MISPLACED: &str = "
     FULL JOIN (SELECT inhrelid FROM pg_inherits WHERE inhparent = $1) joined ON id = inhrelid
     WHERE (name IS NULL OR inhrelid IS NULL)
         AND (SELECT relkind IN ('r', 'p') FROM pg_class WHERE oid = $1)";
-
-/// Runs `work` under a savepoint. If the database refuses it, undoes it and returns the reason.
-pub(super) async fn attempt(
-    db: &mut Connection,
-    work: impl AsyncFnOnce(&mut Connection) -> Result<()>,
-) -> Result<Option<Error>> {
-    db.run("SAVEPOINT attempt").await?;
-    let refusal = match work(db).await {
-        Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
-        result => result.err(),
-    };
-    if refusal.is_some() {
-        db.run("ROLLBACK TO attempt").await?;
-    }
-    db.run("RELEASE attempt").await?;
-    Ok(refusal)
-}
 
 /// A row of nulls with the columns that the sink writes.
 struct Columns<'a> {

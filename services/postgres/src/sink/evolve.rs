@@ -11,7 +11,7 @@ use super::change::Cell;
 use super::partitions;
 use super::render::{Encoding, Family, Target, column_type};
 use super::settings::Settings;
-use super::table::{Column, PENDING_TRIGGERS, Table, blame};
+use super::table::{Column, PENDING_TRIGGERS, Table, attempt, blame};
 use crate::connection::Connection;
 
 /// Each captured type if this database has it, and otherwise the type for its values' schema.
@@ -204,9 +204,11 @@ impl Table {
         let mut found = self.missing_columns(cells);
         for (cell, wanted) in cells.iter().zip(types(db, settings, cells, keys).await?) {
             let column = self.position(cell.name, 0).map(|it| &self.columns[it]);
-            // A type outside the search path is unknown to `types`, but can be the right one.
+            // `types` finds no type whose name needs a schema or quotes, but it can be right.
             let differs = |it: &&Column| {
-                it.declared != wanted.declared && !it.is_generated && !it.declared.contains('.')
+                it.declared != wanted.declared
+                    && !it.is_generated
+                    && !it.declared.contains(['.', '"'])
             };
             found.extend(column.filter(differs).map(|it| {
                 format!(
@@ -254,7 +256,11 @@ impl Table {
             let action = format!("ALTER {} TYPE {}", column.quoted, wanted.declared);
             if wanted.is_wider(column, settings) {
                 let owner = db.query_row(OWNER, &[&self.oid.to_string(), &column.name]).await?;
-                self.define(db, format!("ALTER TABLE {} {action}", owner.text(0))).await?;
+                let sql = format!("ALTER TABLE {} {action}", owner.text(0));
+                // A child of two parents, as after one was renamed, must leave them instead.
+                if attempt(db, async |db| self.define(db, sql).await).await?.is_some() {
+                    self.alter(db, &action).await?;
+                }
             } else if redefines {
                 self.alter(db, &format!("{action} USING NULL")).await?;
             }

@@ -13,10 +13,9 @@ use ottla_connect::{Error, Result};
 use serde_json::json;
 
 use super::change::Cell;
-use super::definition::attempt;
 use super::offsets::OffsetStore;
 use super::settings::Settings;
-use super::table::Table;
+use super::table::{Table, attempt};
 use crate::connection::Connection;
 
 /// The stored members, with the OIDs of those tables that exist.
@@ -95,6 +94,7 @@ impl Parent<'_> {
         attempt(self.db, async |db| table.add_missing(db, settings, cells).await).await?;
         table.load(self.db).await?;
         let differs = table.columns.len() != cells.len()
+            || table.columns.iter().any(|it| it.is_required)
             || !table.differences(self.db, settings, cells, 0).await?.is_empty();
         if differs && !is_partitioned {
             self.detach(|_| true).await?;

@@ -1,6 +1,6 @@
 //! A target table: its name, and its columns from the catalog.
 
-use ottla_connect::{Error, Result};
+use ottla_connect::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_identifier;
 
 use super::change::Cell;
@@ -86,6 +86,23 @@ pub(super) fn blame(table: &str, error: DbError) -> Error {
     } else {
         DbError::new(&error.code, format!("{table}: {}", error.message)).into()
     }
+}
+
+/// Runs `work` under a savepoint. If the database refuses it, undoes it and returns the reason.
+pub(super) async fn attempt(
+    db: &mut Connection,
+    work: impl AsyncFnOnce(&mut Connection) -> Result<()>,
+) -> Result<Option<Error>> {
+    db.run("SAVEPOINT attempt").await?;
+    let refusal = match work(db).await {
+        Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
+        result => result.err(),
+    };
+    if refusal.is_some() {
+        db.run("ROLLBACK TO attempt").await?;
+    }
+    db.run("RELEASE attempt").await?;
+    Ok(refusal)
 }
 
 impl Table {
