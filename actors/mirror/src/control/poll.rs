@@ -345,8 +345,12 @@ impl Poller {
             let settings = topic.skipped_settings.join(", ");
             tracing::warn!(topic = topic.name, settings, "cannot copy some source settings");
         }
-        let copies = image.topics_of_mirror(&self.name).filter(|it| it.state.is_copy());
-        for topic in copies.filter(|it| !image.topic_config(&it.name).contains_key("retention.ms"))
+        let copies = image
+            .topics_of_mirror(&self.name)
+            .filter(|it| it.state.is_copy() && it.adoption.is_none());
+        // An adopted topic has only just got its settings.
+        let synced = self.local.host.image();
+        for topic in copies.filter(|it| !synced.topic_config(&it.name).contains_key("retention.ms"))
         {
             let what = "has no retention.ms from the source, so this cluster's default applies \
                         after its promotion";

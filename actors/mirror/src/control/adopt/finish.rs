@@ -35,10 +35,22 @@ impl Local {
             let image = self.host.image();
             let groups = Groups::new();
             let topics = image.topics_of_mirror(&mirror).filter(|it| it.adoption.is_some());
-            let steps = topics.map(|entry| Box::pin(self.advance_adoption(entry, &groups)));
+            let steps = topics.map(|entry| Box::pin(self.try_to_finish(entry, &groups)));
             let results: Vec<_> =
                 stream::iter(steps).buffer_unordered(CONCURRENT_TOPICS).collect().await;
             sleep(if results.contains(&false) { BACKOFF } else { PAUSE }).await;
+        }
+    }
+
+    /// A topic that has gone offline is truncated at once, however long others take to be saved.
+    async fn try_to_finish(&self, entry: &Arc<MirroredTopic>, groups: &Groups) -> bool {
+        if !Box::pin(self.advance_adoption(entry, groups)).await {
+            return false;
+        }
+        let image = self.host.image();
+        match image.mirrored_topic(entry.id).filter(|it| it.adoption.is_some()) {
+            Some(next) => Box::pin(self.advance_adoption(next, groups)).await,
+            None => true,
         }
     }
 
