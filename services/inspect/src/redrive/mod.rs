@@ -139,7 +139,7 @@ pub struct Redrive<'a> {
     /// The source topics; `None` if one is deleted.
     sources: BTreeMap<TopicName, Option<TopicDescription>>,
     originals: Originals,
-    /// Whether each source topic is compacted, if that may be known.
+    /// Whether each source topic is compacted; `None` if the rights do not allow the check.
     compacted: BTreeMap<TopicName, Option<bool>>,
     latest: LatestRecords,
     tally: Redriven,
@@ -345,16 +345,23 @@ impl<'a> Redrive<'a> {
         if !self.compacted.contains_key(topic) {
             self.compacted.insert(topic.clone(), is_compacted(self.admin, topic).await?);
         }
-        let Some(is_compacted) = self.compacted[topic] else {
+        if self.compacted[topic] == Some(true) {
+            let id = self.sources[topic].as_ref().map(|it| it.id);
+            let is_same = origin.topic_id.is_none() || origin.topic_id == id;
+            match self.latest.is_superseded(self.admin, origin, key, is_same).await {
+                Err(Error::Refused(Refusal { error: E::TopicAuthorizationFailed, .. })) => {
+                    self.compacted.insert(topic.clone(), None);
+                }
+                result => return Ok(result?),
+            }
+        }
+        if self.compacted[topic].is_none() {
             tally.warnings.insert(format!(
                 "if {topic} is compacted, newer values may be overwritten: the check needs \
-                 DescribeConfigs on it"
+                 Read and DescribeConfigs on it"
             ));
-            return Ok(false);
-        };
-        let id = self.sources[topic].as_ref().map(|it| it.id);
-        let is_same = origin.topic_id.is_none() || origin.topic_id == id;
-        Ok(is_compacted && self.latest.is_superseded(self.admin, origin, key, is_same).await?)
+        }
+        Ok(false)
     }
 
     /// Whether a letter's source exists.
