@@ -15,6 +15,7 @@ use super::http_request::{BodyFormat, Target};
 use crate::{Config, Error, Offsets, Problem, Result, Setting, Sink, SinkRecord};
 
 const URL: &str = "http.api.url";
+pub(crate) const RETRY_LIMIT: &str = "ottla.retry.limit.enable";
 /// A longer response is not read to its end. Its status still counts.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -65,11 +66,11 @@ impl Settings {
                 timeout => timeout,
             },
             min_backoff: config.millis("retry.backoff.ms"),
-            max_retries: config
-                .string("max.retries")
-                .parse()
-                .ok()
-                .or(on_error.map(|_| DEFAULT_RETRIES)),
+            max_retries: match config.get("max.retries") {
+                // A negative number means no limit.
+                Some(count) => count.parse().ok(),
+                None => on_error.map(|_| DEFAULT_RETRIES),
+            },
             skips_failures: matches!(on_error, Some("ignore" | "log")),
         }
     }
@@ -119,12 +120,11 @@ impl Sink for HttpSink {
         Setting::int("http.request.timeout.ms", "The time limit of a request.").range(1, 240_000),
         Setting::int("http.timeout", "The same in seconds.").default("30").range(1, 240),
         Setting::int("retry.backoff.ms", "The shortest wait before a retry.").range(0, 3_600_000),
-        Setting::int("max.retries", "How often a failed request is repeated.")
-            .range(0, i32::MAX as i64)
-            .formerly_ignored(),
+        Setting::int("max.retries", "How often a failed request is repeated.").formerly_ignored(),
         Setting::string("behavior.on.error", "What happens after those retries.")
             .one_of(&["fail", "ignore", "log"])
             .formerly_ignored(),
+        Setting::boolean(RETRY_LIMIT, "Whether those two apply."),
     ];
 
     fn uses_setting(config: &Config, key: &str) -> bool {

@@ -189,12 +189,13 @@ impl Shared {
         if problems.is_empty() { Ok((plugin, task)) } else { Err(problems) }
     }
 
-    /// The settings of a connector that the release which has stored it ignored. Obeying them after
+    /// The settings of a connector that stay ignored, as in releases up to 0.2. Obeying them after
     /// an upgrade would make it fail, or drop records, in an outage that it used to outlast.
     pub(super) fn still_ignored(&self, stored: &Stored) -> BTreeSet<String> {
-        let plugin = self.plugin(&stored.properties).ok().filter(|_| stored.ignored.is_none());
+        let plugin = self.plugin(&stored.properties).ok();
         let settings = plugin.into_iter().flat_map(|it| it.settings).filter(|it| it.was_ignored);
-        settings.map(|it| it.name.to_owned()).filter(|key| !stored.get(key).is_empty()).collect()
+        let given = settings.map(|it| it.name.to_owned()).filter(|key| !stored.get(key).is_empty());
+        given.filter(|key| stored.ignored.as_ref().is_none_or(|it| it.contains(key))).collect()
     }
 
     /// Like [`Self::prepare`], for a stored connector.

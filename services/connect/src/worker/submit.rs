@@ -9,6 +9,7 @@ use super::handle::Reply;
 use super::shared::{CREATOR_PASSWORD, Shared};
 use super::tables::{CONNECTOR, Stored};
 use super::{Creator, Submission, Worker, WorkerError};
+use crate::builtin::RETRY_LIMIT;
 use crate::status::Monitor;
 use crate::{Problem, Properties, SECRET_KEY, State, ignored, secret};
 
@@ -69,10 +70,12 @@ impl Worker {
         };
         check_name(name, &mut properties)?;
         let validated = self.validate(&mut properties, creator.clone()).await;
-        let ignored = Some(existing().and(validated)?.ignored);
+        let mut ignored = existing().and(validated)?.ignored;
         let _guard = self.begin_change().await?;
         let old = existing()?;
-        let new = Stored { ignored, ..self.seal(&properties, creator).await? };
+        let mut new = self.seal(&properties, creator).await?;
+        ignored.extend(self.kept_ignored(old.as_ref(), &new));
+        new.ignored = Some(ignored);
         match &old {
             None => self.write_state(name, create_as.unwrap_or(State::Running)).await?,
             // A program that configures its connectors at each start does not interrupt them.
@@ -88,6 +91,24 @@ impl Worker {
         }
         self.write(format!("{CONNECTOR}{name}"), json!(new)).await?;
         Ok(old.is_none())
+    }
+
+    /// The formerly ignored settings that `new` may only have carried over from an earlier release.
+    fn kept_ignored(&self, old: Option<&Stored>, new: &Stored) -> BTreeSet<String> {
+        let mut keys = self.shared.still_ignored(new);
+        let is_carried_over = match old {
+            Some(old) => {
+                self.shared.still_ignored(old) == keys
+                    && keys.iter().all(|key| old.get(key) == new.get(key))
+            }
+            // The files of a standalone worker do not tell for which release they were written.
+            None => self.shared.is_standalone && new.creator.is_none(),
+        };
+        let choice = new.get(RETRY_LIMIT).to_lowercase().parse();
+        if choice.unwrap_or(!is_carried_over) {
+            keys.clear();
+        }
+        keys
     }
 
     /// Builds the record for the config topic, in which secrets are encrypted.
