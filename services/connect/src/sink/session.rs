@@ -53,7 +53,13 @@ async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
         return Ok(true);
     }
     match consumer.commit_offsets(offsets).await.map_err(ottla_client::Error::from) {
-        Err(error) if !error.is_retriable() => Err(error.into()),
+        Err(error) if !error.is_retriable() => {
+            // A missing right to read a topic shows here first, in an error without its name.
+            let owned = consumer.assignment();
+            let mut topics = Vec::from_iter(owned.iter().map(|it| it.topic.to_string()));
+            topics.dedup();
+            Err(Error::fatal(format!("{error}, in a commit for the topics {}", topics.join(", "))))
+        }
         result => Ok(result.is_ok()),
     }
 }
