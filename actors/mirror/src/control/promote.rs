@@ -18,6 +18,7 @@ use ottla_wire::base::TopicPartition;
 use super::local::{Local, partitions_of};
 use super::poll::{Discovered, Poller};
 use crate::machine::Offsets;
+use crate::machine::compare::topics_of;
 use crate::machine::filter::compile;
 use crate::{abbreviate, groups, refusal};
 
@@ -44,6 +45,17 @@ type Topics = Vec<Arc<MirroredTopic>>;
 
 fn names_in(topics: &Topics, state: TopicState) -> Vec<String> {
     topics.iter().filter(|it| it.state == state).map(|it| it.name.to_string()).collect()
+}
+
+/// The obstacles for `copies` that are not among the sorted `checked` partitions, because their
+/// topic was adopted, resumed or extended during the check.
+fn unchecked(copies: &[TopicPartition], checked: &[TopicPartition]) -> Vec<Difference> {
+    let topics = topics_of(copies.iter().filter(|at| checked.binary_search(at).is_err()));
+    let obstacles = topics.iter().map(|topic| {
+        Difference::of_topic(DifferenceKind::Lag, topic, "its copying has only just begun")
+            .effect(Effect::Waits)
+    });
+    obstacles.collect()
 }
 
 impl Poller {
@@ -133,6 +145,7 @@ impl Poller {
         let compare = || -> Result<Vec<Difference>, ApiError> {
             let status = self.describe(Vec::new(), Some(&source), &local)?;
             let mut differences = status.all_differences();
+            differences.extend(unchecked(&self.copies(), &partitions));
             differences.retain(|it| it.concerns(is_chosen));
             differences.extend(status.early_schemas(is_chosen));
             for it in &mut differences {
@@ -288,5 +301,18 @@ impl Poller {
             "mirrored topics are now writable"
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_begins_during_the_check_is_an_obstacle() {
+        let copies = [TopicPartition::new("adopted", 0), TopicPartition::new("checked", 0)];
+        let found = unchecked(&copies, &copies[1..]);
+        assert!(found.iter().map(Difference::name).eq(["lag:adopted"]));
+        assert!(found[0].is_obstacle());
     }
 }
