@@ -12,7 +12,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
-use ottla_client::admin::OffsetSpec;
+use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, IsolationLevel, Route};
 use ottla_log::mirror::HEADER_ONLY_TAG;
 use ottla_metadata::ApiError;
@@ -29,6 +29,9 @@ const FETCH_BY_NAME: i16 = 12;
 /// How long a fetch waits for records that must come from the bucket.
 const FETCH_WAIT_MS: i32 = 3_000;
 
+/// The effective settings of a topic.
+pub(super) type Settings = BTreeMap<String, String>;
+
 /// One of the two clusters.
 #[derive(Clone, Copy)]
 pub(super) struct Side<'a> {
@@ -38,6 +41,16 @@ pub(super) struct Side<'a> {
 }
 
 impl<'a> Side<'a> {
+    pub(super) async fn settings(self, topic: &str) -> Result<Settings, ApiError> {
+        let failed =
+            |why: String| refusal(format!("its settings in {} cannot be read: {why}", self.name));
+        let names = [topic.to_owned()];
+        let results = self.admin.describe_configs(ResourceKind::Topic, &names, false).await;
+        let entries = results.map_err(|it| failed(it.to_string()))?.pop().transpose();
+        let entries = entries.map_err(|it| failed(it.to_string()))?.unwrap_or_default();
+        Ok(entries.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
+    }
+
     /// Finds the bounds of the partitions of `topic`, whose current leader `epochs` are given.
     pub(super) async fn open(
         self,

@@ -25,8 +25,12 @@ use crate::refusal;
 const CONCURRENT_TOPICS: usize = 4;
 
 impl Local {
+    fn side(&self) -> Side<'_> {
+        Side { admin: &self.admin, name: "this cluster" }
+    }
+
     async fn open_logs(&self, topic: &TopicImage) -> Result<Vec<OpenLog<'_>>, ApiError> {
-        Side { admin: &self.admin, name: "this cluster" }.open(&topic.name, &epochs_of(topic)).await
+        self.side().open(&topic.name, &epochs_of(topic)).await
     }
 }
 

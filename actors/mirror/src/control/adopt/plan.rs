@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_client::admin::{ResourceKind, TransactionFilter};
+use ottla_client::admin::TransactionFilter;
 use ottla_client::{ClientError, Route};
 use ottla_log::mirror::FIRST_COPY_MS;
 use ottla_metadata::mirror::{
@@ -17,7 +17,7 @@ use ottla_metadata::{ApiError, TopicImage};
 use ottla_runtime::{monotonic_ms, now, sleep};
 use ottla_wire::base::{BrokerId, LeaderEpoch};
 
-use super::log::{OpenLog, Side};
+use super::log::{Settings, Side};
 use super::{CONCURRENT_TOPICS, live_replicas, tail};
 use crate::control::MirrorResponse;
 use crate::control::local::Local;
@@ -212,7 +212,8 @@ impl Local {
         let theirs = &side.open(&topic.name, &epochs).await?;
         let are_related = image.descends_from(topic.id, listed.topic_id);
         let now_ms = now().wall_ms;
-        let retention_ms = tombstone_retention_ms(source, &topic.name).await?;
+        let their_settings = side.settings(&topic.name).await?;
+        let retention_ms = tombstone_retention_ms(&their_settings);
         let tombstones_from_ms = retention_ms.map(|it| now_ms.saturating_sub(it));
         let comparisons = ours.iter().enumerate().map(|(index, local)| async move {
             let history = match theirs.get(index) {
@@ -240,7 +241,12 @@ impl Local {
         if has_tail && replace_because.is_none() {
             live_replicas(&image, topic)?;
         }
-        let mut notes = notes_on_starts(&ours, theirs);
+        let our_settings = self.side().settings(&topic.name).await?;
+        // The records from a fork on are saved, whatever the source's start is.
+        let deleted = ours.iter().zip(theirs).zip(&histories).map(|((ours, theirs), history)| {
+            (theirs.bounds.start.min(history.fork.common_end).0 - ours.bounds.start.0).max(0)
+        });
+        let mut notes = check_retention(&our_settings, &their_settings, deleted.sum())?;
         let may_be_compacted = has_tail && retention_ms.is_some();
         let condition = may_be_compacted.then(|| "if compaction has reached its tail".to_owned());
         notes.extend(replace_because.map(|why| format!("because {why}")).or(condition).map(
@@ -284,24 +290,59 @@ fn name_of_saved(topic: &TopicImage, now_ms: i64) -> String {
     }
 }
 
-/// The source's `delete.retention.ms`, if it compacts `topic`.
-async fn tombstone_retention_ms(source: &Source, topic: &str) -> Result<Option<i64>, ApiError> {
-    let failed = |why: String| source.error("read its settings in", why);
-    let names = [topic.to_owned()];
-    let results = source.admin.describe_configs(ResourceKind::Topic, &names, false).await;
-    let entries = results.map_err(|it| failed(it.to_string()))?.pop().transpose();
-    let entries = entries.map_err(|it| failed(it.to_string()))?.unwrap_or_default();
-    let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
-    let is_compacted = value("cleanup.policy").is_some_and(|it| it.contains("compact"));
-    let retention_ms = value("delete.retention.ms").and_then(|it| it.parse().ok());
-    Ok(is_compacted.then_some(retention_ms.unwrap_or(0)))
+/// The `delete.retention.ms` of a topic, if it is compacted.
+fn tombstone_retention_ms(settings: &Settings) -> Option<i64> {
+    let is_compacted = settings.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+    let retention_ms = settings.get("delete.retention.ms").and_then(|it| it.parse().ok());
+    is_compacted.then_some(retention_ms.unwrap_or(0))
 }
 
-fn notes_on_starts(ours: &[OpenLog<'_>], theirs: &[OpenLog<'_>]) -> Vec<String> {
-    let pairs = ours.iter().zip(theirs).map(|(ours, theirs)| (ours.bounds, theirs.bounds));
-    let deleted: i64 =
-        pairs.map(|(ours, theirs)| (theirs.start.min(ours.end).0 - ours.start.0).max(0)).sum();
-    let note =
-        format!("the source has deleted {deleted} of its oldest offsets, and the copy does too");
-    Vec::from_iter((deleted > 0).then_some(note))
+/// Returns notes on the old records that a copy loses, of which the source has already `deleted`
+/// some. Fails if this cluster is meant to keep those: a standby often has a shorter retention.
+fn check_retention(
+    ours: &Settings,
+    theirs: &Settings,
+    deleted: i64,
+) -> Result<Vec<String>, ApiError> {
+    let mut notes = Vec::new();
+    for key in ["retention.ms", "retention.bytes"] {
+        // A negative value means no limit.
+        let limit = |settings: &Settings| {
+            settings.get(key).and_then(|it| it.parse::<u64>().ok()).unwrap_or(u64::MAX)
+        };
+        let their_limit = limit(theirs);
+        if their_limit >= limit(ours) {
+            continue;
+        }
+        if deleted > 0 {
+            return Err(refusal(format!(
+                "only this cluster still has its {deleted} oldest offsets, which a copy would \
+                 delete: export them if they are needed, and set the source's \
+                 {key}={their_limit} here too"
+            )));
+        }
+        notes.push(format!("it takes the source's lower {key}={their_limit}"));
+    }
+    if deleted > 0 {
+        notes.push(format!(
+            "its {deleted} oldest offsets are deleted and not saved, because the source has \
+             deleted them"
+        ));
+    }
+    Ok(notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_retention_in_the_source_deletes_nothing_here() {
+        let keeps = |ms: &str| Settings::from([("retention.ms".to_owned(), ms.to_owned())]);
+        assert!(check_retention(&keeps("-1"), &keeps("1000"), 5).is_err());
+        assert!(check_retention(&keeps("2000"), &keeps("1000"), 5).is_err());
+        assert!(check_retention(&keeps("2000"), &keeps("1000"), 0).is_ok());
+        assert!(check_retention(&keeps("1000"), &keeps("1000"), 5).is_ok());
+        assert!(check_retention(&keeps("1000"), &keeps("-1"), 5).is_ok());
+    }
 }
