@@ -128,6 +128,8 @@ impl Local {
         let (listed, error) = groups::list(&self.admin, &self.brokers()).await;
         error.map_or(Ok(()), Err)?;
         let mut all = Vec::from_iter(listed.into_values());
+        // An adoption that waits for members may be given up, so it must move no idle group first.
+        all.sort_by_key(|it| !it.is_active());
         let mut fetched = groups::read_local(&self.admin, &all).await;
         for group in &mut all {
             group.positions = fetched.remove(&group.id).ok_or(ClientError::NotKnown)??.positions;
