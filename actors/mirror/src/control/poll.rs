@@ -306,9 +306,23 @@ impl Poller {
                 found = compare();
             }
             self.follow(&source, &mut found, is_urgent).await?;
+        } else if mirror.state == MirrorState::Paused {
+            self.report_new_topics(&found);
         }
         let brokers = metadata.brokers.iter().map(|it| BrokerId(it.node_id.0)).collect();
         Ok(Discovered { source, brokers, leaders, promoted: found.promoted })
+    }
+
+    /// Records the topics that a paused mirror has `found`, but does not create.
+    fn report_new_topics(&self, found: &Comparison) {
+        const WHAT: &str = "is not copied while the mirror is paused";
+        let image = self.local.host.image();
+        let mut state = self.state.borrow_mut();
+        state.discovered.retain(|it| it.what != WHAT);
+        for topic in found.topics.iter().filter(|it| image.topic(&it.name).is_none()) {
+            let missing = Difference::of_topic(DifferenceKind::MissingTopics, &topic.name, WHAT);
+            state.discovered.push(missing.attention(Attention::Warning));
+        }
     }
 
     /// Applies what a discovery has `found`, and records what still differs.

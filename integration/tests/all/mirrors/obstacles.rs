@@ -33,6 +33,18 @@ fn an_obstacle_is_listed_by_a_dry_run_and_overridden_by_its_name() {
 }
 
 #[test]
+fn a_topic_that_appears_during_a_pause_is_reported() {
+    let brokers = [options().start(), options().start()];
+    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    source.feed("produce orders", "first\n");
+    copy.mirror(&source);
+    copy.succeed("mirror pause old");
+    source.feed("produce refunds", "first\n");
+    copy.wait_for("mirror status old", "refunds: is not copied");
+    copy.fail("mirror verify old", "refunds: is not copied");
+}
+
+#[test]
 #[ignore = "gate"]
 fn a_topic_that_was_rolled_back_is_reported_and_copied_again() {
     let brokers = [options().start(), options().start()];

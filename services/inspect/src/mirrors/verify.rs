@@ -9,7 +9,7 @@ use kafka_protocol::messages::MetadataRequest;
 use ottla_client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
 use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, Route};
-use ottla_metadata::mirror::{Attention, DifferenceKind, MirrorStatus, TopicStatus};
+use ottla_metadata::mirror::{Attention, DifferenceKind, MirrorState, MirrorStatus, TopicStatus};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 
@@ -90,6 +90,12 @@ pub async fn verify(
 
 /// Adds what the mirror's own comparison has found.
 fn add_known_differences(status: &MirrorStatus, result: &mut Verification) {
+    for error in &status.errors {
+        // A paused mirror is not expected to follow, and earlier releases report old errors.
+        let is_difference = status.state == MirrorState::Running && status.differences.is_some();
+        let list = if is_difference { &mut result.differences } else { &mut result.notes };
+        list.push(format!("mirror {}: topics and groups may be missing: {error}", status.name));
+    }
     for found in status.all_differences() {
         let is_difference = match found.kind {
             _ if found.attention == Attention::None => continue,
