@@ -95,13 +95,16 @@ impl Poller {
             queues.retain(|id, _| synced.get(*id).is_none_or(|it| it.due_ms <= now_ms));
         }
         let syncs = queues.into_values().map(|group| async move {
-            let problems = self.copy_settings(source, &group.id).await.unwrap_or_else(|why| {
+            let copied = self.copy_settings(source, &group.id).await;
+            // Settings that are only unknown may be equal, so they must not fail a verification.
+            let kind =
+                if copied.is_ok() { DifferenceKind::Queues } else { DifferenceKind::Settings };
+            let problems = copied.unwrap_or_else(|why| {
                 vec![format!("its settings are not copied, so it may drop failed jobs: {why}")]
             });
             let differences = problems.into_iter().map(|what| {
                 let topics = topics_of(group.positions.keys());
-                Difference::of_group(DifferenceKind::Queues, &group.id, topics, what)
-                    .attention(Attention::Warning)
+                Difference::of_group(kind, &group.id, topics, what).attention(Attention::Warning)
             });
             let synced = SettingsSync { due_ms, differences: differences.collect() };
             self.state.borrow_mut().queue_settings.insert(group.id.clone(), synced);
