@@ -62,6 +62,8 @@ pub(super) struct State {
     settings_due_ms: u64,
     /// The differences in topics, settings and ACLs.
     pub(super) discovered: Vec<Difference>,
+    /// The promoted topics that the source has adopted.
+    returned: BTreeSet<String>,
     /// By share group.
     pub(super) queue_settings: BTreeMap<String, SettingsSync>,
     pub(super) copied: CopiedOffsets,
@@ -309,8 +311,23 @@ impl Poller {
         } else if mirror.state == MirrorState::Paused {
             self.report_new_topics(&found);
         }
+        Box::pin(self.forget_returned(&source, &mut found)).await;
         let brokers = metadata.brokers.iter().map(|it| BrokerId(it.node_id.0)).collect();
         Ok(Discovered { source, brokers, leaders, promoted: found.promoted })
+    }
+
+    /// Stops watching the promoted topics that the source now copies from here. Their new records
+    /// would look like those of a forgotten producer.
+    async fn forget_returned(&self, source: &Source, found: &mut Comparison) {
+        const LIMIT: Duration = Duration::from_secs(2);
+        if !found.overtaken.is_subset(&self.state.borrow().returned) {
+            let copies = ottla_runtime::timeout(LIMIT, self.local.copies_in(source)).await;
+            self.state.borrow_mut().returned.extend(copies.unwrap_or_default());
+        }
+        let state = &mut *self.state.borrow_mut();
+        state.returned.retain(|name| found.overtaken.contains(name));
+        state.ends.retain_topics(|name| !state.returned.contains(name));
+        found.promoted.retain(|at| !state.returned.contains(&*at.topic));
     }
 
     /// Records the topics that a paused mirror has `found`, but does not create.

@@ -84,6 +84,8 @@ pub(crate) struct Comparison {
     pub(crate) stops: Vec<MirrorChange>,
     /// The partitions of promoted topics that the source still has.
     pub(crate) promoted: Vec<TopicPartition>,
+    /// The promoted topics whose source has a higher leader epoch, as after an adoption there.
+    pub(crate) overtaken: BTreeSet<String>,
     /// The selected topics that were promoted and then deleted here.
     pub(crate) deleted: Vec<Deleted>,
     /// The topics of which the source keeps a part in remote storage.
@@ -211,6 +213,13 @@ impl Discovery {
                     let partitions = indexes.map(|it| TopicPartition::new(entry.name.clone(), it));
                     if !is_recreated {
                         out.promoted.extend(partitions.clone());
+                    }
+                    let is_overtaken = topic.partitions.iter().any(|theirs| {
+                        let ours = image.partition(&entry.name, theirs.partition_index);
+                        ours.is_some_and(|it| it.leader_epoch.0 < theirs.leader_epoch)
+                    });
+                    if is_overtaken {
+                        out.overtaken.insert(name.to_owned());
                     }
                     if image.topic_by_id(entry.id).is_none() && filter.selects(name) {
                         let entry = Arc::clone(entry);

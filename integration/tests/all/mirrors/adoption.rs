@@ -71,6 +71,24 @@ fn a_former_source_sets_its_tail_aside_and_follows() {
 }
 
 #[test]
+#[ignore = "gate"]
+fn a_promoted_mirror_does_not_miss_the_records_that_its_source_copies_back() {
+    let brokers = [options().start(), options().start()];
+    let [home, standby] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    home.feed("produce t", "a\n");
+    standby.mirror(&home);
+    standby.succeed("mirror promote old");
+    home.feed("produce t", "forgotten\n");
+    standby.wait_for("mirror status old", "only the source has");
+    standby.feed("produce t", "x\ny\n");
+    home.adopt(&standby);
+    home.wait_for_end("t", 3);
+    wait_slowly("the warning to end", || {
+        (!standby.succeed("mirror status old").contains("only the source has")).then_some(())
+    });
+}
+
+#[test]
 fn another_history_and_the_wrong_direction_are_refused() {
     let brokers = [options().start(), options().start()];
     let [home, other] = brokers.each_ref().map(|it| Site(it.bootstrap()));

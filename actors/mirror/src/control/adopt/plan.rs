@@ -188,7 +188,7 @@ impl Local {
     }
 
     /// The topics that `source` copies from this cluster, if it is an Ottla that tells.
-    async fn copies_in(&self, source: &Source) -> BTreeSet<String> {
+    pub(in crate::control) async fn copies_in(&self, source: &Source) -> BTreeSet<String> {
         let request = MirrorRequest::Describe { name: None };
         let call = source.admin.operation(Route::Controller, MirrorRequest::TAG, &request);
         let mirrors: Vec<MirrorStatus> = call.await.ok().and_then(Result::ok).unwrap_or_default();
