@@ -96,11 +96,15 @@ impl Poller {
         let compiled = compile(patterns)?;
         let is_chosen =
             |name: &str| compiled.is_empty() || compiled.iter().any(|it| it.is_match(name));
+        let stopped = BTreeSet::from_iter(names_in(&self.choose(&[])?, TopicState::Stopped));
         let discovered = self.discover(&is_chosen).await.map_err(|error| {
             ApiError::new(error.code, format!("{error}; only a failover needs no source"))
         })?;
         let topics = self.choose(patterns)?;
-        let differences = Box::pin(self.check(&discovered, &topics, attempt, &is_chosen)).await?;
+        // A topic that was stopped during the discovery may lack partitions and settings.
+        let mut synced = topics.clone();
+        synced.retain(|it| !stopped.contains(&*it.name));
+        let differences = Box::pin(self.check(&discovered, &synced, attempt, &is_chosen)).await?;
         let sentences = |is_obstacle: bool| -> Vec<String> {
             let found = differences.iter().filter(|it| it.is_obstacle() == is_obstacle);
             found.map(ToString::to_string).collect()
