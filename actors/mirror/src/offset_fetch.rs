@@ -93,8 +93,8 @@ async fn in_batches<T>(
     let mut failure = None;
     for size in [GROUPS_PER_REQUEST, 1] {
         let left: Vec<_> = ids.iter().filter(|id| !results.contains_key(*id)).cloned().collect();
-        let mut calls =
-            stream::iter(left.chunks(size).map(|ids| call(ids))).buffered(CONCURRENT_GROUPS);
+        let mut calls = stream::iter(left.chunks(size).map(|ids| Box::pin(call(ids))))
+            .buffered(CONCURRENT_GROUPS);
         while failure.is_none()
             && let Some(response) = calls.next().await
         {

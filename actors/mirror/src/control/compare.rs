@@ -18,7 +18,7 @@ use crate::machine::Offsets;
 use crate::machine::compare::Comparer;
 use crate::machine::ends::LocalOffsets;
 use crate::machine::offsets::Snapshot;
-use crate::machine::writes::WINDOW_MS;
+use crate::machine::writes::{UNSEEN_PAUSE_MS, WINDOW_MS};
 
 /// The least distance between two timestamps that are looked up in a partition.
 const TIMESTAMP_STEP_MS: i64 = 1_000;
@@ -88,6 +88,7 @@ impl Poller {
             unknown.map(|at| (at, (began.wall_ms - WINDOW_MS).max(0))).collect();
         let mut times: BTreeMap<_, Vec<i64>> =
             queries.iter().map(|(at, _)| (*at, Vec::new())).collect();
+        let mut unfinished = Vec::new();
         while !queries.is_empty() && monotonic_ms() < began.monotonic_ms + SAMPLING_MS {
             let listed = self.local.list(queries.clone(), IsolationLevel::ReadUncommitted).await;
             queries.retain_mut(|(at, from)| {
@@ -102,7 +103,12 @@ impl Poller {
             });
             // Every topic keeps its first partitions.
             queries.sort_by_key(|(at, _)| at.partition);
-            queries.truncate(MAX_SAMPLED_PARTITIONS);
+            unfinished.extend(queries.split_off(queries.len().min(MAX_SAMPLED_PARTITIONS)));
+        }
+        // A partition whose last writes were not reached counts as steadily written.
+        for (at, _) in unfinished.into_iter().chain(queries) {
+            let Some(until_ms) = unknown_before_ms(at) else { continue };
+            times.insert(at, vec![until_ms - UNSEEN_PAUSE_MS, until_ms]);
         }
         for (at, times_ms) in times {
             self.state.borrow_mut().writes.on_timestamps(at, &times_ms);

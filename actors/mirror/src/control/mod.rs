@@ -290,7 +290,7 @@ async fn serve(
         }
         MirrorRequest::Compare { name } => {
             let poller = poller(&name)?;
-            poller.refresh().await;
+            poller.refresh_briefly().await;
             MirrorResponse::Status(vec![poller.status().await?])
         }
         MirrorRequest::Promote { name, topics, ignore } => {

@@ -179,7 +179,9 @@ impl Poller {
         let mut positions = Vec::new();
         for (id, group) in &state.groups {
             let here = state.local_groups.get(id);
-            let read = group.positions.keys().filter(|at| partitions.binary_search(at).is_ok());
+            let mut known = BTreeSet::from_iter(group.positions.keys());
+            known.extend(here.into_iter().flat_map(|it| it.offsets.keys()));
+            let read = known.into_iter().filter(|at| partitions.binary_search(at).is_ok());
             positions.extend(read.map(|at| GroupPosition {
                 group: id.clone(),
                 topic: at.topic.to_string(),

@@ -28,7 +28,7 @@ use crate::machine::stalls::Stalls;
 use crate::machine::writes::Writes;
 use crate::source::Source;
 
-/// The shortest and the longest pause between polls. In between, it is as long as a poll.
+/// The shortest and the longest pause between polls. In between, it is a quarter of a poll.
 const MIN_PAUSE_MS: u64 = 2_000;
 const MAX_PAUSE_MS: u64 = 15_000;
 /// While the source is idle, the pause grows with its partitions and groups, up to a limit.
@@ -141,7 +141,7 @@ impl Poller {
             let before = self.state.borrow().latest.clone().unwrap_or_default();
             self.refresh().await;
             let after = self.state.borrow().latest.clone().unwrap_or_default();
-            let mut pause_ms = monotonic_ms() - began_ms;
+            let mut pause_ms = (monotonic_ms() - began_ms) / 4;
             if self.state.borrow().source.is_none() {
                 pause_ms = MIN_PAUSE_MS;
             } else if before.ends == after.ends && before.groups == after.groups {
@@ -153,14 +153,14 @@ impl Poller {
         }
     }
 
-    /// Polls the source once.
-    pub(super) async fn refresh(&self) {
-        let asked_ms = monotonic_ms();
+    /// Polls the source for a request, which goes on with the last results if that is slow.
+    pub(super) async fn refresh_briefly(&self) {
+        const LIMIT: Duration = Duration::from_secs(8);
+        ottla_runtime::timeout(LIMIT, self.refresh()).await;
+    }
+
+    async fn refresh(&self) {
         let _alone = self.polling.lock().await;
-        // A poll that has just failed would take as long again.
-        if monotonic_ms() > asked_ms + MIN_PAUSE_MS && self.state.borrow().source.is_none() {
-            return;
-        }
         let finished = Box::pin(self.finish_promotions()).await;
         let polled = Box::pin(self.poll()).await;
         if polled.is_err() {

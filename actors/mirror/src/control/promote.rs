@@ -91,7 +91,7 @@ impl Poller {
         }
         if attempt.is_dry_run {
             // A poll finds the groups whose offsets cannot be copied.
-            self.refresh().await;
+            self.refresh_briefly().await;
         }
         let compiled = compile(patterns)?;
         let is_chosen =

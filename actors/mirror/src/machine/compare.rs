@@ -166,7 +166,9 @@ impl Comparer<'_> {
                 Some(_) if queues::lacks_progress(group, local, at) => {
                     (Effect::Waits, "would run finished jobs again")
                 }
-                Some(here) if here > offset => (Effect::Warns, "keeps its later offsets here"),
+                Some(here) if here > offset => {
+                    (Effect::Warns, "continues after what was read here")
+                }
                 Some(_) => continue,
             };
             by_cause.entry(cause).or_default().push((at, offset));

@@ -20,7 +20,7 @@ pub(crate) const WINDOW_MS: i64 = 120_000;
 /// leave each idle for long.
 const MAX_PARTITION_PAUSE_MS: i64 = 5_000;
 /// The pause that is assumed between two observations that both found new records.
-const UNSEEN_PAUSE_MS: i64 = 2_000;
+pub(crate) const UNSEEN_PAUSE_MS: i64 = 2_000;
 /// Checks that are at most this far apart belong to one promotion.
 const SAME_PROMOTION_MS: i64 = 3_000;
 /// The most writes that are remembered of a partition.
