@@ -31,6 +31,7 @@ const NOTE_INHERITED: &str = "
     SELECT $1::text, '', -2, json_agg(DISTINCT split_part(topic, '@', 1)) FROM {offsets}
     WHERE connector = $1 AND partition >= 0 AND next_offset > 0
         AND NOT ($2 AND EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND partition = -1))
+    HAVING NOT EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND (topic, partition) = ('', -2))
     ON CONFLICT DO NOTHING";
 const LOAD: &str = "SELECT topic, owner FROM {offsets} WHERE connector = $1 AND partition = -2";
 const SAVE: &str = "
