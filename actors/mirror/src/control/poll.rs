@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataResponse;
-use ottla_metadata::ApiError;
 use ottla_metadata::mirror::{
     AclComparison, Attention, Difference, DifferenceKind, Effect, Mirror, MirrorChange,
     MirrorState, MirrorUpdate, SkippedTopic, TopicState,
 };
+use ottla_metadata::{ApiError, SCHEMAS};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
@@ -100,10 +100,15 @@ pub(super) struct Discovered {
 
 impl Poller {
     pub(super) fn new(local: &Rc<Local>, name: &str) -> Self {
+        // The promotion that an earlier controller has left unfinished may be a failover.
+        let image = local.host.image();
+        let must_skip_schema_ids = image
+            .topics_of_mirror(name)
+            .any(|it| *it.name == *SCHEMAS && it.state == TopicState::Promoting);
         Self {
             name: name.to_owned(),
             local: Rc::clone(local),
-            state: RefCell::default(),
+            state: RefCell::new(State { must_skip_schema_ids, ..State::default() }),
             applied_ms: tokio::sync::Mutex::default(),
             polling: tokio::sync::Mutex::default(),
             started_ms: monotonic_ms(),

@@ -194,8 +194,8 @@ impl Poller {
 
     pub(super) async fn fail_over(&self, patterns: &[String]) -> Result<Promotion, ApiError> {
         let topics = self.choose(patterns)?;
-        let has_schemas =
-            topics.iter().any(|it| *it.name == *SCHEMAS && it.state != TopicState::Promoted);
+        // A repeated failover skips ids again, because a crash may have ended the first too early.
+        let has_schemas = topics.iter().any(|it| *it.name == *SCHEMAS);
         self.state.borrow_mut().must_skip_schema_ids |= has_schemas;
         let recall = timeout(RECALL_TIMEOUT, self.recall_groups());
         let (promotion, _) = join(self.end_copies(&topics, patterns), recall).await;
