@@ -158,11 +158,10 @@ impl Undeclared {
                 (is_inherited || size >= USUAL_MICROS).then_some(Micros)
             }
             // The end of the year 9999 often stands for "never".
-            Some(Millis) if !(USUAL_MICROS..MAX_MILLIS - 2 * MILLIS_PER_DAY).contains(&size) => {
-                Some(Millis)
-            }
+            _ if (MAX_MILLIS - 2 * MILLIS_PER_DAY..MAX_MILLIS).contains(&size) => Some(Millis),
             _ if size >= USUAL_MICROS => (is_inherited || !is_event).then_some(Micros),
-            _ => (is_event || size < USUAL_MILLIS).then_some(Millis),
+            Some(Millis) => Some(Millis),
+            _ => (is_event || is_inherited || size < USUAL_MILLIS).then_some(Millis),
         }
     }
 }
@@ -385,6 +384,13 @@ mod tests {
     }
 
     #[test]
+    fn an_upgraded_sink_still_reads_the_year_2999() {
+        let column =
+            Undeclared { is_event: false, is_inherited: true, ..new_column("timestamp", -1) };
+        assert_eq!(column.encoding(&Value::Int(32_503_593_600_000)), Some(Millis));
+    }
+
+    #[test]
     fn the_timestamps_of_plain_rows_keep_one_unit() {
         for (settled, number, unit) in [
             (None, MILLIS_OF_2024, Some(Millis)),
@@ -392,6 +398,7 @@ mod tests {
             (None, MICROS_OF_1972, None),
             (Some(Micros), MICROS_OF_1972, Some(Micros)),
             (Some(Micros), MILLIS_OF_2024, None),
+            (None, MAX_MILLIS as i64 - 1, Some(Millis)),
             (Some(Millis), MAX_MILLIS as i64 - 1, Some(Millis)),
         ] {
             let column = Undeclared { is_event: false, settled, ..new_column("timestamp", -1) };
