@@ -122,6 +122,7 @@ impl SourceContext {
     /// The record is bad, and the connector does not tolerate that.
     pub fn send(&mut self, mut record: Record) -> Result<()> {
         self.outlet.output.borrow_mut().is_dirty = true;
+        let has_own_time = record.timestamp.is_some();
         record.timestamp.get_or_insert_with(|| ottla_runtime::now().wall_ms);
         match self.stages.transforms.apply(&mut record, None) {
             Ok(true) => {}
