@@ -149,3 +149,16 @@ fn a_target_from_a_dump_is_refused_until_its_foreign_key_is_dropped() {
         pair.assert_follows(migration, "TABLE payments ORDER BY id");
     }
 }
+
+#[test]
+#[ignore = "gate"]
+fn a_compacted_topic_gets_no_definitions() {
+    let rig = Rig::start();
+    rig.db.sql(&format!("{SCHEMA} INSERT INTO orders VALUES (1)"));
+    rig.capture(&serde_json::json!({
+        "ottla.definitions": true, "topic.creation.default.cleanup.policy": "compact",
+        "topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": 1,
+    }));
+    rig.db.sql("INSERT INTO orders VALUES (2, 'paid')");
+    rig.assert_events("orders", "r1 c2");
+}

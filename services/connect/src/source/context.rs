@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use ottla_client::admin::NewTopic;
+use ottla_client::admin::{NewTopic, ResourceKind};
 use ottla_client::machine::partition_for_key;
 use ottla_client::{AccumulatorConfig, Error as ClientError};
 use ottla_wire::base::HashMap;
@@ -130,7 +130,7 @@ impl SourceContext {
             Err(error) => return self.skip(&record, error),
         }
         if let Some(encodings) = &mut self.encodings {
-            encodings.note(&self.task, &record);
+            encodings.note(&self.task.monitor, &mut record, has_own_time);
         }
         let is_ready = self.deferred.is_empty()
             && self.stages.key.can_encode(&record.topic, &record.key)
@@ -142,6 +142,21 @@ impl SourceContext {
             None => self.deferred.push(record),
         }
         Ok(())
+    }
+
+    /// Sends an optional record without a key, unless its topic is known to refuse those.
+    #[doc(hidden)]
+    pub async fn send_unless_compacted(&mut self, record: Record) -> Result<()> {
+        const POLICY: &str = "cleanup.policy";
+        let admin = self.task.client.admin().await?;
+        let names = [record.topic.to_string()];
+        let described = Box::pin(admin.describe_configs(ResourceKind::Topic, &names, false)).await;
+        let policy = match described.map_err(Error::of_client)?.pop() {
+            Some(Ok(all)) => all.into_iter().find(|it| it.name == POLICY).and_then(|it| it.value),
+            // The topic does not exist yet, or the source may not describe it.
+            _ => self.rules.topic(&record.topic).configs.remove(POLICY),
+        };
+        if policy.is_some_and(|it| it.contains("compact")) { Ok(()) } else { self.send(record) }
     }
 
     /// Reports input that cannot become a record.

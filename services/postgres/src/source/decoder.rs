@@ -348,7 +348,7 @@ impl Known {
     async fn compare(&mut self, task: &mut Task<'_>, events: &mut Events) -> Result<()> {
         let Relation { oid, schema, name, .. } = &self.relation;
         let Some(table) = &mut self.table else { return Ok(()) };
-        definitions::send_enums(task, events, table)?;
+        definitions::send_enums(task, events, table).await?;
         let follows_migrations = task.settings.follows_migrations(schema, name);
         let state = &mut task.state;
         if state.topics.get(self.label).is_some_and(|it| it.table == *oid) {

@@ -143,10 +143,10 @@ impl Definitions {
 }
 
 /// Sends the labels of a table's enums, ahead of a row that may use a new one.
-pub(super) fn send_enums(task: &mut Task<'_>, events: &Events, table: &Table) -> Result<()> {
+pub(super) async fn send_enums(task: &mut Task<'_>, events: &Events, table: &Table) -> Result<()> {
     let definition = TableDefinition { has_only_enums: true, ..table.definition() };
     if task.settings.sends_definitions && !definition.enums.is_empty() {
-        task.context.send(events.definition(table, &definition))?;
+        task.context.send_unless_compacted(events.definition(table, &definition)).await?;
     }
     Ok(())
 }
@@ -181,14 +181,15 @@ pub(super) async fn review(task: &mut Task<'_>, tables: &[Listed]) -> Result<()>
         let mut table =
             Table::load(&mut task.db, &scan::relation(listed, &columns), settings).await?;
         table.generation = topic.map_or(0, |it| it.generation);
-        task.context.send(events.definition(&table, &table.definition()))?;
+        task.context.send_unless_compacted(events.definition(&table, &table.definition())).await?;
         task.state.checkpoint(task.context).await?;
     }
     for parent in &parents {
         // No stream has begun that the first definition could overtake.
         let reached = if task.state.position.has_streamed { lsn } else { u64::MAX };
         if task.definitions.take_due(parent.oid, reached) {
-            task.context.send(parent.event(&mut task.db, settings, &events).await?)?;
+            let event = parent.event(&mut task.db, settings, &events).await?;
+            task.context.send_unless_compacted(event).await?;
             task.state.checkpoint(task.context).await?;
         }
     }

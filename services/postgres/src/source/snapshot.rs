@@ -214,7 +214,7 @@ impl Snapshot {
         }
         if task.state.position.cursor.is_some() {
             // A later chunk can hold labels that were added after the first.
-            definitions::send_enums(task, &self.events, &scan.table)?;
+            definitions::send_enums(task, &self.events, &scan.table).await?;
             return Ok(scan);
         }
         tracing::info!(table = listed.quoted, "reading a table's snapshot");
@@ -237,7 +237,8 @@ impl Snapshot {
         if task.settings.sends_definitions {
             scan.table.generation =
                 task.state.topics.get(listed.label()).map_or(0, |it| it.generation);
-            task.context.send(self.events.definition(&scan.table, &scan.table.definition()))?;
+            let event = self.events.definition(&scan.table, &scan.table.definition());
+            task.context.send_unless_compacted(event).await?;
             task.definitions.note_sent(listed);
         }
         Ok(scan)
