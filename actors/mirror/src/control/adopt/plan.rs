@@ -167,20 +167,23 @@ impl Local {
             }
             self.compare_topic(source, local, listed).await
         });
-        let mut results = stream::iter(comparisons).buffered(CONCURRENT_TOPICS);
+        // Comparisons that have begun are finished, so a slow source does not make them repeat.
+        let is_in_time = |index: usize| index < CONCURRENT_TOPICS || monotonic_ms() < deadline_ms;
+        let begun = comparisons.enumerate().take_while(|(index, _)| is_in_time(*index));
+        let mut results =
+            stream::iter(begun.map(|(_, comparison)| comparison)).buffered(CONCURRENT_TOPICS);
         let mut names = both.iter().map(|(it, _)| it.name.to_string());
         let mut plan = AdoptionPlan::default();
         let mut topics = Vec::new();
-        while let Some((result, name)) = results.next().await.zip(names.next()) {
+        while let Some(result) = results.next().await
+            && let Some(name) = names.next()
+        {
             match result {
                 Ok(compared) => topics.push(compared),
                 Err(error) => {
                     let reason = error.to_string();
                     plan.refused.push(SkippedTopic { name, reason, is_error: true });
                 }
-            }
-            if monotonic_ms() >= deadline_ms {
-                break;
             }
         }
         plan.next = names.next();
