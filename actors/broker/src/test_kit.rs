@@ -95,6 +95,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         zookeeper_offsets: OnceLock::new(),
         connector_tasks: OnceLock::new(),
         server: OnceLock::new(),
+        http_address: OnceLock::new(),
     })
 }
 
