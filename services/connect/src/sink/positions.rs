@@ -117,11 +117,10 @@ impl Positions {
         commits
     }
 
-    /// The checkpoint of a task that ends, unless its topic has another id by now.
-    pub(super) fn settled(&self, partition: &TopicPartition, ids: &TopicIds) -> Option<Checkpoint> {
-        let checkpoint = self.checkpoints.get(partition)?;
-        (checkpoint.topic_id == ids.id(&partition.topic).to_string())
-            .then(|| Checkpoint { is_settled: true, ..checkpoint.clone() })
+    /// What a task commits when it ends.
+    pub(super) fn settled(&self) -> Commits {
+        let settle = |it: &Checkpoint| Checkpoint { is_settled: true, ..it.clone() }.to_commit();
+        self.checkpoints.iter().map(|(partition, it)| (partition.clone(), settle(it))).collect()
     }
 
     fn commits(&self) -> Commits {
@@ -187,6 +186,8 @@ async fn gather(
     let evidence = owned.iter().map(|partition| Evidence {
         committed: committed.get(partition).map(|it| it.offset.0),
         checkpoint: checkpoint_of(partition),
+        is_of_other_topic: committed.get(partition).and_then(Checkpoint::read).is_some()
+            && checkpoint_of(partition).is_none(),
         stored: keys_of(partition).into_iter().find_map(stored),
         knows_name: names.contains(&(&*partition.topic, partition.partition)),
         stores_offsets: epochs.is_some() || !offsets.is_empty(),
@@ -271,7 +272,7 @@ impl Start<'_> {
             mismatches.push(Mismatch::Gap(offset, next));
             offset = next;
         }
-        if evidence.may_repeat(log, offset) {
+        if evidence.may_repeat(log, offset) || evidence.may_skip(log, offset) {
             mismatches.push(Mismatch::Unverified(offset));
         }
         let mut checkpoint = evidence.checkpoint.unwrap_or_default();

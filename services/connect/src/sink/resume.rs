@@ -48,6 +48,8 @@ impl Log {
 pub(super) struct Evidence {
     pub(super) committed: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
+    /// Whether `committed` was committed for another topic id, whose log this may not continue.
+    pub(super) is_of_other_topic: bool,
     pub(super) stored: Option<StoredPosition>,
     /// Whether the target would tell of records that it has received since the checkpoint.
     pub(super) stores_offsets: bool,
@@ -147,6 +149,13 @@ impl Evidence {
     pub(super) fn may_repeat(&self, log: &Log, offset: i64) -> bool {
         let is_unlinked = self.knows_name && self.stored.is_none() && self.checkpoint.is_none();
         is_unlinked && self.jump_offset(log) > Some(offset)
+    }
+
+    /// Whether `offset` may belong to a deleted topic. A commit that does not expire is stored
+    /// without a topic id, so a coordinator that has missed the deletion keeps it.
+    pub(super) fn may_skip(&self, log: &Log, offset: i64) -> bool {
+        let is_copy = log.epoch > EPOCH_JUMP;
+        self.is_of_other_topic && self.stored.is_none() && !is_copy && offset > log.start
     }
 
     /// Whether only markers and aborted records lie between the sink's position and `offset`.

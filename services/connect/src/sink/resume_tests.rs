@@ -125,3 +125,13 @@ fn a_recovered_topic_that_no_checkpoint_links_to_the_target_may_repeat() {
     assert!(sink.may_repeat(&recovered, 0));
     assert!(!Evidence::default().may_repeat(&recovered, 0));
 }
+
+#[test]
+fn an_offset_that_has_outlived_its_topic_is_reported() {
+    let log = Log { end: 9, ..Log::default() };
+    let own = Evidence { committed: Some(5), ..Evidence::default() };
+    assert!(!own.may_skip(&log, 5));
+    let other = Evidence { is_of_other_topic: true, ..own };
+    assert!(other.may_skip(&log, 5));
+    assert!(!other.may_skip(&log, 0));
+}

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Start;
 use super::delivery::{Delivered, Delivery, Retries};
 use super::positions::Positions;
-use super::retention::commit_last;
+use super::retention::{LastingCommits, commit_last};
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
@@ -48,8 +48,18 @@ pub(crate) struct Session {
 }
 
 /// Returns false if the commit has failed in a rebalance or an outage.
-async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
+async fn commit(
+    task: &Task,
+    consumer: &Consumer,
+    lasting: Option<&mut LastingCommits>,
+    offsets: Commits,
+) -> Result<bool> {
     if offsets.is_empty() {
+        return Ok(true);
+    }
+    if let Some(lasting) = lasting
+        && lasting.try_commit(task, consumer, &offsets).await
+    {
         return Ok(true);
     }
     match consumer.commit_offsets(offsets).await.map_err(ottla_client::Error::from) {
@@ -78,6 +88,7 @@ impl Session {
         self.task = Some(task.clone());
         task.monitor.started();
         let reassigned = &*self.reassigned.0;
+        let mut lasting = delivery.sink.stored_epochs().is_none().then(LastingCommits::default);
         let mut idle_polls = 0_u32;
         let mut opened_at = Instant::now();
         loop {
@@ -102,7 +113,9 @@ impl Session {
             let Some(records) = records.filter(|_| !must_open) else {
                 let commits = self.positions.open(task, consumer, &mut delivery).await?;
                 // After a rebalance, another task may have committed later offsets.
-                if reassigned.load(Ordering::SeqCst) || !commit(consumer, commits).await? {
+                if reassigned.load(Ordering::SeqCst)
+                    || !commit(task, consumer, lasting.as_mut(), commits).await?
+                {
                     reassigned.store(true, Ordering::SeqCst);
                     sleep(REOPEN_BACKOFF).await;
                     continue;
@@ -119,7 +132,8 @@ impl Session {
                     task.monitor.enter(State::Running);
                 }
                 if idle_polls % 30 == 2 {
-                    commit(consumer, self.positions.refresh(consumer)).await?;
+                    commit(task, consumer, lasting.as_mut(), self.positions.refresh(consumer))
+                        .await?;
                 }
                 continue;
             }
@@ -127,8 +141,9 @@ impl Session {
             let mut done = Delivered::new();
             let result = delivery.deliver(&records, &mut self.retries, &mut done).await;
             let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
+            let commits = self.positions.advance(done, is_drained.then_some(consumer));
             // A failure of this commit only means that records may be read again.
-            commit(consumer, self.positions.advance(done, is_drained.then_some(consumer))).await?;
+            commit(task, consumer, lasting.as_mut(), commits).await?;
             self.is_resumable = result.is_err();
             result?;
             task.monitor.enter(State::Running);
