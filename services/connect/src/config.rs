@@ -176,6 +176,15 @@ impl Config {
         self.reports.as_ref().map(|it| it.0.encodings(topic)).unwrap_or_default()
     }
 
+    /// Waits until [`Self::reported_encodings`] covers all records that are committed by now.
+    #[doc(hidden)]
+    pub async fn await_reports(&self) -> Result<()> {
+        match &self.reports {
+            Some(reports) => reports.0.catch_up().await,
+            None => Ok(()),
+        }
+    }
+
     /// Checks a path that does not come from a [`Setting::path`].
     ///
     /// # Errors

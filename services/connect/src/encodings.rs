@@ -1,7 +1,8 @@
 //! Tells sinks what the numbers and strings in a source's records mean, if those lack schemas.
 //!
-//! A source task notes in its report what its converter drops from each schema, and since when that
-//! holds. Every worker reads all reports, so the records themselves need not change.
+//! A source task notes in its report what its converter drops from each topic's first schema, and
+//! never changes that. Every worker reads all reports. A record that the report does not describe
+//! has its encodings in a header, so no sink depends on when a change happened.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::{Result, Schema, Type};
+use crate::{Field, Record, Result, Schema, Text, Type, Value};
 
-/// A field whose encoding changes more often is shared by several tables, and counts as unknown.
-const MAX_PERIODS: usize = 8;
+/// Holds a topic's name and [`RowEncodings`], as a JSON array.
+pub(crate) const HEADER: &str = "__ottla.encodings";
 
 /// How the values of a field are written.
 #[doc(hidden)]
@@ -54,70 +55,95 @@ impl FieldEncoding {
     }
 }
 
-/// Encodings, each with the timestamp of its first record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Periods(Vec<(i64, FieldEncoding)>);
+/// The position of the row in the schema of a change event.
+pub(crate) fn row_position(schema: &Schema) -> Option<usize> {
+    schema.position("op").and(schema.position("after"))
+}
 
-impl Periods {
-    fn note(&mut self, encoding: FieldEncoding, timestamp: i64) -> bool {
-        let is_new = self.0.len() <= MAX_PERIODS && self.0.last().is_none_or(|it| it.1 != encoding);
-        self.0.extend(is_new.then_some((timestamp, encoding)));
-        is_new
-    }
+fn row_fields(schema: &Schema) -> &[Field] {
+    row_position(schema).map_or(schema, |it| &schema.fields()[it].schema).fields()
+}
 
-    fn at(&self, timestamp: i64) -> Option<FieldEncoding> {
-        let (_, encoding) = self.0.iter().rfind(|it| it.0 <= timestamp)?;
-        (self.0.len() <= MAX_PERIODS).then_some(*encoding)
+/// The encodings in a row.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowEncodings {
+    binary: FieldEncoding,
+    /// Without the plain fields.
+    fields: BTreeMap<String, FieldEncoding>,
+}
+
+impl Default for RowEncodings {
+    fn default() -> Self {
+        Self { binary: FieldEncoding::Base64, fields: BTreeMap::new() }
     }
 }
 
-/// The encodings in the rows of one topic.
+impl RowEncodings {
+    /// `schema` is that of a row, a key or a change event.
+    pub(crate) fn new(schema: &Schema, binary: FieldEncoding) -> Self {
+        let all = row_fields(schema).iter().map(|it| (&it.name, FieldEncoding::of(&it.schema)));
+        let encoded = all.filter(|(_, it)| *it != FieldEncoding::Plain);
+        Self { binary, fields: encoded.map(|(name, it)| (name.to_string(), it)).collect() }
+    }
+
+    pub(crate) fn describes(&self, schema: &Schema, binary: FieldEncoding) -> bool {
+        let is_same = |it: &Field| self.field(&it.name) == FieldEncoding::of(&it.schema);
+        self.binary == binary && row_fields(schema).iter().all(is_same)
+    }
+
+    pub(crate) fn to_header(&self, topic: &str) -> Text {
+        Text::from(serde_json::json!([topic, self]).to_string())
+    }
+
+    /// The header in which `record` states its own encodings.
+    #[must_use]
+    pub fn header(record: &Record) -> Option<&str> {
+        match &record.headers.iter().rfind(|it| &*it.0 == HEADER)?.1.value {
+            Value::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// `None` for the header of another topic, which a stream processor may have passed on with
+    /// other values.
+    #[must_use]
+    pub fn from_header(header: &str, topic: &str) -> Option<Self> {
+        let (origin, row): (String, Self) = serde_json::from_str(header).ok()?;
+        (origin == topic).then_some(row)
+    }
+
+    /// How the row has its bytes.
+    #[must_use]
+    pub fn binary(&self) -> FieldEncoding {
+        self.binary
+    }
+
+    /// How the row has a time or a decimal.
+    #[must_use]
+    pub fn field(&self, name: &str) -> FieldEncoding {
+        self.fields.get(name).copied().unwrap_or(FieldEncoding::Plain)
+    }
+}
+
+/// The encodings of those records of a source in one topic that have no header.
 #[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicEncodings {
-    binary: Periods,
-    /// Without the fields that have always been plain.
-    fields: BTreeMap<String, Periods>,
+    /// Records with earlier timestamps may come from another producer or an earlier release.
+    pub(crate) since: i64,
+    pub(crate) row: RowEncodings,
 }
 
 impl TopicEncodings {
-    /// Notes the schema of a row or a change event, and says whether that has added anything.
-    pub(crate) fn note(&mut self, schema: &Schema, binary: FieldEncoding, timestamp: i64) -> bool {
-        let after = schema.position("op").and(schema.position("after"));
-        let row = after.map_or(schema, |it| &schema.fields()[it].schema);
-        let start = self.binary.0.first().map(|it| (it.0, FieldEncoding::Plain));
-        let mut has_changed = self.binary.note(binary, timestamp);
-        for field in row.fields() {
-            let encoding = FieldEncoding::of(&field.schema);
-            if let Some(periods) = self.fields.get_mut(&*field.name) {
-                has_changed |= periods.note(encoding, timestamp);
-            } else if encoding != FieldEncoding::Plain {
-                let periods = start.into_iter().chain([(timestamp, encoding)]).collect();
-                self.fields.insert(field.name.to_string(), Periods(periods));
-                has_changed = true;
-            }
-        }
-        has_changed
-    }
-
     pub(crate) fn entries(&self) -> usize {
-        1 + self.fields.len()
+        1 + self.row.fields.len()
     }
 
-    /// How the record with this timestamp has its bytes, if that is known.
+    /// The encodings of a record with this timestamp, if they are known.
     #[must_use]
-    pub fn binary(&self, timestamp: i64) -> Option<FieldEncoding> {
-        self.binary.at(timestamp)
-    }
-
-    /// How the record with this timestamp has a time or a decimal, if that is known.
-    #[must_use]
-    pub fn field(&self, name: &str, timestamp: i64) -> Option<FieldEncoding> {
-        match self.fields.get(name) {
-            Some(periods) => periods.at(timestamp),
-            None => self.binary(timestamp).and(Some(FieldEncoding::Plain)),
-        }
+    pub fn at(&self, timestamp: i64) -> Option<&RowEncodings> {
+        (self.since <= timestamp).then_some(&self.row)
     }
 }
 
@@ -125,6 +151,12 @@ impl TopicEncodings {
 pub(crate) trait Reports: Send + Sync {
     /// What each source that has written `topic` reports about it.
     fn encodings(&self, topic: &str) -> Vec<TopicEncodings>;
+
+    /// Whether the reports outlast the worker's process.
+    fn is_durable(&self) -> bool;
+
+    /// Waits until this worker has read all reports that are published by now.
+    fn catch_up(&self) -> LocalBoxFuture<'_, Result<()>>;
 
     /// Writes the task's own report to the status topic now.
     fn publish(&self) -> LocalBoxFuture<'_, Result<()>>;
@@ -140,19 +172,16 @@ impl std::panic::RefUnwindSafe for ReportsHandle {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Field;
 
     #[test]
-    fn a_record_has_the_encoding_of_its_time() {
-        let mut topic = TopicEncodings::default();
-        let text = Schema::new(Type::String);
-        for (time, price) in [(10, text.clone()), (20, Schema::decimal(2)), (30, text)] {
-            let row = Schema::new(Type::Struct(vec![Field::new("price", price)]));
-            assert!(topic.note(&row, FieldEncoding::Hex, time));
-            assert!(!topic.note(&row, FieldEncoding::Hex, time + 1));
-        }
-        let plain = Some(FieldEncoding::Plain);
-        let found = [9, 19, 20, 30].map(|time| topic.field("price", time));
-        assert_eq!(found, [None, plain, Some(FieldEncoding::Decimal(2)), plain]);
+    fn encodings_hold_only_for_their_time_and_their_topic() {
+        let schema = Schema::new(Type::Struct(vec![Field::new("price", Schema::decimal(2))]));
+        let row = RowEncodings::new(&schema, FieldEncoding::Hex);
+        let header = row.to_header("t");
+        assert_eq!(RowEncodings::from_header(&header, "t").as_ref(), Some(&row));
+        assert_eq!(RowEncodings::from_header(&header, "derived"), None);
+        let topic = TopicEncodings { since: 10, row };
+        let found = [9, 10].map(|time| topic.at(time).map(|it| it.field("price")));
+        assert_eq!(found, [None, Some(FieldEncoding::Decimal(2))]);
     }
 }

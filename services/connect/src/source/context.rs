@@ -122,15 +122,15 @@ impl SourceContext {
     /// The record is bad, and the connector does not tolerate that.
     pub fn send(&mut self, mut record: Record) -> Result<()> {
         self.outlet.output.borrow_mut().is_dirty = true;
-        let has_own_time = record.timestamp.is_some();
-        record.timestamp.get_or_insert_with(|| ottla_runtime::now().wall_ms);
+        let now = ottla_runtime::now().wall_ms;
+        record.timestamp.get_or_insert(now);
         match self.stages.transforms.apply(&mut record, None) {
             Ok(true) => {}
             Ok(false) => return Ok(()),
             Err(error) => return self.skip(&record, error),
         }
         if let Some(encodings) = &mut self.encodings {
-            encodings.note(&self.task.monitor, &mut record, has_own_time);
+            encodings.note(&self.task.monitor, &mut record, now);
         }
         let is_ready = self.deferred.is_empty()
             && self.stages.key.can_encode(&record.topic, &record.key)

@@ -1,6 +1,6 @@
 //! Settles what a column's numbers and strings mean where no schema says it.
 //!
-//! The sink's settings decide, or else what the topic's source has reported. For other producers, a
+//! The sink's settings decide, or else a record's header or its source's report. Without those, a
 //! column is settled by the first value that can mean only one thing. That is stored in the table
 //! of the offsets: under the topic `TABLE <- TOPIC`, partition -2 has it as JSON in `owner`.
 
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_connect::FieldEncoding::{self, Base64, Micros, Millis, Plain};
-use ottla_connect::{Config, Error, Result, SinkRecord, TopicEncodings, Value, View};
+use ottla_connect::{Config, Error, Result, RowEncodings, SinkRecord, TopicEncodings, Value, View};
 
 use super::change::{Cell, Change};
 use super::offsets::OffsetStore;
@@ -25,12 +25,18 @@ const MAX_MICROS: u64 = MAX_MILLIS * 1000;
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// At the first start, lists under the empty topic those that an earlier release has written. A
-/// tolerant sink (`$2`) of 0.2.0, which has feeds, may have skipped what it could not read.
+/// tolerant sink (`$2`) of 0.2.0, which has feeds, may have skipped what it could not read. A feed
+/// of events that began with an empty table shows that 0.1.1, which guessed, has not written it.
 const NOTE_INHERITED: &str = "
     INSERT INTO {offsets} (connector, topic, partition, owner)
-    SELECT $1::text, '', -2, json_agg(DISTINCT split_part(topic, '@', 1)) FROM {offsets}
+    SELECT $1::text, '', -2, json_agg(DISTINCT split_part(topic, '@', 1)) FROM {offsets} o
     WHERE connector = $1 AND partition >= 0 AND next_offset > 0
         AND NOT ($2 AND EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND partition = -1))
+        AND NOT EXISTS (
+            SELECT FROM {offsets} feed WHERE feed.connector = $1
+                AND split_part(feed.topic, ' <- ', 2) = split_part(o.topic, '@', 1)
+                AND CASE WHEN feed.partition = -1 THEN feed.owner::jsonb END
+                    @> '{\"was_empty\": true, \"origin\": [], \"cutoff\": {\"generation\": 0}}')
     HAVING NOT EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND (topic, partition) = ('', -2))
     ON CONFLICT DO NOTHING";
 const LOAD: &str = "SELECT topic, owner FROM {offsets} WHERE connector = $1 AND partition = -2";
@@ -187,6 +193,9 @@ pub(super) struct Fields {
     name: String,
     /// One entry for each source of the topic.
     reported: Vec<TopicEncodings>,
+    /// The last header with encodings, and what it says.
+    header: String,
+    of_header: Option<RowEncodings>,
     settled: BTreeMap<String, FieldEncoding>,
     /// The fields for which the present batch has been searched for a proof.
     searched: BTreeSet<String>,
@@ -237,18 +246,27 @@ impl Fields {
     }
 
     fn declared(
-        &self,
+        &mut self,
         modes: &Modes,
         record: &SinkRecord,
         field: &str,
         target: Target,
     ) -> Option<FieldEncoding> {
+        let header = RowEncodings::header(&record.record);
+        if let Some(new) = header.filter(|it| *it != self.header) {
+            self.of_header = RowEncodings::from_header(new, &record.topic);
+            new.clone_into(&mut self.header);
+        }
+        let of_row = |row: &RowEncodings| match target.family {
+            Family::Bytes => row.binary(),
+            _ => row.field(field),
+        };
         let reported = || {
+            if let Some(own) = header.and(self.of_header.as_ref()) {
+                return Some(of_row(own));
+            }
             let time = record.record.timestamp?;
-            let mut all = self.reported.iter().filter_map(|it| match target.family {
-                Family::Bytes => it.binary(time),
-                _ => it.field(field, time),
-            });
+            let mut all = self.reported.iter().filter_map(|it| it.at(time)).map(of_row);
             all.next().filter(|first| all.all(|it| it == *first))
         };
         let unit = match target.family {
@@ -283,6 +301,8 @@ fn search(change: &Change<'_>, field: &str, target: Target) -> Option<FieldEncod
 pub(super) struct Encodings {
     config: Config,
     inherited_topics: Vec<String>,
+    /// The topics whose reports have reached this worker, if there are any.
+    awaited_topics: BTreeSet<String>,
     /// By `TABLE <- TOPIC` and field. It outlasts a rollback, because a half of the batch may lack
     /// the proof.
     settled: BTreeMap<String, BTreeMap<String, FieldEncoding>>,
@@ -297,6 +317,7 @@ impl Encodings {
     }
 
     pub(super) async fn load(&mut self, db: &mut Connection, store: &OffsetStore) -> Result<()> {
+        self.awaited_topics.clear();
         let is_tolerant = self.config.string("errors.tolerance") == "all";
         store.query(db, NOTE_INHERITED, &[&is_tolerant.to_string()]).await?;
         for row in store.query(db, LOAD, &[]).await? {
@@ -310,12 +331,31 @@ impl Encodings {
         Ok(())
     }
 
+    /// A topic's first records can arrive before the report of a source on another worker.
+    pub(super) async fn await_reports(&mut self, records: &[SinkRecord]) -> Result<()> {
+        let mut is_current = false;
+        for run in records.chunk_by(|a, b| a.topic == b.topic) {
+            let topic = &*run[0].topic;
+            if self.awaited_topics.contains(topic) {
+                continue;
+            }
+            if !is_current && !self.has_source(topic) {
+                self.config.await_reports().await?;
+                is_current = true;
+            }
+            self.awaited_topics.insert(topic.to_owned());
+        }
+        Ok(())
+    }
+
     /// The index in `selected` of the fields that `topic` brings to `table`.
     pub(super) fn select(&mut self, table: &str, topic: &str) -> usize {
         let name = format!("{table} <- {topic}");
         self.selected.iter().position(|it| it.name == name).unwrap_or_else(|| {
             self.selected.push(Fields {
                 reported: self.config.reported_encodings(topic),
+                header: String::new(),
+                of_header: None,
                 settled: self.settled.get(&name).cloned().unwrap_or_default(),
                 searched: BTreeSet::new(),
                 is_inherited: self.inherited_topics.iter().any(|it| it == topic),
@@ -380,6 +420,23 @@ mod tests {
             for column in [settled, Undeclared { is_inherited: true, ..new }] {
                 assert_eq!(column.encoding(&ambiguous), Some(encoding), "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn a_header_overrides_the_report_for_its_own_record() {
+        let row = |unit: &str| serde_json::json!({"binary": "base64", "fields": {"at": unit}});
+        let report = serde_json::json!([{"since": 0, "row": row("millis")}]);
+        let reported = serde_json::from_value(report).unwrap();
+        let mut fields = Fields { reported, ..Fields::default() };
+        let mut plain = ottla_connect::Record::new("t", Value::Null);
+        plain.timestamp = Some(1);
+        let header = serde_json::json!(["t", row("micros")]).to_string();
+        let changed = plain.clone().with_header("__ottla.encodings", Value::String(header.into()));
+        let target = new_column("timestamp", -1).target;
+        for (record, unit) in [(changed, Micros), (plain, Millis)] {
+            let record = SinkRecord::new(record, 0, 0);
+            assert_eq!(fields.declared(&Modes::default(), &record, "at", target), Some(unit));
         }
     }
 
