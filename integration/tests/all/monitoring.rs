@@ -261,6 +261,7 @@ fn lag_is_the_same_everywhere_and_never_zero_when_unknown() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn following_the_advice_for_an_offline_partition_repairs_the_cluster() {
     let mut cluster = Observed::with_offline_partition();
     let report = cluster.run("doctor");
@@ -272,7 +273,11 @@ fn following_the_advice_for_an_offline_partition_repairs_the_cluster() {
     assert_eq!(commands.len(), 2, "{advice}");
     commands.iter().for_each(|words| drop(cluster.succeed(words, "")));
     let report = cluster.succeed("doctor", "");
-    assert!(!report.contains("broker 2") && !report.contains("t-0"), "{report}");
+    assert!(!report.contains("t-0"), "{report}");
+    // The balancer's note about the broker stays until its next round.
+    wait_for("a report without broker 2", Duration::from_secs(60), || {
+        (!cluster.succeed("doctor", "").contains("broker 2")).then_some(())
+    });
 }
 
 #[test]

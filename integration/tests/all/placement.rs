@@ -45,16 +45,23 @@ fn options(base: OttlaOptions) -> OttlaOptions {
     stall_tolerant(base).set("ottla.balancer.mode", "off")
 }
 
-#[test]
-#[ignore = "gate"]
-fn a_copy_that_does_not_fit_is_refused_or_paused_and_makes_way_for_producers() {
-    let disk = SmallDisk::mount();
+/// Two brokers. The topic `large` on the first does not fit on `disk`, which is the second's.
+fn with_large_topic(disk: &SmallDisk) -> OttlaCluster {
     let mut cluster = OttlaCluster::start_single(&options(OttlaOptions::default()));
     cluster.join(&options(disk.broker()), false);
     let first = cluster.node(1).bootstrap();
     assert_says(&first, "topics create large --replica-assignment 1", "Created");
     assert_says(&first, "topics create small --replica-assignment 2", "Created");
     write(cluster.node(1), "large", 0, 70);
+    cluster
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_copy_that_does_not_fit_is_refused_or_paused_and_makes_way_for_producers() {
+    let disk = SmallDisk::mount();
+    let mut cluster = with_large_topic(&disk);
+    let first = cluster.node(1).bootstrap();
     for option in ["--exclude 1", "--replication-factor 2"] {
         assert_says(&first, &format!("cluster balance --sample 0 {option}"), "does not fit");
     }
@@ -66,8 +73,17 @@ fn a_copy_that_does_not_fit_is_refused_or_paused_and_makes_way_for_producers() {
     assert_says(&first, "doctor", "has no room to finish copying 1 partition (large-0)");
     write(cluster.node(2), "small", 0, 20);
     wait_for_line("cancelled the reassignment", || cluster.node(2).log());
+    assert_eq!(read_all(&mut connect(cluster.node(1)), "large", 0).len(), 70);
+}
 
+#[test]
+#[ignore = "gate"]
+fn one_command_cancels_a_paused_move() {
+    let disk = SmallDisk::mount();
+    let mut cluster = with_large_topic(&disk);
+    let first = cluster.node(1).bootstrap();
     reassign(&first, r#""replicas":[2]"#);
+    wait_for_line("reassignment paused", || cluster.node(2).log());
     assert_says(&first, "cluster cancel-moves", "Cancelled 1 move");
     assert_says(&first, "cluster cancel-moves", "No replica is moving");
     assert_eq!(read_all(&mut connect(cluster.node(1)), "large", 0).len(), 70);
