@@ -8,7 +8,7 @@ use std::ops::Range;
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
 use ottla_log::mirror::MirrorWrite;
-use ottla_log::partition::TieredHistory;
+use ottla_log::partition::{PartitionError, TieredHistory};
 use ottla_log::storage::{
     Checkpoint, Expired, LogDir, StorageError, Truncation, TruncationReason, has_abort_marker,
 };
@@ -163,7 +163,7 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         slot.was_mirrored |= msg.is_mirrored;
         let is_paused = msg.is_adding
-            && !slot.is_copied
+            && slot.copied_upto.is_none()
             && !slot.admit_copy(&self.dir, self.core, msg.records().len() as u64);
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
@@ -208,7 +208,21 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
         let mirrored_bytes = matches!(message.action, FollowerAction::Mirror(_))
             .then_some(message.records().len() as u64);
-        let FollowLog { epoch, committed, is_adding, reply, .. } = message;
+        let FollowLog { epoch, committed, is_adding, mut reply, .. } = message;
+        let end = slot.log.log().log_end_offset();
+        let caught_up_at = (Offset::ZERO..=end).contains(&committed).then_some(end);
+        slot.copied_upto = slot.copied_upto.or(caught_up_at).filter(|_| is_adding);
+        // The next fetch may complete the reassignment, which deletes the durable copies of records
+        // that are only in the page cache here. So the fetcher gets no position until the fsync is
+        // done. A delayed reply would stall its other partitions, for which producers wait.
+        let is_syncing = slot.copied_upto.is_some_and(|upto| !slot.is_synced(upto));
+        if is_syncing {
+            reply = ReplyPort::new(move |_| reply.send(Err(PartitionError::LEADER_UNKNOWN)));
+        }
+        let starts_sync = is_syncing && slot.sync_waiters.is_empty();
+        if starts_sync {
+            slot.sync_waiters.push((end, ReplyPort::new(drop)));
+        }
         let position = slot.position();
         let unstable = slot.log.unstable_offsets(slot.high_watermark.get());
         let answer = WriteReply::Followed(LogFollowed {
@@ -221,13 +235,7 @@ impl StorageActor {
             result,
             reply,
         });
-        let end = slot.log.log().log_end_offset();
-        // The next fetch may complete the reassignment, which deletes the durable copies of records
-        // that are only in the page cache here.
-        let completes_copy =
-            is_adding && !slot.is_copied && (Offset::ZERO..=end).contains(&committed);
-        slot.is_copied = is_adding && (slot.is_copied || completes_copy);
-        let flush = slot.respond_when_synced(end, answer, completes_copy) || rolled;
+        let flush = slot.respond_when_synced(end, answer, false) || rolled || starts_sync;
         self.sweep.touched(id, slot);
         self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);

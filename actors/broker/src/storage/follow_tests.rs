@@ -240,11 +240,13 @@ fn a_replica_that_is_being_added_is_fsynced_before_it_reports_that_it_has_caught
         rig.open(PartitionSpec { is_adding: true, ..led_by(BrokerId(2)) }).await;
         disk.syncs.set(true);
         replicate(&rig, append_of(0..5), END).await.expect("appended");
-        let mut caught_up = replicate(&rig, append_of(5..END), END);
+        // The replies come during the fsync, so that the fetcher's other partitions go on.
+        assert!(replicate(&rig, append_of(5..END), END).await.is_err());
         until(async || *disk.syncs.waiting.lock() > 0).await;
-        assert!((&mut caught_up).now_or_never().is_none());
+        let position = || replicate(&rig, FollowerAction::ReportPosition, -1);
+        assert!(position().await.is_err());
         disk.syncs.set(false);
-        assert_eq!(caught_up.await.expect("appended").end, Offset(END));
+        until(async || position().await.is_ok_and(|it| it.end == Offset(END))).await;
         assert!(rig.close().await);
     });
 }

@@ -54,8 +54,8 @@ pub(super) struct Slot {
     pub(super) awaits_repair: bool,
     /// Whether the partition has been mirrored since the log was opened.
     pub(super) was_mirrored: bool,
-    /// Whether the log has caught up as a replica that a reassignment is adding.
-    pub(super) is_copied: bool,
+    /// The offset at which the log caught up, as a replica that a reassignment is adding.
+    pub(super) copied_upto: Option<Offset>,
     /// The bytes for which such a replica has found no room; 0 unless it is paused.
     pub(super) awaited_room: u64,
     /// The end of a lost tail that the log has dropped as a follower, until it leads.
@@ -112,7 +112,7 @@ impl Slot {
             deleting: false,
             awaits_repair: false,
             was_mirrored: false,
-            is_copied: false,
+            copied_upto: None,
             awaited_room: 0,
             dropped_tail_end: None,
         }
