@@ -75,7 +75,9 @@ impl StorageDir {
 
     /// Takes the copies that should give their space back. Each is listed again while that holds.
     pub(crate) fn take_copies_to_cancel(&self) -> BTreeSet<TopicPartition> {
-        std::mem::take(&mut *self.room.copies_to_cancel.lock())
+        let copies = std::mem::take(&mut *self.room.copies_to_cancel.lock());
+        // An entry from before the space came back would cancel the partition's next move.
+        if self.log_dir().health().is_rejecting() { copies } else { BTreeSet::new() }
     }
 }
 
