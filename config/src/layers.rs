@@ -85,6 +85,16 @@ impl Source {
         Self(Arc::new(entries.collect()))
     }
 
+    /// Converts values with a unit, such as `7d`, to plain numbers.
+    pub(crate) fn with_plain_numbers(mut self) -> Self {
+        for (key, value) in Arc::make_mut(&mut self.0) {
+            if let ValueKind::String(text) = &mut value.kind {
+                *text = crate::spelling::setting_value(key, text).into_owned();
+            }
+        }
+        self
+    }
+
     /// The defaults.
     pub(crate) fn defaults() -> Self {
         DEFAULTS.clone()

@@ -19,6 +19,8 @@ mod placeholder;
 mod provider_tests;
 mod schema_rules;
 mod settings;
+#[doc(hidden)]
+pub mod spelling;
 mod table;
 mod tiering;
 mod topic;

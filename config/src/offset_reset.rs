@@ -81,6 +81,7 @@ fn scaled(amount: &str, unit: i64) -> Option<i64> {
     Some(if negative { -total } else { total })
 }
 
-fn digits(text: &str) -> Option<i64> {
+/// Parses a number that has no sign.
+pub(crate) fn digits(text: &str) -> Option<i64> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }

@@ -121,8 +121,9 @@ impl Settings {
         let overrides = sources.overrides.iter().map(|given| split_override(given));
         let overrides =
             Source::new(Layer::Override, None, overrides.collect::<Result<Vec<_>, _>>()?);
+        let layers = [file.clone(), Source::of_variables(environment.settings)];
         let mut values =
-            Values::of([file.clone(), Source::of_variables(environment.settings)], overrides);
+            Values::of(layers.map(Source::with_plain_numbers), overrides.with_plain_numbers());
         let errors = providers::resolve(&mut values, variables, &mut notices);
         let mut implied =
             Implied { variables, explicit: &values, root, settings: Vec::new(), errors };

@@ -132,7 +132,7 @@ fn option<'a>(
     let Some(value) = value.or_else(|| rest.next().cloned()) else {
         return Err(given.without_value(option));
     };
-    if !option.kind.accepts(&value) {
+    if !option.kind.accepts(&given.option_value(option, &value)) {
         return Err(given.wrong_value(option, &value));
     }
     if !option.choices.is_empty() && !option.choices.contains(&value.as_str()) {

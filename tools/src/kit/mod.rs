@@ -96,7 +96,7 @@ mod stale;
 mod stop;
 pub mod times;
 mod tool;
-mod topic_settings;
+mod units;
 mod usage;
 pub(crate) mod zookeeper;
 mod zookeeper_option;

@@ -196,8 +196,7 @@ impl ParsedArgs {
 
     /// Builds the error for a value of the wrong type.
     pub(super) fn wrong_value(&self, option: &Opt, value: &str) -> Stop {
-        let (name, wanted) = (option.name(), option.kind.wanted());
-        self.usage(&format!("--{name} takes {wanted}, not '{value}'"))
+        self.usage(&format!("--{} takes {}, not '{value}'", option.name(), self.wanted(option)))
     }
 
     /// Adds an option that was not on the command line.
@@ -208,12 +207,12 @@ impl ParsedArgs {
     }
 
     pub(super) fn push(&mut self, at: usize, value: &str) {
-        let separator = self.spec.options.get(at).and_then(|option| option.separator);
-        let flag = self.spec.options.get(at).is_some_and(|option| option.kind == Kind::Flag);
-        let pieces = separator.map(|separator| value.split(separator));
+        let Some(option) = self.spec.options.get(at) else { return };
+        let flag = option.kind == Kind::Flag;
+        let pieces = option.separator.map(|separator| value.split(separator));
         let mut pieces = pieces.into_iter().flatten().filter(|piece| !piece.is_empty()).peekable();
         if flag || pieces.peek().is_none() {
-            self.found.push((at, value.to_owned()));
+            self.found.push((at, self.option_value(option, value)));
             return;
         }
         self.found.extend(pieces.map(|piece| (at, piece.to_owned())));

@@ -1,6 +1,8 @@
-//! Parses and formats dates and durations as the Java tools do.
+//! Parses and formats dates and durations as the Java tools do. Everything but Kafka's scripts
+//! parses with [`ottla_config::spelling`].
 
-use time::{Date, Duration, Month, OffsetDateTime};
+use ottla_config::spelling::date_ms;
+use time::{Date, Duration, OffsetDateTime};
 
 const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
 
@@ -11,67 +13,18 @@ const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
 /// Fails if the text is not such a date.
 pub(crate) fn date_time(text: &str) -> Result<i64, String> {
     let read = || {
-        let (date, time) = text.split_once('T')?;
-        let zoned = time.contains(['+', '-', 'Z']);
-        read_date_time(date, &if zoned { time.to_owned() } else { format!("{time}Z") })
+        let (seconds, rest) = text.split_once('.')?;
+        let (millis, zone) = rest.split_at(rest.find(['+', '-', 'Z']).unwrap_or(rest.len()));
+        // Java reads `.5` as five milliseconds, and ignores a zone's minutes without a colon.
+        let millis = millis.parse::<i64>().ok().filter(|millis| *millis <= 999)?;
+        let zone = match zone.as_bytes() {
+            [] | [b'Z', ..] => "Z",
+            [_, _, _, b':', _, _, ..] => zone.get(..6)?,
+            _ => zone.get(..3)?,
+        };
+        date_ms(&format!("{seconds}.{millis:03}{zone}")).filter(|_| seconds.contains('T'))
     };
     read().ok_or_else(|| format!("'{text}' is not a date: write 2026-01-31T18:30:00.000"))
-}
-
-/// Parses a human-friendly time into epoch milliseconds: an age (`45s`, `30m`, `2h`, `7d`, `PT2H`),
-/// or a UTC date with an optional time of day (`2026-01-31`, `2026-01-31T18:30`).
-///
-/// # Errors
-/// Fails if the text is not such a time.
-pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
-    if let Some(ago) = age_ms(text).or_else(|| ottla_config::iso_duration_ms(text)) {
-        return Ok(now_ms.saturating_sub(ago));
-    }
-    // Omitted parts of the time are zero.
-    let whole = ["", ".000", ":00.000", "T00:00:00.000"];
-    let found = whole.iter().find_map(|rest| date_time(&format!("{text}{rest}")).ok());
-    found.ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30"))
-}
-
-/// Parses `45s`, `30m`, `2h` or `7d` into milliseconds.
-pub(crate) fn age_ms(text: &str) -> Option<i64> {
-    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-    units.iter().find_map(|(letter, unit)| digits(text.strip_suffix(*letter)?)?.checked_mul(*unit))
-}
-
-fn read_date_time(date: &str, time: &str) -> Option<i64> {
-    let mut date = date.splitn(3, '-');
-    let mut number = |max: i64| digits(date.next()?).filter(|number| *number <= max);
-    let (year, month, day) = (number(9_999)?, number(12)?, number(31)?);
-    let zone = time.find(['+', '-', 'Z'])?;
-    let (clock, zone) = time.split_at_checked(zone)?;
-    let (clock, millis) = clock.split_once('.')?;
-    let mut clock = clock.splitn(3, ':');
-    let mut number = |max: i64| digits(clock.next()?).filter(|number| *number <= max);
-    let (hour, minute, second) = (number(23)?, number(59)?, number(59)?);
-    let millis = digits(millis).filter(|millis| *millis <= 999)?;
-    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
-    let minutes = ((date - EPOCH).whole_days() * 24 + hour) * 60 + minute;
-    Some(((minutes - zone_minutes(zone)?) * 60 + second) * 1_000 + millis)
-}
-
-fn digits(text: &str) -> Option<i64> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
-}
-
-/// Parses `Z`, `+01:00` or `+01` into minutes east of UTC.
-fn zone_minutes(zone: &str) -> Option<i64> {
-    if zone.starts_with('Z') {
-        return Some(0);
-    }
-    let sign = if zone.starts_with('-') { -1 } else { 1 };
-    let hours = digits(zone.get(1..3)?).filter(|hours| *hours <= 23)?;
-    let minutes = match zone.get(3..6).and_then(|rest| rest.strip_prefix(':')) {
-        Some(minutes) => digits(minutes).filter(|minutes| *minutes <= 59)?,
-        None => 0,
-    };
-    Some(sign * (hours * 60 + minutes))
 }
 
 /// Parses a `--by-duration` value (`PnDTnHnMn.nS`, ISO 8601) into milliseconds.
@@ -135,26 +88,6 @@ mod tests {
         }
         for wrong in ["2001-01-01T00:00:00", "silly", "2001-01-01", "2001-01-01T", ""] {
             assert!(date_time(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn omitted_time_parts_have_defaults() {
-        let day = 86_400_000;
-        for (text, millis) in [
-            ("45s", 10 * day - 45_000),
-            ("2h", 10 * day - 7_200_000),
-            ("7d", 3 * day),
-            ("P1D", 9 * day),
-            ("1970-01-03", 2 * day),
-            ("1970-01-03T01:30", 2 * day + 5_400_000),
-            ("1970-01-03T01:30:05", 2 * day + 5_405_000),
-            ("1970-01-03T01:30:05.007", 2 * day + 5_405_007),
-        ] {
-            assert_eq!(moment(text, 10 * day), Ok(millis), "{text}");
-        }
-        for wrong in ["", "d", "-7d", "soon", "7", "7w", "1970-13-01", "1970-01-03T25:00"] {
-            assert!(moment(wrong, 0).is_err(), "{wrong}");
         }
     }
 

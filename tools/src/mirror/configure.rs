@@ -123,8 +123,7 @@ impl Command<'_> {
 
     fn throttle(&self) -> Result<Option<u64>, Stop> {
         let Some(text) = self.given.value("throttle")? else { return Ok(None) };
-        let rate = self.given.setting_value("bytes", text.trim_end_matches("/s")).parse();
-        rate.map(Some).map_err(|_| {
+        text.parse().map(Some).map_err(|_| {
             self.given.usage(&format!("--throttle takes a size such as 50MB, not '{text}'"))
         })
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use ottla_config::spelling::duration_ms;
 use ottla_inspect::mirrors;
 use ottla_metadata::mirror::{
     Difference, DifferenceKind, Effect, MirrorRequest, MirrorStatus, PromotedTopic, Promotion,
@@ -14,7 +15,7 @@ use ottla_metadata::mirror::{
 use serde_json::json;
 
 use super::{Command, Report, explained, printable};
-use crate::kit::{Stop, aligned, counted, times};
+use crate::kit::{Stop, aligned, counted};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
@@ -80,7 +81,8 @@ impl Command<'_> {
 
     pub(super) fn timeout(&self) -> Result<Duration, Stop> {
         let Some(text) = self.given.value("timeout")? else { return Ok(DEFAULT_TIMEOUT) };
-        let with_unit = times::age_ms(text).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let with_unit = duration_ms(text).ok().and_then(|ms| u64::try_from(ms).ok());
+        let with_unit = with_unit.map(Duration::from_millis);
         with_unit.or_else(|| text.parse().ok().map(Duration::from_secs)).ok_or_else(|| {
             self.given.usage(&format!("--timeout takes a time such as 30s or 5m, not '{text}'"))
         })

@@ -78,7 +78,10 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     kit::exception::hide_class_names();
     given.exclude("tail", &["since", "new", "offset", "group", "include"])?;
     given.exclude("since", &["new", "offset", "group", "include"])?;
-    let since = given.value("since")?.map(|text| kit::times::moment(text, now_ms())).transpose();
+    let since = given
+        .value("since")?
+        .map(|text| ottla_config::spelling::time_ms(text, now_ms()))
+        .transpose();
     let since = since.map_err(|why| given.usage(&format!("--since: {why}")))?;
     let start = given.number("tail")?.map(Start::Tail).or(since.map(Start::Since));
     if let Some(topic) = given.value("topic")? {

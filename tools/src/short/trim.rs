@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError};
+use ottla_config::spelling::time_ms;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use crate::clients::producing::now_ms;
-use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
+use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted};
 
 /// The definition of `ottla trim`.
 pub const TOOL: Tool =
@@ -45,7 +46,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if offset.is_some_and(|offset| offset < 0) {
         return Err(given.usage("--offset must be at least 0"));
     }
-    let time = given.value("before")?.map(|text| times::moment(text, now_ms())).transpose();
+    let time = given.value("before")?.map(|text| time_ms(text, now_ms())).transpose();
     let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
     let output = given.output()?;
     block_on(async {

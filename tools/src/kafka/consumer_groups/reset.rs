@@ -7,6 +7,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError};
 use ottla_config::read_text;
+use ottla_config::spelling;
 use ottla_inspect::now_ms;
 use ottla_inspect::resets::{self, Adjustment, LookupError, Planned, Target};
 use ottla_wire::base::{Offset, TopicPartition};
@@ -262,15 +263,16 @@ impl GroupReset<'_> {
             return self.resolve(shifted(partitions, &committed, by)?, out).await;
         }
         if let Some(date) = given.value("to-datetime")? {
-            let people = |why| match given.is_native() {
-                true => times::moment(date, now_ms()),
-                false => Err(why),
+            let at = match given.is_native() {
+                true => spelling::time_ms(date, now_ms()),
+                false => times::date_time(date),
             };
-            let at = times::date_time(date).or_else(people).map_err(ActionError::Failed)?;
+            let at = at.map_err(ActionError::Failed)?;
             return self.at_time(partitions, at, out).await;
         }
         if let Some(duration) = given.value("by-duration")? {
-            let back = times::duration(duration).map_err(ActionError::Failed)?;
+            let parse = if given.is_native() { spelling::duration_ms } else { times::duration };
+            let back = parse(duration).map_err(ActionError::Failed)?;
             return self.at_time(partitions, now_ms().saturating_sub(back), out).await;
         }
         if let Some(file) = self.file {

@@ -33,47 +33,11 @@ impl ResetPolicy {
             "none" => Ok(Self::None),
             other => {
                 let duration = other.strip_prefix("by_duration:").ok_or(UnknownReset)?;
-                duration_ms(duration).map(Self::ByDuration).ok_or(UnknownReset)
+                let ms = ottla_config::iso_duration_ms(duration).ok_or(UnknownReset)?;
+                u64::try_from(ms).map(Self::ByDuration).map_err(|_| UnknownReset)
             }
         }
     }
-}
-
-/// Parses a lower-case ISO 8601 duration with units of days or less into milliseconds, like Java's
-/// `Duration.parse`. Returns `None` if it is negative or malformed.
-fn duration_ms(text: &str) -> Option<u64> {
-    let mut rest = text.strip_prefix('p')?;
-    let mut in_time = false;
-    let mut units: &[(char, u64)] = &[('d', 86_400_000)];
-    let mut total = 0_u64;
-    let mut fields = 0;
-    while !rest.is_empty() {
-        if let Some(time) = rest.strip_prefix('t').filter(|_| !in_time) {
-            (rest, in_time) = (time, true);
-            units = &[('h', 3_600_000), ('m', 60_000), ('s', 1_000)];
-            fields = 0;
-            continue;
-        }
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at_checked(end)?;
-        let unit = tail.chars().next()?;
-        let place = units.iter().position(|(name, _)| *name == unit)?;
-        let scale = units.get(place)?.1;
-        let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-        if part.len() > 9 || number.contains('.') && unit != 's' {
-            return None;
-        }
-        total = total.checked_add(whole.parse::<u64>().ok()?.checked_mul(scale)?)?;
-        if !part.is_empty() {
-            let thousandths = format!("{part}00");
-            total = total.checked_add(thousandths.get(..3)?.parse().ok()?)?;
-        }
-        units = units.get(place + 1..)?;
-        rest = tail.strip_prefix(unit)?;
-        fields += 1;
-    }
-    // "p" and "pt" alone are not durations.
-    (fields > 0).then_some(total)
 }
 
 /// Which transactional records are visible (`isolation.level`).

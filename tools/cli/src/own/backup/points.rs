@@ -7,8 +7,6 @@ use ottla_bucket::Point;
 use ottla_metadata::reports::ReportedPoint;
 use ottla_tools::kit::{Progress, times};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// The time between two lines of progress, where there is no terminal for a bar.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -16,17 +14,13 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct PointChoice {
-    /// Take the newest point that is not after this time, such as 2026-01-31T18:30:00Z
-    #[arg(long, value_name = "RFC3339", value_parser = parse_time)]
+    /// Take the newest point that is not after this time, such as 2026-01-31T18:30:00Z or 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(super) time: Option<i64>,
 }
 
-/// A time zone is required, because a guess could restore a point from after the mistake.
-fn parse_time(text: &str) -> Result<i64, &'static str> {
-    let hint = "write a time with its zone, such as 2026-01-31T18:30:00Z or \
-                2026-01-31T19:30:00+01:00";
-    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| hint)?;
-    Ok(time.unix_timestamp() * 1_000 + i64::from(time.millisecond()))
+fn parse_time(text: &str) -> Result<i64, String> {
+    ottla_config::spelling::zoned_time_ms(text, ottla_inspect::now_ms())
 }
 
 pub(super) fn format_time(ms: i64) -> String {
