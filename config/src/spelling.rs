@@ -4,6 +4,7 @@
 //! which Kafka's clients and older nodes can read.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use time::{Date, Month, OffsetDateTime};
 
@@ -84,6 +85,15 @@ impl Unit {
 pub fn setting_value<'a>(key: &str, value: &'a str) -> Cow<'a, str> {
     let number = Unit::of_setting(key).and_then(|unit| unit.convert(value));
     number.filter(|number| !number.contains('.')).map_or(Cow::Borrowed(value), Cow::Owned)
+}
+
+/// Applies [`setting_value`] to each of `settings`.
+#[must_use]
+pub fn setting_values(mut settings: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    for (key, value) in &mut settings {
+        *value = setting_value(key, value).into_owned();
+    }
+    settings
 }
 
 /// Parses a duration into milliseconds: `250ms`, `1.5h`, `1h30m`, `7d`, or ISO 8601's `PT2H`, which

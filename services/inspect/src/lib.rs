@@ -21,6 +21,7 @@ pub mod redrive;
 pub mod resets;
 pub mod sample;
 pub mod share_offsets;
+pub mod spelled;
 pub mod state;
 pub mod status;
 pub mod transactions;

@@ -10,7 +10,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{NewTopic, Refusal};
 use ottla_client::{Admin, Client, QueueSettings, Route};
-use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset};
+use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset, spelling};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
@@ -66,7 +66,7 @@ impl NewQueue {
             BTreeMap::from(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
         settings.insert(DEAD_LETTER_TOPIC.to_owned(), format!("dlq.{}", self.group));
         settings.extend(own_settings(&admin, &self.group).await?);
-        settings.extend(self.settings);
+        settings.extend(spelling::setting_values(self.settings));
         if settings.get(DEAD_LETTER_TOPIC) == Some(&topic) {
             return Err(Error::Invalid(format!("{topic} cannot be its own dead-letter topic")));
         }

@@ -253,11 +253,11 @@ impl Options {
 
     fn start(&mut self, value: &str) {
         if let Some(timestamp) = value.strip_prefix("s@") {
-            self.start_ts = Some(number(timestamp).0);
+            self.start_ts = Some(time(timestamp).0);
             return;
         }
         if let Some(timestamp) = value.strip_prefix("e@") {
-            self.stop_ts = Some(number(timestamp).0);
+            self.stop_ts = Some(time(timestamp).0);
             return;
         }
         self.start = Some(match value {
@@ -300,6 +300,12 @@ fn number(text: &str) -> (i64, bool) {
     (if text.starts_with('-') { value.saturating_neg() } else { value }, !digits.is_empty())
 }
 
+/// Like [`number`], but a date or an age is read as a whole, not as its leading digits.
+fn time(text: &str) -> (i64, bool) {
+    let time = ottla_config::spelling::time_ms(text, ottla_inspect::now_ms());
+    time.map_or_else(|_| number(text), |ms| (ms.max(0), true))
+}
+
 fn query(text: &str) -> Result<Query, EarlyExit> {
     let wrong = || EarlyExit::Fatal("-Q takes -t topic:partition:time".to_owned());
     let mut parts = text.splitn(3, ':');
@@ -308,7 +314,7 @@ fn query(text: &str) -> Result<Query, EarlyExit> {
     else {
         return Err(wrong());
     };
-    let ((partition, true), (timestamp, true)) = (number(partition), number(timestamp)) else {
+    let ((partition, true), (timestamp, true)) = (number(partition), time(timestamp)) else {
         return Err(wrong());
     };
     let partition = i32::try_from(partition).map_err(|_| wrong())?;

@@ -41,7 +41,7 @@ fn spec() -> Spec {
              record, max-timestamp (-3) the record with the highest timestamp; earliest-local \
              (-4), latest-tiered (-5) and earliest-pending-upload (-6) refer to tiered storage. \
              A number is a Unix time in milliseconds and selects the first record at or after \
-             it, if any.",
+             it, if any. `ottla get-offsets` also takes 10m or 2026-01-31T18:30:00Z.",
         )
         .default("latest")
         .flag("exclude-internal-topics", "Skip internal topics.")

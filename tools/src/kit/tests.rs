@@ -122,7 +122,7 @@ fn positional_and_implicit_arguments_become_options() {
     let spec = || {
         spec().positional("topic", "TOPIC").implicit(|given| match given.has("list") {
             true => Vec::new(),
-            false => vec![("time", "now".to_owned())],
+            false => vec![("time", "soon".to_owned())],
         })
     };
     let tool = Tool { spec, ..TOOL };
@@ -131,7 +131,7 @@ fn positional_and_implicit_arguments_become_options() {
         tool.parse("ottla tool", &words)
     };
     let one = given("orders").expect("understood");
-    assert_eq!((one.value("topic"), one.value("time")), (Ok(Some("orders")), Ok(Some("now"))));
+    assert_eq!((one.value("topic"), one.value("time")), (Ok(Some("orders")), Ok(Some("soon"))));
     assert_eq!(given("orders --list").expect("understood").value("time"), Ok(Some("latest")));
     assert!(complaint(given("orders more")).starts_with("unexpected argument 'more'"));
 }

@@ -36,6 +36,7 @@ struct NewRecovery {
     /// Another name for the new topic.
     name: Option<String>,
     /// The latest time of the restore point; by default, that of the topic's deletion.
+    #[serde(default, deserialize_with = "ottla_inspect::spelled::zoned_time")]
     time_ms: Option<i64>,
     #[serde(default)]
     dry_run: bool,

@@ -74,7 +74,7 @@ async fn list(caller: Caller) -> Reply<Vec<TopicSummary>> {
 async fn create(caller: Caller, Body(new): Body<TopicCreation>) -> Done {
     let topic = NewTopic {
         replication_factor: new.replication_factor.unwrap_or(-1),
-        configs: new.settings,
+        configs: ottla_config::spelling::setting_values(new.settings),
         ..NewTopic::new(&new.name, new.partitions.unwrap_or(-1))
     };
     let results = caller.admin().await?.create_topics(&[topic], false).await?;

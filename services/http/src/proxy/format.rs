@@ -7,8 +7,6 @@ use ottla_client::ConsumerRecord;
 use ottla_registry::{Format, JsonStyle, Part};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use utoipa::ToSchema;
 
 use crate::ApiResult;
@@ -64,10 +62,10 @@ struct ProxyHeader {
     value: Option<String>,
 }
 
-/// Converts a time in the form of RFC 3339 to milliseconds since the Unix epoch.
+/// Converts a time, such as one of RFC 3339, to milliseconds since the Unix epoch.
 pub(super) fn parse_time(text: &str) -> ApiResult<i64> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|it| invalid(it).at("timestamp"))?;
-    Ok(time.unix_timestamp() * 1000 + i64::from(time.millisecond()))
+    let time = ottla_config::spelling::zoned_time_ms(text, ottla_inspect::now_ms());
+    time.map_err(|why| invalid(why).at("timestamp"))
 }
 
 impl Embedded {

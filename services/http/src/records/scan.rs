@@ -51,15 +51,18 @@ pub(crate) struct Selection {
     pub(crate) limit: Option<usize>,
     /// The offset to begin with, in each partition.
     pub(crate) offset: Option<i64>,
-    /// The earliest timestamp, in milliseconds.
+    /// The earliest timestamp: milliseconds, a date of RFC 3339, or an age such as `10m`.
+    #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) since: Option<i64>,
     /// The latest timestamp. A partition ends at its first later record.
+    #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) until: Option<i64>,
     /// Considers only the last record of each key in its partition.
     pub(crate) latest: bool,
     /// Continues after the response that had this cursor.
     pub(crate) cursor: String,
     /// When to stop with a cursor: 5,000 by default, and at most 30,000.
+    #[serde(deserialize_with = "ottla_inspect::spelled::duration")]
     pub(crate) timeout_ms: Option<u64>,
 }
 

@@ -34,6 +34,7 @@ enum ResetTarget {
     /// Relative to the committed offset. Partitions without one are left out.
     Shift(Int64),
     /// The first record at or after this time in milliseconds, or else the end.
+    #[serde(deserialize_with = "crate::spelled::required_time")]
     Timestamp(Int64),
 }
 

@@ -100,7 +100,10 @@ impl Viewer {
         values: BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
         let changes = values.into_iter().map(|(key, value)| match value {
-            Some(value) => ConfigChange::Set(key, value),
+            Some(value) => {
+                let value = ottla_config::spelling::setting_value(&key, &value).into_owned();
+                ConfigChange::Set(key, value)
+            }
             None => ConfigChange::Delete(key),
         });
         Ok(self.admin.alter_configs(kind, name, &changes.collect::<Vec<_>>()).await??)
