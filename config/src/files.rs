@@ -103,7 +103,11 @@ fn librdkafka_properties(bytes: &[u8]) -> Option<Pairs> {
 }
 
 /// [`read_properties`] for a file that is UTF-8 unless a byte-order mark says otherwise.
-pub(crate) fn read_properties_as_utf8(path: &Path) -> Result<Pairs, SettingError> {
+///
+/// # Errors
+/// The file cannot be read, has another encoding, or has a syntax error.
+#[doc(hidden)]
+pub fn read_properties_as_utf8(path: &Path) -> Result<Pairs, SettingError> {
     properties(path, &read_text(path).map_err(unreadable(path))?)
 }
 

@@ -34,7 +34,9 @@ pub use definition::{
     Definition, Importance, Kind, MayBeEmpty, Rule, Scope, Standing, Synonym, Update,
 };
 pub use error::SettingError;
-pub use files::{line_of, read_client_properties, read_properties, read_text};
+pub use files::{
+    line_of, read_client_properties, read_properties, read_properties_as_utf8, read_text,
+};
 #[doc(hidden)]
 pub use group::{
     DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, ShareConfig, accepts_dead_letters, delays_delivery,

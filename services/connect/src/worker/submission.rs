@@ -39,15 +39,30 @@ impl Submission {
     /// The file cannot be read or parsed.
     pub fn read(path: &Path) -> Result<Self> {
         let text = ottla_config::read_text(path)?;
-        if !text.trim_start().starts_with(['{', '[']) {
-            let pairs = ottla_config::read_properties(path).map_err(Error::fatal)?;
+        let body = skip_comments(&text);
+        if !body.starts_with('{') && !text.trim_start().starts_with('[') {
+            let pairs = ottla_config::read_properties_as_utf8(path).map_err(Error::fatal)?;
             return Ok(Self { properties: pairs.into_iter().collect(), ..Self::creating(None)? });
         }
-        let json: Json = text.parse().map_err(Error::fatal)?;
+        // Empty lines replace the comments, so that an error names the right line.
+        let skipped = "\n".repeat(text.lines().count() - body.lines().count());
+        let json: Json = (skipped + body).parse().map_err(Error::fatal)?;
         let name = json["name"].as_str().map(|name| ("name".to_owned(), name.to_owned()));
         let properties =
             merge_json(name.into_iter().collect(), json.get("config").unwrap_or(&json))?;
         Ok(Self { properties, ..Self::creating(json["initial_state"].as_str())? })
+    }
+}
+
+/// Returns `text` without the comments that it starts with, such as the name of its file.
+fn skip_comments(mut text: &str) -> &str {
+    const MARKS: [(&str, &str); 3] = [("#", "\n"), ("//", "\n"), ("/*", "*/")];
+    loop {
+        text = text.trim_start();
+        match MARKS.iter().find_map(|(start, end)| text.strip_prefix(start)?.split_once(end)) {
+            Some((_, rest)) => text = rest,
+            None => return text,
+        }
     }
 }
 
@@ -67,4 +82,22 @@ pub fn merge_json(mut base: Properties, changes: &Json) -> Result<Properties, Pr
         };
     }
     Ok(base)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_utf8_and_may_start_with_comments() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |text: &str| {
+            std::fs::write(file.path(), text).unwrap();
+            Submission::read(file.path()).map(|it| it.properties)
+        };
+        for text in ["# {\nfile=Köln.log", "# a\n// b\n/* c\n*/ {\"file\": \"Köln.log\"}"] {
+            assert_eq!(read(text).unwrap()["file"], "Köln.log");
+        }
+        assert!(read("// a\n{\n,}").unwrap_err().to_string().contains("line 3"));
+    }
 }

@@ -58,6 +58,15 @@ struct WorkerFile<'a> {
     is_standalone: bool,
 }
 
+/// Reads a connector's file. Its name is decoded as Kafka decodes it, in Latin-1, because the
+/// connector's offsets may already be stored under that name.
+fn read_connector(path: &Path) -> ottla_connect::Result<Submission> {
+    let mut connector = Submission::read(path)?;
+    let pairs = read_properties(path).into_iter().flatten();
+    connector.properties.extend(pairs.filter(|(key, _)| key == "name"));
+    Ok(connector)
+}
+
 fn run(given: &ParsedArgs, is_standalone: bool) -> Result<(), Stop> {
     let [path, connectors @ ..] = given.positional() else {
         return Err(given.usage("the path of worker.properties is missing"));
@@ -107,7 +116,7 @@ impl WorkerFile<'_> {
         connectors: &[String],
         port_file: Option<PathBuf>,
     ) -> Result<(), Stop> {
-        let read = |path| Submission::read(Path::new(path)).map_err(|error| failed(path, error));
+        let read = |path| read_connector(Path::new(path)).map_err(|error| failed(path, error));
         let submissions: Vec<_> =
             connectors.iter().map(String::as_str).map(read).collect::<Result<_, _>>()?;
         let (options, tls, socket) = (self.http_options()?, self.tls()?, self.bind()?);
