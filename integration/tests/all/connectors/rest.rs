@@ -123,3 +123,17 @@ fn the_command_creates_explains_and_pauses() {
         assert!(has_succeeded == succeeds && output.contains(expected), "{line}: {output}");
     }
 }
+
+#[test]
+fn a_file_sink_ignores_keys_that_are_not_json() {
+    let directory = tempfile::tempdir().unwrap();
+    let output = directory.path().join("out");
+    let broker = options(directory.path()).start();
+    let http = broker.http();
+    http.post("/api/topics", &json!({"name": "lines"}));
+    let records = json!({"records": [{"key": "plain text", "value": "one"}]});
+    http.post("/api/topics/lines/records", &records).ok();
+    let sink = with(file_sink(&output, "lines"), json!({"key.converter": null}));
+    Rest(http.url()).create("out", &sink);
+    expect("one\n", || content(&output));
+}

@@ -147,6 +147,10 @@ impl Sink for FileSink {
         Ok(Self(config.clone()))
     }
 
+    fn writes_keys(&self) -> bool {
+        false
+    }
+
     async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
         let mut lines = Vec::new();
         for SinkRecord { record, .. } in records {

@@ -154,8 +154,12 @@ impl<'a> Delivery<'a> {
         if *self.topic != *raw.topic {
             self.topic = Text::from(&*raw.topic);
         }
-        let key = self.stages.key.decode(raw.key.as_ref(), &raw.headers).await;
-        let key = key.map_err(|error| (error.within("key.converter"), "KEY_CONVERTER"))?;
+        let key = match self.stages.key.decode(raw.key.as_ref(), &raw.headers).await {
+            Err(error) if error.kind() == ErrorKind::BadRecord && !self.sink.writes_keys() => {
+                Text::lossy(raw.key.clone().unwrap_or_default()).into()
+            }
+            key => key.map_err(|error| (error.within("key.converter"), "KEY_CONVERTER"))?,
+        };
         let value = self.stages.value.decode(raw.value.as_ref(), &raw.headers).await;
         let record = Record {
             topic: self.topic.clone(),

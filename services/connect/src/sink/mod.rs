@@ -108,6 +108,12 @@ pub trait Sink: Sized + 'static {
         None
     }
 
+    /// Whether the sink writes keys. If not, a key that the converter refuses is passed as text.
+    #[doc(hidden)]
+    fn writes_keys(&self) -> bool {
+        true
+    }
+
     /// What needs attention although the task continues.
     #[doc(hidden)]
     fn status_warning(&self) -> Option<&str> {
@@ -147,6 +153,7 @@ pub(crate) trait AnySink {
     fn set_epochs(&mut self, epochs: Epochs);
     fn stored_epochs(&self) -> Option<&Epochs>;
     fn status_warning(&self) -> Option<&str>;
+    fn writes_keys(&self) -> bool;
     fn max_batch(&self) -> usize;
     fn batch_len(&self, records: &[SinkRecord]) -> usize;
 }
@@ -170,6 +177,10 @@ impl<S: Sink> AnySink for S {
 
     fn status_warning(&self) -> Option<&str> {
         Sink::status_warning(self)
+    }
+
+    fn writes_keys(&self) -> bool {
+        Sink::writes_keys(self)
     }
 
     fn max_batch(&self) -> usize {
