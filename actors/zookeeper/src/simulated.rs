@@ -60,7 +60,7 @@ impl SimulatedServer {
         if served == Err(Malformed) {
             out.push(Output::Close(id));
         }
-        deliveries(out)
+        deliveries(&mut self.machine, out)
     }
 
     /// A connection has ended.
@@ -73,7 +73,7 @@ impl SimulatedServer {
     pub fn on_time(&mut self) -> Vec<Delivery> {
         let mut out = Vec::new();
         self.machine.on_time(now(), &mut out);
-        deliveries(out)
+        deliveries(&mut self.machine, out)
     }
 
     /// The data of a znode.
@@ -89,7 +89,8 @@ impl SimulatedServer {
     }
 }
 
-fn deliveries(outputs: Vec<Output>) -> Vec<Delivery> {
+fn deliveries(machine: &mut Machine, outputs: Vec<Output>) -> Vec<Delivery> {
+    outputs.iter().for_each(|output| machine.on_release(now(), output));
     let delivery = |output| match output {
         Output::Log(_) => None,
         Output::Respond(id, frame) | Output::Notify(id, frame) => {

@@ -7,6 +7,7 @@ mod requests;
 mod status;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod watches;
 mod writes;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_wire::base::{Tick, TimerId, TimerWheel};
 
+use self::traffic::Traffic;
 use self::watches::Watches;
 use crate::acl::{Principal, READ};
 use crate::config::Config;
@@ -59,6 +61,7 @@ struct Connection {
     principal: Principal,
     address: SocketAddr,
     session: SessionId,
+    traffic: Traffic,
 }
 
 /// The state of a session that does not survive a restart.
@@ -153,8 +156,9 @@ impl Machine {
         if let Some(former) = self.liveness.entry(session).or_default().connection.replace(id) {
             self.close(former, out);
         }
-        self.connections
-            .insert(id, Connection { principal: Principal::new(address.ip()), address, session });
+        let principal = Principal::new(address.ip());
+        let traffic = Traffic::new(now, self.state.zxid);
+        self.connections.insert(id, Connection { principal, address, session, traffic });
         out.push(response);
     }
 
@@ -162,6 +166,16 @@ impl Machine {
         let first = (random >> 2).cast_signed() + 1;
         let mut ids = (first..).map(SessionId);
         ids.find(|id| !self.state.sessions.contains_key(id)).expect("sessions are limited")
+    }
+
+    /// Counts an output that is now being executed.
+    pub(crate) fn on_release(&mut self, now: Tick, output: &Output) {
+        let (Output::Respond(id, _) | Output::Notify(id, _)) = output else { return };
+        let Some(Connection { traffic, .. }) = self.connections.get_mut(id) else { return };
+        match output {
+            Output::Respond(..) => traffic.on_response(now),
+            _ => traffic.on_event(),
+        }
     }
 
     /// A connection has ended. Its session lives on until it expires.

@@ -3,7 +3,7 @@
 use ottla_wire::base::Tick;
 
 use super::writes::{MAX_TREE_BYTES, Rejected, Writer};
-use super::{Connection, ConnectionId, Machine, Output};
+use super::{Connection, ConnectionId, Machine, Output, traffic};
 use crate::acl;
 use crate::protocol::{
     ErrorCode, EventType, Operation, Outcome, Read, Request, Response, SetWatches, WatchKind, event,
@@ -21,6 +21,7 @@ impl Machine {
     ) {
         let Some(session) = self.connections.get(&id).map(|it| it.session) else { return };
         self.touch(now, session);
+        let name = traffic::abbreviation(&request);
         let is_last = matches!(request, Request::CloseSession);
         let response = match request {
             Request::Write(operation) => match self.write(now, id, vec![operation], out) {
@@ -59,6 +60,8 @@ impl Machine {
             }
             Request::Unimplemented => Response::Error(ErrorCode::Unimplemented),
         };
+        let connection = self.connections.get_mut(&id).expect("the connection is open");
+        connection.traffic.on_request(now, name, xid, self.state.zxid);
         out.push(Output::Respond(id, response.encode(xid, self.state.zxid)));
         if is_last || response == Response::Error(ErrorCode::AuthFailed) {
             self.close(id, out);

@@ -11,11 +11,15 @@ const VERSION: &str = concat!("3.4.14-ottla-", env!("CARGO_PKG_VERSION"));
 
 impl Machine {
     /// A line for each connection that has a session, and an empty line.
-    fn clients(&self) -> String {
-        let lines = self.connections.values().map(|Connection { address, session, .. }| {
-            let timeout_ms = self.state.sessions[session].timeout_ms;
-            format!(" /{address}[1](sid={:#x},to={timeout_ms})\n", session.0)
-        });
+    fn clients(&self, with_counters: bool) -> String {
+        let lines =
+            self.connections.values().map(|Connection { address, session, traffic, .. }| {
+                let timeout_ms = self.state.sessions[session].timeout_ms;
+                match with_counters {
+                    true => format!(" /{address}[1]({})\n", traffic.describe(*session, timeout_ms)),
+                    false => format!(" /{address}[1](sid={:#x},to={timeout_ms})\n", session.0),
+                }
+            });
         lines.chain(["\n".to_owned()]).collect()
     }
 
@@ -33,13 +37,13 @@ impl Machine {
                 "Zookeeper version: {VERSION}\n{}Connections: {connections}\nZxid: {:#x}\n\
                  Mode: standalone\nNode count: {znodes}\n",
                 if word == "stat" {
-                    format!("Clients:\n{}", self.clients())
+                    format!("Clients:\n{}", self.clients(false))
                 } else {
                     String::new()
                 },
                 self.state.zxid
             ),
-            "cons" => self.clients(),
+            "cons" => self.clients(true),
             "envi" => format!("Environment:\nzookeeper.version={VERSION}\nos.arch={ARCH}\n"),
             "wchs" => format!(
                 "{} connections watching {} paths\nTotal watches:{}\n",

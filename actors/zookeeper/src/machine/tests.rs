@@ -295,3 +295,15 @@ fn status_commands_list_clients_and_watches() {
     assert_eq!(status("wchs"), "1 connections watching 1 paths\nTotal watches:1\n");
     assert!(status("envi").starts_with("Environment:\nzookeeper.version=3.4"));
 }
+
+#[test]
+fn cons_counts_a_request_as_queued_until_its_response_is_released() {
+    let mut rig = Rig::with_state(State::new());
+    let held = [rig.connect(TWO, None, 0), rig.watch(Read::Exists, "/a")].concat();
+    assert!(rig.machine.status("cons").contains("(queued=2,recved=2,sent=0,sid=0x1,lop=SESS,"));
+    rig.machine.on_release(Tick::at(2), &held[0]);
+    rig.machine.on_release(Tick::at(6), &held[1]);
+    let cons = rig.machine.status("cons");
+    assert!(cons.contains("(queued=0,recved=2,sent=2,sid=0x1,lop=EXIS,"), "{cons}");
+    assert!(cons.ends_with(",llat=6,minlat=2,avglat=4,maxlat=6)\n\n"), "{cons}");
+}

@@ -135,7 +135,11 @@ impl ServerActor {
     }
 
     fn release(&mut self, outputs: Vec<Output>) {
+        let now = now();
         for output in outputs {
+            if let Some(machine) = &mut self.machine {
+                machine.on_release(now, &output);
+            }
             let (id, message) = match output {
                 Output::Respond(id, frame) => (id, Outgoing::Response(frame)),
                 Output::Notify(id, frame) => (id, Outgoing::Event(frame)),
