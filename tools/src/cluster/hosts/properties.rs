@@ -40,6 +40,27 @@ fn security_settings(host: &Host) -> Vec<(&'static str, String)> {
     settings
 }
 
+/// Opens the console, the registry and the connectors on the loopback interface of a broker. A
+/// cluster that was installed without them, or that is secured by hand, gets no further port.
+fn http_settings(host: &Host, cluster: &str, is_secure: bool) -> Vec<(&'static str, String)> {
+    const LISTENER: &str = "ottla.http.listener";
+    const REQUIRED: &str = "ottla.http.listener.required";
+    const BY_HAND: [&str; 6] =
+        [LISTENER, "authorizer.", "listener.", "max.connections.per.ip", "sasl.", "ssl."];
+    let url = if is_secure { "https://127.0.0.1:8081" } else { "http://127.0.0.1:8081" };
+    let is_by_hand = |(key, _): &(String, String)| BY_HAND.iter().any(|it| key.starts_with(it));
+    let is_wanted = cluster.is_empty() || value(cluster, REQUIRED) == Some("false");
+    if !is_wanted || host.settings.iter().any(is_by_hand) {
+        return Vec::new();
+    }
+    // A controller's file gets this key too, because a new host follows the first file.
+    let mut settings = vec![(REQUIRED, "false".to_owned())];
+    settings.extend(host.is_broker().then(|| (LISTENER, url.to_owned())));
+    // Users log in with their passwords; only nodes have certificates.
+    settings.extend(is_secure.then(|| ("listener.name.http.ssl.client.auth", "none".to_owned())));
+    settings
+}
+
 /// The host's entry in the voter list.
 fn voter_entry(host: &Host) -> String {
     format!("{}@{}:{}", host.id, host.address(), host.port + 1)
@@ -146,6 +167,7 @@ fn render(host: &Host, hosts: &[Host], cluster: &str, is_secure: bool) -> Result
     if is_secure {
         own.extend(security_settings(host));
     }
+    own.extend(http_settings(host, cluster, is_secure));
     let own = own.iter().filter(|(key, _)| host.setting(key).is_none());
     let own = own.map(|(key, value)| format!("{key}={value}\n"));
     let more = host.settings.iter().map(|(key, value)| format!("{key}={value}\n"));
@@ -182,6 +204,17 @@ mod tests {
         assert_eq!(edited("a\nb\nc", "a\nb").unwrap(), all[..2]);
         assert!(edited("a\nb\nc", "a\nc").expect_err("refused").contains("add node.id=3"));
         assert_eq!(edited("a\nb\nc", "a\nc node.id=3").unwrap()[1], all[2]);
+    }
+
+    #[test]
+    fn only_a_new_cluster_gets_an_http_listener() {
+        let listener = |file: &str| value(file, "ottla.http.listener").map(str::to_owned);
+        let files = edited("a", "a\nb ottla.http.listener=\nc ssl.client.auth=required").unwrap();
+        assert_eq!(listener(&files[0]).unwrap(), "http://127.0.0.1:8081");
+        assert_eq!(listener(&files[1]).unwrap(), "");
+        assert_eq!(listener(&files[2]), None);
+        let files = generate(&parse("a").unwrap(), &["node.id=1"], false).unwrap();
+        assert_eq!(listener(&files[0]), None);
     }
 
     #[test]
