@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::called::script_names;
-use super::tools::TOOLS;
+use super::tools::{SHORT, TOOLS};
 use crate::failure::Failure;
 use crate::output::print;
 
@@ -42,7 +42,21 @@ pub(crate) fn completions(
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command_line, "ottla", &mut script);
     let script = String::from_utf8_lossy(&script);
-    print(&format!("{}\n{}", script.trim_end(), links(arguments.shell)))
+    let verbs = if shell == Of::Fish { fish_verbs() } else { String::new() };
+    print(&format!("{}\n{verbs}{}", script.trim_end(), links(arguments.shell)))
+}
+
+/// Completes the verbs in fish, for which clap omits positional arguments.
+fn fish_verbs() -> String {
+    let lines = TOOLS.iter().chain(SHORT).filter_map(|tool| {
+        let verbs = Some((tool.spec)().verbs.join(" ")).filter(|verbs| !verbs.is_empty())?;
+        Some(format!(
+            "complete -c ottla -f -a '{verbs}' -n '__fish_seen_subcommand_from {}; \
+             and not __fish_seen_subcommand_from {verbs}'\n",
+            tool.name
+        ))
+    });
+    lines.collect()
 }
 
 /// Returns the shell script that completes the arguments of each `kafka-NAME` symlink like those of

@@ -1,10 +1,29 @@
-//! `ottla --help`: groups the commands under headings, by task.
+//! `ottla --help` shows the everyday commands, and `ottla --help-all` groups all of them by task.
 
 use std::fmt::Write;
 
 use clap::Command;
 
-/// The headings of `ottla --help` and the commands under each. Every command appears once, and
+/// The lines of `ottla --help`, which must fit a terminal of 80 by 24.
+const EVERYDAY: [(&str, &str); 15] = [
+    ("start, stop", "Run a broker on this machine"),
+    ("status, logs", "Check that broker"),
+    ("demo", "Explore a small shop in the console"),
+    ("topics", "List, create, describe and delete topics"),
+    ("produce, consume", "Write and read records"),
+    ("groups", "Show consumer lag, and reset offsets"),
+    ("queues, redrive", "Create job queues, and retry their dead letters"),
+    ("schemas", "Register and check schemas"),
+    ("connect", "Move data from and to PostgreSQL, files and HTTP"),
+    ("configs", "Show and change the settings of topics and brokers"),
+    ("users, acls", "Manage logins and rights"),
+    ("top, doctor", "Watch a cluster, and find out what is wrong"),
+    ("cluster, mirror", "Run several brokers, or copy another cluster"),
+    ("backup, restore", "Take restore points, and return to one"),
+    ("context", "Name the clusters that you connect to"),
+];
+
+/// The headings of `ottla --help-all` and the commands under each. Every command appears once, and
 /// within a heading the most used come first.
 const HEADINGS: [(&str, &[&str]); 8] = [
     (
@@ -71,6 +90,19 @@ const HEADINGS: [(&str, &[&str]); 8] = [
 /// Commands about the program itself, listed below the others.
 const REST: [&str; 4] = ["completions", "man", "version", "help"];
 
+/// Returns the command with the short help.
+pub(crate) fn with_everyday_commands(line: Command) -> Command {
+    let rows = EVERYDAY.map(|(names, about)| format!("  {names:<18} {about}\n")).concat();
+    line.help_template(format!(
+        "{{about}}\n\n\
+         Usage: ottla COMMAND [VERB] [NAME] [OPTIONS], as in: ottla topics create orders\n\n\
+         {rows}\n\
+         Common options:      -b HOST:PORT, --context NAME, --output json\n\
+         Help on a command:   ottla topics --help\n\
+         All commands:        ottla --help-all\n"
+    ))
+}
+
 /// Returns the command with a help template that has headings.
 pub(crate) fn with_headings(line: Command) -> Command {
     let about = |name: &str| {
@@ -94,6 +126,16 @@ pub(crate) fn with_headings(line: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_short_help_fits_one_screen() {
+        let line = super::super::command_line();
+        for name in EVERYDAY.iter().flat_map(|(names, _)| names.split(", ")) {
+            assert!(line.find_subcommand(name).is_some(), "{name}");
+        }
+        let help = with_everyday_commands(line).render_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|it| it.len() <= 80), "{help}");
+    }
 
     #[test]
     fn every_command_has_one_heading() {

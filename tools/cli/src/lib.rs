@@ -14,6 +14,7 @@ mod called;
 mod completions;
 mod config;
 mod failure;
+mod grammar;
 mod headings;
 mod library;
 mod log_targets;
@@ -65,7 +66,7 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla logs --follow\n  \
                             ottla logs -n 100")]
     Logs(logs::Arguments),
-    /// Print the effective settings and the source of each
+    /// Print the settings that a node starts with; see also configs
     #[command(after_help = "Examples:\n  ottla config --changed server.properties\n  \
                             ottla config --all")]
     Config(config::Arguments),
@@ -118,11 +119,17 @@ enum Command {
 /// Parses the command line and runs the command. `begun` is the process start time.
 pub fn run(begun: Instant, library: Library) -> ExitCode {
     library.install();
-    let call = called::Invocation::of(std::env::args_os());
+    let call = grammar::resolve(called::Invocation::of(std::env::args_os()));
     if let Some(tool) = tools::find(&call) {
         return tool.main(&call.program, &call.args);
     }
-    let matches = headings::with_headings(command_line()).try_get_matches_from(call.argv());
+    let line = command_line();
+    if call.name == "--help-all" {
+        let help = headings::with_headings(line).render_help();
+        return into_exit_code(output::print(&help.to_string()).map(done));
+    }
+    let argv = grammar::normalise(&line, call.argv());
+    let matches = headings::with_everyday_commands(line).try_get_matches_from(argv);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(complaint) if complaint.use_stderr() => return slip::report(&complaint, &call),

@@ -32,6 +32,7 @@ const ACTIONS: [&str; 5] = ["execute", "verify", "generate", "cancel", "list"];
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--execute --reassignment-json-file moves.json")
+        .verbs(&ACTIONS, "reassignment-json-file")
         .bootstrap()
         .zookeeper_beside_bootstrap()
         .bootstrap_controller()

@@ -4,7 +4,7 @@ use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Opt, Spec};
 use super::tool::KAFKA;
-use super::{Stop, address, usage};
+use super::{Stop, address, usage, verbs};
 
 /// Parses `words`. `program` is the program name followed by the subcommands so far.
 pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<ParsedArgs, Stop> {
@@ -29,15 +29,14 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Parse
             option(&mut given, word, &mut rest)?;
             continue;
         }
-        let known = given.spec.commands.iter().map(|(name, ..)| *name).find(|name| name == word);
-        match known {
+        let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
+        match verbs::find(word, &names).filter(|name| name == word || is_native(program)) {
             Some(name) => {
                 subcommand(&mut given, name, rest)?;
                 break;
             }
             None if given.spec.commands.is_empty() => given.positional.push(word.clone()),
             None => {
-                let names: Vec<&str> = given.spec.commands.iter().map(|(name, ..)| *name).collect();
                 let names = names.join(", ");
                 return Err(given.usage(&format!("unknown command {word}: use {names}")));
             }

@@ -4,12 +4,12 @@ use clap::builder::ValueHint;
 use clap::{Arg, ArgAction, Command};
 
 use super::spec::{Kind, Opt, Spec};
-use super::tool::Tool;
+use super::tool::{Tool, native_spec};
 
 impl Tool {
     /// Returns the clap description of the command. clap never parses its arguments.
     pub fn clap(&self) -> Command {
-        command(self.name, self.about, &self.full_spec())
+        command(self.name, self.about, &native_spec(self.full_spec()))
     }
 }
 
@@ -17,6 +17,10 @@ fn command(name: &'static str, about: &'static str, spec: &Spec) -> Command {
     let mut command = Command::new(name).about(about).disable_help_flag(true);
     if !spec.example.is_empty() {
         command = command.after_help(format!("Example: ottla {name} {}", spec.example));
+    }
+    if !spec.verbs.is_empty() {
+        let verb = Arg::new("COMMAND").help("The same as the option of that name");
+        command = command.arg(verb.value_parser(spec.verbs.to_vec()));
     }
     for option in &spec.options {
         command = command.arg(arg(option));

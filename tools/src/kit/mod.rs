@@ -98,6 +98,7 @@ pub mod times;
 mod tool;
 mod units;
 mod usage;
+pub mod verbs;
 pub(crate) mod zookeeper;
 mod zookeeper_option;
 

@@ -128,6 +128,9 @@ impl ParsedArgs {
         match given[..] {
             [_] => Ok(()),
             [one, other, ..] => Err(self.conflict(one, other)),
+            [] if self.is_native() && names == self.spec.verbs => {
+                Err(self.usage(&format!("specify a command: {}", names.join(", "))))
+            }
             [] => Err(self.usage(&format!("one of these options is required: {}", dashed(names)))),
         }
     }

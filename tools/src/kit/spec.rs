@@ -231,7 +231,8 @@ impl Spec {
         self
     }
 
-    /// Accepts `VERB [NAME]` for `--VERB [--object NAME]`.
+    /// Accepts `VERB [NAME]` for `--VERB [--object NAME]`. With an empty `object`, the words
+    /// after the verb are left to the command.
     pub(crate) fn verbs(mut self, verbs: &'static [&'static str], object: &'static str) -> Self {
         (self.verbs, self.verb_object) = (verbs, object);
         self

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Spec, Style};
-use super::{Out, Output, Stop, address, argparse, exception, joptsimple, usage, zookeeper_option};
+use super::{
+    Out, Output, Stop, address, argparse, exception, joptsimple, usage, verbs, zookeeper_option,
+};
 
 /// The Kafka release whose tools these commands imitate, printed by `--version`.
 pub(super) const KAFKA: &str = "4.3.0";
@@ -55,6 +57,7 @@ impl Tool {
         let mut spec = self.full_spec();
         if is_native(program) {
             spec = native_spec(spec);
+            verbs::release_version(&mut spec, words);
         }
         if spec.position("zookeeper").is_none()
             && let Some(answer) = zookeeper_option::reject(program, words)
@@ -72,7 +75,7 @@ impl Tool {
         if nothing && !given.is_native() || given.has("help") || given.has("help-all") {
             return Err(usage::help(&given.spec, program, given.has("help-all")));
         }
-        if given.has("version") {
+        if given.in_order().any(|(name, _)| name == "version") {
             return Err(Stop::printed(&format!("{KAFKA}\n"), 0));
         }
         if given.is_native() {
@@ -89,14 +92,14 @@ impl Tool {
 }
 
 /// Whether both stdout and stderr are terminals.
-fn is_interactive() -> bool {
+pub(super) fn is_interactive() -> bool {
     io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Binds the positional argument to its option, and adds the command's default options.
 fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
     let object = given.spec.positional.map(|(option, _)| option);
-    if let Some(option) = take_verb(given).or(object) {
+    if let Some(option) = verbs::take(given).or(object) {
         let mut words = std::mem::take(&mut given.positional).into_iter();
         if !given.has(option)
             && let Some(word) = words.next()
@@ -123,23 +126,8 @@ fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Turns a first word that names an action into its flag, and returns the option that takes the
-/// next word. Beside an action flag the word is a stray argument, and is left alone.
-fn take_verb(given: &mut ParsedArgs) -> Option<&'static str> {
-    let verbs = given.spec.verbs;
-    let first = given.positional.first().filter(|_| !verbs.iter().any(|verb| given.has(verb)))?;
-    let verb = verbs.iter().find(|verb| *verb == first)?;
-    // Where the first word may also be a name, a lone `delete` is a name.
-    if given.spec.positional.is_some() && given.positional.len() == 1 && *verb != "list" {
-        return None;
-    }
-    given.positional.remove(0);
-    given.add(verb, "");
-    Some(given.spec.verb_object)
-}
-
 /// Adapts a spec for invocation as `ottla NAME`.
-fn native_spec(mut spec: Spec) -> Spec {
+pub(super) fn native_spec(mut spec: Spec) -> Spec {
     let is_b_free = spec.position("b").is_none();
     if let Some(at) = spec.position("bootstrap-server")
         && let Some(option) = spec.options.get_mut(at)
@@ -153,7 +141,7 @@ fn native_spec(mut spec: Spec) -> Spec {
     if let Some(help) = spec.options.iter_mut().find(|option| option.names == ["help"]) {
         help.names.push("h");
     }
-    if !spec.short_help.is_empty() {
+    if !spec.short_help.is_empty() || !spec.verbs.is_empty() {
         spec = spec.flag("help-all", "Print all options.");
     }
     let commands = spec.commands.into_iter();

@@ -1,9 +1,9 @@
 //! Help pages and usage errors.
 
-use super::Stop;
 use super::native::is_native;
 use super::out::left;
 use super::spec::{Kind, Opt, Spec, Style};
+use super::{Stop, verbs};
 
 /// The width of a help page.
 const WIDTH: usize = 80;
@@ -44,19 +44,24 @@ fn page(spec: &Spec, program: &str) -> String {
 /// only with `all`.
 fn native_page(spec: &Spec, program: &str, all: bool) -> String {
     let word = spec.positional.map(|(_, word)| word).or(spec.argument);
+    let object = format!("[{}]", spec.verb_object.to_uppercase());
+    let word = word.or((!spec.verb_object.is_empty()).then_some(object.as_str()));
     let word = word.map_or(String::new(), |word| format!(" {word}"));
     let what = match spec.default_command {
         Some(_) => " [COMMAND]",
+        None if !spec.verbs.is_empty() => " [COMMAND]",
         None if spec.commands.is_empty() => "",
         None => " COMMAND",
     };
     let mut text = format!("{}.\n\nUsage: {program}{what}{word} [OPTIONS]\n", spec.about);
     text.push_str(&commands(spec));
+    text.push_str(&verb_list(spec));
     let rare = !all && !spec.short_help.is_empty();
-    let shown = match rare {
+    let mut shown = match rare {
         true => spec.short_help.iter().filter_map(|name| spec.option(name)).collect(),
         false => in_order(spec),
     };
+    shown.retain(|option| all || !spec.verbs.contains(&option.name()));
     text.push_str(&options(&shown, !rare));
     // Drop `--bootstrap-server` from the example: `ottla NAME` defaults to the current context or
     // the local broker.
@@ -66,7 +71,7 @@ fn native_page(spec: &Spec, program: &str, all: bool) -> String {
     if examples.iter().any(|words| !words.is_empty()) {
         text.push_str("\nExamples:\n");
         for words in examples.iter().filter(|words| !words.is_empty()) {
-            text.push_str(&format!("  {program} {words}\n"));
+            text.push_str(&format!("  {program} {}\n", verbs::in_example(spec, words)));
         }
     }
     if rare {
@@ -77,6 +82,12 @@ fn native_page(spec: &Spec, program: &str, all: bool) -> String {
 
 fn commands(spec: &Spec) -> String {
     let rows = spec.commands.iter().map(|(name, about, _)| row(name, about)).collect::<String>();
+    if rows.is_empty() { rows } else { format!("\nCommands:\n{rows}") }
+}
+
+fn verb_list(spec: &Spec) -> String {
+    let verbs = spec.options.iter().filter(|option| spec.verbs.contains(&option.name()));
+    let rows = verbs.map(|verb| row(verb.name(), &verb.about)).collect::<String>();
     if rows.is_empty() { rows } else { format!("\nCommands:\n{rows}") }
 }
 

@@ -18,7 +18,8 @@ use ottla_client::Admin;
 use ottla_inspect::Error;
 use serde_json::Value;
 
-use crate::kit::{Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, check_address};
+use crate::kit::verbs::list_by_default;
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, check_address};
 
 /// The definition of `ottla mirror`.
 pub const TOOL: Tool = Tool {
@@ -87,13 +88,6 @@ fn spec() -> Spec {
         .command_config()
         .yes()
         .output()
-}
-
-fn list_by_default(given: &ParsedArgs) -> Added {
-    match ACTIONS.iter().any(|action| given.has(action)) {
-        true => Vec::new(),
-        false => vec![("list", String::new())],
-    }
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {

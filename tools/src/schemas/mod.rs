@@ -16,6 +16,7 @@ pub(crate) use records::{Decoder, Encoder, warn_of_unused_schemas};
 use serde_json::{Value, json};
 
 use crate::kit::local_start::await_local_start;
+use crate::kit::verbs::list_by_default;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla schemas`.
@@ -45,6 +46,7 @@ fn spec() -> Spec {
         .example("register orders-value --file order.avsc")
         .examples(&["list", "describe orders-value", "config orders-value --compatibility FULL"])
         .verbs(ACTIONS, "subject")
+        .implicit(list_by_default)
         .flag("list", "List the subjects, or those that start with a name.")
         .flag("describe", "Print a schema.")
         .flag("register", "Add the schema in --file to the subject.")
@@ -57,6 +59,7 @@ fn spec() -> Spec {
         .value("type", Kind::Text, "avro|protobuf|json", "The format, if the name does not tell.")
         .value("reference", Kind::Text, "name=subject[:version]", "A schema it uses; repeatable.")
         .value("schema-version", Kind::Text, "number", "One version, or latest.")
+        .hidden_alias("version")
         .value("id", Kind::Integer, "id", "The schema to print, instead of a subject.")
         .flag("deleted", "Include what is deleted, but not permanently.")
         .flag("permanent", "Erase what is already deleted. Its records become unreadable.")

@@ -16,11 +16,11 @@ fn spec() -> Spec {
     Spec {
         example: "",
         examples: &[
-            "",
-            "billing",
-            "billing --members",
-            "billing --reset-offsets --topic orders --to-earliest --execute",
-            "billing --delete",
+            "list",
+            "describe billing",
+            "describe billing --members",
+            "reset-offsets billing --topic orders --to-earliest --execute",
+            "delete billing",
         ],
         ..(consumer_groups::TOOL.spec)()
     }
@@ -45,7 +45,11 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let why = format!("{offset} is not an offset: use --to-earliest or --to-latest");
         return Err(given.usage(&why));
     }
-    match consumer_groups::has_action(given) {
+    // A reader gets the same list with and without the verb.
+    let is_summary = given.has("list")
+        && given.lists_for_reader()
+        && !["state", "type", "group", "zookeeper"].iter().any(|option| given.has(option));
+    match consumer_groups::has_action(given) && !is_summary {
         true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),
     }

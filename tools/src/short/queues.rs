@@ -1,4 +1,5 @@
-//! `ottla queues create TOPIC`: creates a topic and a share group with the settings of a job queue.
+//! `ottla queues`: shows the share groups, or creates a topic and a share group with the settings
+//! of a job queue.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,19 @@ use ottla_client::admin::NewTopic;
 use ottla_inspect::new_queue::{CreatedQueue, NewQueue};
 use serde_json::json;
 
+use crate::kafka::consumer_groups;
+use crate::kit::verbs::list_by_default;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted};
 
 /// The definition of `ottla queues`.
-pub const TOOL: Tool =
-    Tool { name: "queues", about: "Create a job queue with backoff and dead letters", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "queues",
+    about: "Create and show job queues with backoff and dead letters",
+    spec,
+    run,
+};
+
+const VERBS: &[&str] = &["list", "describe", "create"];
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -20,7 +29,10 @@ fn spec() -> Spec {
             "create jobs",
             "create mail --partitions 3 --config share.delivery.count.limit=10",
         ])
-        .verbs(&["create"], "topic")
+        .verbs(VERBS, "topic")
+        .implicit(list_by_default)
+        .flag("list", "List the queues with their depth and dead letters.")
+        .flag("describe", "Show the partitions of a queue. `ottla groups` resets or deletes it.")
         .flag("create", "Create the topic, its share group and the dead-letter topic dlq.GROUP.")
         .value("topic", Kind::Text, "name", "The topic of the jobs. An existing one is kept.")
         .value("group", Kind::Text, "id", "The group of the workers. Default: the topic's name.")
@@ -33,6 +45,12 @@ fn spec() -> Spec {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    given.require_one(VERBS)?;
+    if !["create", "partitions", "config"].iter().any(|option| given.has(option)) {
+        out.send_errors_to_stderr();
+        let done = block_on(consumer_groups::summary::queues(given, out));
+        return consumer_groups::report_outcome(done, given, out);
+    }
     let queue = parse(given)?;
     given.output()?;
     let config = given.client()?;
@@ -46,7 +64,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 
 fn parse(given: &ParsedArgs) -> Result<NewQueue, Stop> {
     let Some(topic) = given.value("topic")?.filter(|_| given.has("create")) else {
-        return Err(given.usage("expected `create TOPIC`; `ottla groups` shows existing queues"));
+        return Err(given.usage("expected `create TOPIC`"));
     };
     let partitions = given.number::<i32>("partitions")?;
     if partitions.is_some_and(|count| count < 1) {

@@ -50,7 +50,7 @@ fn help_succeeds_and_a_usage_error_has_two_lines() {
         let page = text(&run(&format!("cluster {name} --help")).stdout);
         assert!(page.contains(expected), "{page}");
     }
-    let all = text(&run("--help").stdout);
+    let all = text(&run("--help-all").stdout);
     for heading in
         ["Broker:", "Topics and records:", "Groups:", "Diagnostics:", "Benchmarks and simulation:"]
     {

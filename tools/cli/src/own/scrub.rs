@@ -2,6 +2,7 @@
 //!
 //! The exit code is 1 if damage remains or a broker did not complete its pass, otherwise 0.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use ottla_client::{Admin, Route};
 use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_tools::kit::{block_on, remember_cluster};
 use ottla_wire::base::BrokerId;
+use serde_json::{Value, json};
 
 use super::connection::Connection;
 use crate::failure::Failure;
-use crate::output::print;
+use crate::output::{Output, print};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For how many polls after a pass, or after the last repair, further repairs are awaited.
@@ -29,6 +31,9 @@ pub(crate) struct Arguments {
     /// Start the scrub and exit; `ottla doctor` shows the results later
     #[arg(long)]
     no_wait: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
 }
 
 /// Starts a pass on each broker, and waits for the results.
@@ -46,12 +51,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         ids.sort_unstable();
         ids.dedup();
         let (mut started, mut is_whole) = (Vec::new(), true);
+        let mut results = BTreeMap::new();
+        let print =
+            |text: &str| if arguments.output == Output::Table { print(text) } else { Ok(()) };
         for id in ids {
             let report = match running.contains(&id) {
                 true => report(&admin, id, true).await,
                 false => Err("no such broker is running".to_owned()),
             };
             is_whole &= report.is_ok();
+            results.insert(id, json!({"broker": id, "error": report.as_ref().err()}));
             print(&match &report {
                 Ok(_) => format!("broker {id}: scrub started\n"),
                 Err(reason) => format!("broker {id}: cannot start a scrub: {reason}\n"),
@@ -61,11 +70,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         for (id, before) in started {
             let after = result(&admin, id, &before).await;
             is_whole &= after.as_ref().is_ok_and(|it| it.damaged_logs == 0);
+            results.insert(id, document(id, &before, &after));
             print(&match after {
                 Ok(after) => summary(id, &before, &after),
                 Err(reason) => format!("broker {id}: the result is unknown: {reason}\n"),
             })?;
         }
+        arguments.output.print("", &results.into_values().collect())?;
         Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
 }
@@ -100,6 +111,29 @@ async fn result(admin: &Admin, id: i32, before: &DamageReport) -> Result<DamageR
         last = now;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn document(id: i32, before: &DamageReport, after: &Result<DamageReport, String>) -> Value {
+    let Ok(after) = after else { return json!({"broker": id, "error": after.as_ref().err()}) };
+    let since = |count: fn(&DamageReport) -> u64| count(after).saturating_sub(count(before));
+    let damage = after.damage.iter().map(|it| {
+        json!({
+            "partition": it.partition,
+            "firstOffset": it.from,
+            "lastOffset": it.next - 1,
+            "cause": it.cause,
+            "awaitsRepair": it.awaits_repair,
+        })
+    });
+    json!({
+        "broker": id,
+        "error": null,
+        "checkedBytes": since(|it| it.scrubbed_bytes),
+        "foundRanges": since(|it| it.found_ranges),
+        "repairs": since(|it| it.repairs),
+        "damagedLogs": after.damaged_logs,
+        "damage": damage.collect::<Value>(),
+    })
 }
 
 fn summary(id: i32, before: &DamageReport, after: &DamageReport) -> String {

@@ -5,7 +5,8 @@ use ottla_metadata::acl::{
 };
 use ottla_wire::base::Principal;
 
-use crate::kit::{Added, Kind, ParsedArgs, Spec, Stop};
+use crate::kit::verbs::list_by_default;
+use crate::kit::{Kind, ParsedArgs, Spec, Stop};
 
 const ACTIONS: [&str; 4] = ["list", "add", "remove", "explain"];
 const DENYING: [&str; 2] = ["deny-principal", "deny-host"];
@@ -15,12 +16,13 @@ pub(super) fn spec() -> Spec {
     let name =
         |spec: Spec, option, about: &'static str| spec.value(option, Kind::Text, "name", about);
     let spec = Spec::joptsimple()
-        .example("--bootstrap-server localhost:9092 --list")
+        .example("--list --bootstrap-server localhost:9092")
         .examples(&[
             "--add --allow-principal User:alice --producer --topic orders",
             "--add --allow-principal User:bob --consumer --topic orders --group billing",
             "--explain User:bob Read orders",
         ])
+        .verbs(&ACTIONS, "")
         .implicit(list_by_default)
         .max_positionals(3)
         .bootstrap()
@@ -66,11 +68,6 @@ pub(super) fn spec() -> Spec {
         .flag("force", "Remove without asking.")
         .yes()
         .output()
-}
-
-fn list_by_default(given: &ParsedArgs) -> Added {
-    let has_action = ACTIONS.iter().any(|action| given.has(action));
-    Vec::from_iter((!has_action).then(|| ("list", String::new())))
 }
 
 /// Rejects options that contradict each other or would be ignored.

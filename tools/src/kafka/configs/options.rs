@@ -4,7 +4,7 @@ use std::net::ToSocketAddrs;
 
 use ottla_config::{Scope, Update, definitions, resource_definitions, topic_definitions};
 
-use crate::kit::{Kind, ParsedArgs, Spec, Stop};
+use crate::kit::{Added, Kind, ParsedArgs, Spec, Stop};
 
 /// The entity types in the order in which Kafka's tool lists them.
 const TYPES: [&str; 8] =
@@ -47,6 +47,20 @@ const SHOWN: [&str; 13] = [
     "context",
 ];
 
+/// Describes by default, and then all topics unless an entity is named.
+fn implicit_options(given: &ParsedArgs) -> Added {
+    const GENERAL: [&str; 5] =
+        ["describe", "bootstrap-server", "context", "command-config", "output"];
+    let mut added = Added::new();
+    if !given.has("alter") && !given.has("describe") {
+        added.push(("describe", String::new()));
+    }
+    if given.in_order().all(|(name, _)| GENERAL.contains(&name)) {
+        added.push(("entity-type", "topics".to_owned()));
+    }
+    added
+}
+
 pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example(
@@ -60,10 +74,7 @@ pub(super) fn spec() -> Spec {
         ])
         .short_help(&SHOWN)
         .verbs(&["describe", "alter"], "topic")
-        .implicit(|given| match given.has("alter") || given.has("describe") {
-            true => Vec::new(),
-            false => vec![("describe", String::new())],
-        })
+        .implicit(implicit_options)
         .bootstrap()
         .required()
         .zookeeper()

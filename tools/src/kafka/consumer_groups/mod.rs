@@ -16,7 +16,7 @@ pub(crate) mod reset;
 pub mod share;
 pub mod streams;
 pub mod streams_reset;
-mod summary;
+pub(crate) mod summary;
 pub(crate) mod topics;
 mod zookeeper;
 

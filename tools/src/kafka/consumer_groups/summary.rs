@@ -11,7 +11,7 @@ use ottla_inspect::queues::{self, Queue};
 use serde_json::{Value, json};
 
 use super::ActionError;
-use crate::kit::{Out, Output, ParsedArgs, counted, left, warn_if_held_back, widest};
+use crate::kit::{Out, ParsedArgs, Stop, counted, left, warn_if_held_back, warn_if_stale, widest};
 
 /// The summary of one group.
 struct Row {
@@ -20,14 +20,70 @@ struct Row {
     queue: Option<Queue>,
 }
 
-/// Prints all groups: those with an unknown lag first, then by descending lag.
+impl Row {
+    fn topics(&self) -> BTreeSet<&str> {
+        self.group.partitions.keys().map(|at| &*at.topic).collect()
+    }
+
+    fn json(&self) -> Value {
+        let Self { id, group, queue } = self;
+        json!({
+            "group": id,
+            "state": group.state,
+            "members": group.members,
+            "lag": group.lag.value(),
+            "lagIsExact": group.lag.unknown_partitions() == 0,
+            "type": group.kind.name(),
+            "queue": queue.as_ref().map(Queue::json),
+        })
+    }
+}
+
+/// Prints all groups.
 pub(super) async fn print(
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
 ) -> Result<(), ActionError> {
-    let output = given.output()?;
+    let rows = measure(admin, None, out).await?;
+    Ok(given.report(&rows.iter().map(Row::json).collect(), &table(&rows).join("\n"), out)?)
+}
+
+/// Lists or describes the share groups. A name selects the group, or else the groups of the topic.
+pub(crate) async fn queues(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
+    let admin = given.admin()?;
+    warn_if_stale(&admin, out).await;
+    let mut rows = measure(&admin, Some(GroupType::Share), out).await?;
+    if let Some(name) = given.value("group")?.or(given.value("topic")?) {
+        let is_group = rows.iter().any(|row| row.id == name);
+        rows.retain(|row| if is_group { row.id == name } else { row.topics().contains(name) });
+        if rows.is_empty() {
+            return Err(Stop::error(format!("there is no queue {name}: see `ottla queues`")).into());
+        }
+    }
+    if given.has("describe") {
+        let ids = rows.into_iter().map(|row| row.id).collect();
+        return super::share::describe::describe(given, &admin, ids, out).await;
+    }
+    let topics = rows.iter().map(|row| Vec::from_iter(row.topics()).join(","));
+    let lines = table(&rows).into_iter().zip(["TOPICS".to_owned()].into_iter().chain(topics));
+    let lines: Vec<_> = lines.map(|(line, topics)| format!("{line} {topics}")).collect();
+    let all = rows.iter().map(|row| {
+        let mut queue = row.json();
+        queue["topics"] = json!(row.topics());
+        queue
+    });
+    Ok(given.report(&all.collect(), &lines.join("\n"), out)?)
+}
+
+/// Measures the groups: those with an unknown lag come first, then the others by descending lag.
+async fn measure(
+    admin: &Admin,
+    only: Option<GroupType>,
+    out: &mut Out,
+) -> Result<Vec<Row>, ActionError> {
     let mut listed = admin.list_groups().await?;
+    listed.retain(|it| only.is_none_or(|kind| type_named(&it.group_type) == kind));
     // Classic groups of other protocols, such as Connect's workers, consume nothing.
     listed.retain(|it| {
         matches!(it.protocol_type.as_str(), "" | "consumer")
@@ -57,22 +113,7 @@ pub(super) async fn print(
         row.group.members > 0 || !row.group.committed.is_empty() || row.queue.is_some()
     });
     rows.sort_by_key(|row| Reverse(row.group.lag.value().unwrap_or(i64::MAX)));
-    if output == Output::Table {
-        return Ok(table(&rows).iter().try_for_each(|line| out.line(line))?);
-    }
-    let all = rows.iter().map(|Row { id, group, queue }| {
-        json!({
-            "group": id,
-            "state": group.state,
-            "members": group.members,
-            "lag": group.lag.value(),
-            "lagIsExact": group.lag.unknown_partitions() == 0,
-            "type": group.kind.name(),
-            "queue": queue.as_ref().map(Queue::json),
-        })
-    });
-    output.print(&all.collect::<Value>(), out)?;
-    Ok(())
+    Ok(rows)
 }
 
 /// Warns if the list is incomplete: no broker lists the groups of an offline offsets partition.

@@ -7,8 +7,9 @@ mod options;
 
 use filter::Filter;
 use ottla_client::Admin;
+use ottla_metadata::SERVICE_TOPICS;
 
-use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
+use crate::kit::{Out, ParsedArgs, Stop, Tool, aligned, block_on, counted};
 
 /// The definition of `ottla topics`, also run as `kafka-topics`.
 pub const TOOL: Tool = Tool {
@@ -49,12 +50,36 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 async fn list(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    if given.lists_for_reader() && !given.has("topic") {
+        return table(admin, out).await;
+    }
     let output = given.output()?;
     let names: Vec<String> = matching(admin, given).await?.into_iter().map(|it| it.0).collect();
     if output.print(&serde_json::json!(names), out)? {
         return Ok(());
     }
     out.line(names.join("\n"))
+}
+
+/// Prints the users' topics with their partitions and replicas, and counts the internal ones.
+async fn table(admin: &Admin, out: &mut Out) -> Result<(), Stop> {
+    let topics = admin.list_topics().await?;
+    let rows = topics.iter().filter(|topic| !topic.is_internal).filter_map(|topic| {
+        let name = topic.name.as_ref().filter(|name| !SERVICE_TOPICS.contains(&name.as_str()))?;
+        let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(0);
+        Some([name.to_string(), topic.partitions.len().to_string(), replicas.to_string()])
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort_unstable();
+    let hidden = topics.len() - rows.len();
+    out.line(aligned(["TOPIC", "PARTITIONS", "REPLICAS"], rows).join("\n"))?;
+    if hidden > 0 {
+        out.line(format!(
+            "\n`ottla topics --list` also shows {}.",
+            counted(hidden, "internal topic")
+        ))?;
+    }
+    Ok(())
 }
 
 /// A topic's name and partition count.

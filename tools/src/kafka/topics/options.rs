@@ -2,6 +2,7 @@
 
 use ottla_config::topic_definitions;
 
+use crate::kit::verbs::list_by_default;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, dashed};
 
 const ACTIONS: [&str; 5] = ["create", "list", "alter", "describe", "delete"];
@@ -51,10 +52,7 @@ pub(super) fn spec() -> Spec {
         ])
         .short_help(&SHOWN)
         .verbs(&ACTIONS, "topic")
-        .implicit(|given| match ACTIONS.iter().any(|action| given.has(action)) {
-            true => Vec::new(),
-            false => vec![("list", String::new())],
-        })
+        .implicit(list_by_default)
         .bootstrap()
         .required()
         .zookeeper()

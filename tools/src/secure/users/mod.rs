@@ -15,6 +15,7 @@ use ottla_inspect::users::{is_super_user, words};
 use ottla_sasl::ScramMechanism;
 use serde_json::json;
 
+use crate::kit::verbs::list_by_default;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla users`.
@@ -29,6 +30,7 @@ fn spec() -> Spec {
         .example("add alice --produce orders --consume orders")
         .examples(&["add billing --consume 'orders-*' --group billing", "describe alice"])
         .verbs(ACTIONS, "user")
+        .implicit(list_by_default)
         .bootstrap()
         .command_config()
         .flag("add", "Create the user.")

@@ -11,7 +11,7 @@ use super::super::print::{assignment, or_nothing};
 use super::{ActionError, table};
 use crate::kit::{Out, Output, ParsedArgs, Stop};
 
-pub(super) async fn describe(
+pub(crate) async fn describe(
     given: &ParsedArgs,
     admin: &Admin,
     mut ids: Vec<String>,

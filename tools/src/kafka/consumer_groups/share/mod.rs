@@ -2,7 +2,7 @@
 //! start offsets. Exit codes follow `kafka-consumer-groups`.
 
 mod change;
-mod describe;
+pub(super) mod describe;
 
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_client::Admin;
