@@ -18,6 +18,7 @@ mod consumers;
 mod doctor;
 mod extras;
 mod fixture;
+mod grammar;
 mod groups;
 mod json;
 mod local_broker;
