@@ -100,6 +100,11 @@ function only<T>(columns: Column<T>[], ...titles: string[]): Column<T>[] {
   return columns.filter((it) => titles.includes(it.title));
 }
 
+/** A group named `NAME.redrive` only records how far dead letters were redriven. */
+function isConsuming(group: GroupSummary): boolean {
+  return group.member_count > 0 || !group.id.endsWith(".redrive");
+}
+
 export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
   const topics = useResource<TopicSummary[]>("api/topics");
   const groups = useResource<GroupSummary[]>("api/groups");
@@ -165,7 +170,7 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
             {(rows) => (
               <Table
                 name="groups"
-                rows={top(rows, (it) => it.lag)}
+                rows={top(rows.filter(isConsuming), (it) => it.lag)}
                 columns={only(groupColumns(), "Group", "State", "Lag", "Behind by")}
                 empty={<NoGroups />}
               />

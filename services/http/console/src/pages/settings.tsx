@@ -35,6 +35,11 @@ function inUnits({ name, value }: Setting): string {
   return name.endsWith(".bytes") ? `(${bytes(number)})` : "";
 }
 
+function unitHint(name: string): string {
+  if (name.endsWith(".ms")) return " Write milliseconds, or a duration such as `30m` or `3d`.";
+  return name.endsWith(".bytes") ? " Write bytes, or a size such as `500MB` or `2GiB`." : "";
+}
+
 function Edit({ setting, path, scope }: Props & { setting: Setting }) {
   const { name, value, description, sensitive, choices } = setting;
   const danger = /retention|cleanup\.policy|unclean/.test(name);
@@ -73,7 +78,7 @@ function Edit({ setting, path, scope }: Props & { setting: Setting }) {
           type={sensitive ? "password" : "text"}
           required={sensitive}
           options={choices.includes(value ?? "") ? choices : undefined}
-          hint={<Prose text={description} />}
+          hint={<Prose text={description + unitHint(name)} />}
         />
         {warning}
       </Change>

@@ -95,7 +95,7 @@ export function TopicsPage() {
         label="Settings"
         name="settings"
         rows={3}
-        placeholder="retention.ms=86400000"
+        placeholder="retention.ms=7d"
         hint="One name=value per line."
       />
     </Change>
