@@ -54,7 +54,7 @@ fn spec() -> Spec {
         .value(
             "message-create-time",
             Kind::Long,
-            "ms",
+            "when",
             "The first record's timestamp, as Unix time.",
         )
         .default("-1")
