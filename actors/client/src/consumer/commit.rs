@@ -27,8 +27,11 @@ use crate::machine::membership::Identity;
 
 /// The last version of OffsetCommit and OffsetFetch that uses topic names rather than ids.
 const MAX_VERSION: i16 = 9;
+/// The last version of OffsetCommit in which an offset has a retention of its own.
+const WITH_RETENTION: i16 = 4;
 
 const UNKNOWN_TOPIC_ID: ClientError = ClientError::Refused(ResponseError::UnknownTopicId);
+const UNKNOWN_TOPIC: ClientError = ClientError::Refused(ResponseError::UnknownTopicOrPartition);
 
 /// An offset to commit for a partition, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +96,9 @@ impl Committer {
                 tokio::time::sleep(config.retry_backoff).await;
                 if is_stale {
                     identity = self.current_identity(offsets).ok_or(error)?;
-                } else if error == UNKNOWN_TOPIC_ID && self.has_deleted_topic(offsets).await {
+                } else if [UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC].contains(&error)
+                    && self.has_deleted_topic(offsets).await
+                {
                     return Err(error);
                 }
             }
@@ -126,8 +131,17 @@ impl Committer {
         }
         let route = Route::Coordinator(self.group.clone());
         let timeout = self.cluster.config().request_timeout;
+        let retention_ms = self.shared.lock().offset_retention_ms;
         let call = async {
             let connection = self.cluster.connection(&route).await?;
+            if let Some(retention_ms) = retention_ms
+                && let Ok(version) = connection.version::<OffsetCommitRequest>(WITH_RETENTION)
+            {
+                let request = commit_request(version, &self.group, identity, offsets)
+                    .with_group_instance_id(None)
+                    .with_retention_time_ms(retention_ms);
+                return connection.call(version, &request, timeout).await;
+            }
             let version = connection.version::<OffsetCommitRequest>(MAX_VERSION)?;
             let named = commit_request(version, &self.group, identity, offsets);
             let by_id = connection.version::<CommitById>(by_id::VERSION).ok();

@@ -54,6 +54,8 @@ pub(super) struct State {
     pub(super) owned_since: BTreeMap<TopicPartition, i32>,
     /// The cluster's id, once committed offsets have been fetched.
     pub(super) cluster_id: Option<String>,
+    /// How long commits last, in place of the broker's `offsets.retention.minutes`.
+    pub(super) offset_retention_ms: Option<i64>,
     /// Whether the actor has stopped.
     pub(super) closed: bool,
     /// Woken after each response, if the application takes batches instead of polling.
@@ -103,6 +105,7 @@ impl Shared {
             identity: None,
             owned_since: BTreeMap::new(),
             cluster_id: None,
+            offset_retention_ms: None,
             closed: false,
             batch_reader: None,
         };

@@ -47,6 +47,13 @@ impl Consumer {
         });
     }
 
+    /// Gives later commits a retention of their own, which only the classic protocol allows. Such a
+    /// commit has no leader epoch and no topic id, so it also applies to a recreated topic.
+    #[doc(hidden)]
+    pub fn set_offset_retention(&self, retention_ms: Option<i64>) {
+        self.shared.lock().offset_retention_ms = retention_ms.filter(|_| self.is_classic);
+    }
+
     /// Commits offsets in the generation of `member`, even if a later one has begun.
     #[doc(hidden)]
     pub async fn commit_as(&self, member: Identity, offsets: Offsets) -> Result<(), ConsumerError> {

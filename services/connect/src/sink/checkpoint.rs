@@ -70,6 +70,7 @@ pub(super) struct Warning {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Checkpoint {
+    pub(super) cluster_id: String,
     pub(super) topic_id: String,
     /// The offset after the last delivered record.
     pub(super) offset: i64,

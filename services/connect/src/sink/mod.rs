@@ -7,7 +7,6 @@ mod delivery;
 mod logs;
 mod positions;
 mod resume;
-mod retention;
 mod session;
 mod topic_ids;
 

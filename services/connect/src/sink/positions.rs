@@ -49,15 +49,15 @@ impl Positions {
         let mut logs =
             logs::describe(&admin, &delivery.ids, &owned).await.map_err(Error::of_client)?;
         let configured = task.consumer_config()?.fetching.reset;
-        for (partition, evidence) in owned.iter().zip(all) {
+        for (partition, mut evidence) in owned.iter().zip(all) {
             let topic_id = delivery.ids.id(&partition.topic).to_string();
             let mut found = None;
             if let Some(log) = logs.get_mut(partition) {
                 let added = logs::add_epoch_ends(&admin, partition, &evidence, log).await;
                 added.map_err(Error::of_client)?;
                 // All records of a topic that was created again are newer than the sink.
-                let is_recreated =
-                    previous.get(partition).is_some_and(|it| it.topic_id != topic_id);
+                let is_recreated = evidence.forget_deleted_topic(log)
+                    || previous.get(partition).is_some_and(|it| it.topic_id != topic_id);
                 let policy = match configured {
                     ResetPolicy::Latest if is_recreated => ResetPolicy::Earliest,
                     other => other,
@@ -68,6 +68,7 @@ impl Positions {
             match found {
                 Some(mut checkpoint) => {
                     checkpoint.topic_id = topic_id;
+                    checkpoint.cluster_id.clone_from(&delivery.ids.cluster_id);
                     rewind_target(delivery, partition, &mut checkpoint).await?;
                     self.checkpoints.insert(partition.clone(), checkpoint);
                 }
@@ -118,9 +119,11 @@ impl Positions {
     }
 
     /// What a task commits when it ends.
-    pub(super) fn settled(&self) -> Commits {
+    pub(super) fn settled(&self, consumer: &Consumer) -> Commits {
         let settle = |it: &Checkpoint| Checkpoint { is_settled: true, ..it.clone() }.to_commit();
-        self.checkpoints.iter().map(|(partition, it)| (partition.clone(), settle(it))).collect()
+        let assignment = consumer.assignment();
+        let owned = self.checkpoints.iter().filter(|it| assignment.contains(it.0));
+        owned.map(|(partition, it)| (partition.clone(), settle(it))).collect()
     }
 
     fn commits(&self) -> Commits {
@@ -188,6 +191,10 @@ async fn gather(
         checkpoint: checkpoint_of(partition),
         is_of_other_topic: committed.get(partition).and_then(Checkpoint::read).is_some()
             && checkpoint_of(partition).is_none(),
+        is_of_this_cluster: committed
+            .get(partition)
+            .and_then(Checkpoint::read)
+            .is_some_and(|it| it.cluster_id == ids.cluster_id),
         stored: keys_of(partition).into_iter().find_map(stored),
         knows_name: names.contains(&(&*partition.topic, partition.partition)),
         stores_offsets: epochs.is_some() || !offsets.is_empty(),

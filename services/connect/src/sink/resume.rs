@@ -50,6 +50,8 @@ pub(super) struct Evidence {
     pub(super) checkpoint: Option<Checkpoint>,
     /// Whether `committed` was committed for another topic id, whose log this may not continue.
     pub(super) is_of_other_topic: bool,
+    /// Whether a task committed it in this cluster, so that no tool has translated it.
+    pub(super) is_of_this_cluster: bool,
     pub(super) stored: Option<StoredPosition>,
     /// Whether the target would tell of records that it has received since the checkpoint.
     pub(super) stores_offsets: bool,
@@ -151,8 +153,18 @@ impl Evidence {
         is_unlinked && self.jump_offset(log) > Some(offset)
     }
 
-    /// Whether `offset` may belong to a deleted topic. A commit that does not expire is stored
-    /// without a topic id, so a coordinator that has missed the deletion keeps it.
+    /// Drops the group's offset if it belongs to a deleted topic, and returns whether it does. A
+    /// commit that does not expire names no topic id, so it can outlive its topic.
+    pub(super) fn forget_deleted_topic(&mut self, log: &Log) -> bool {
+        let is_deleted =
+            self.is_of_other_topic && self.is_of_this_cluster && log.epoch <= EPOCH_JUMP;
+        if is_deleted {
+            self.committed = None;
+        }
+        is_deleted
+    }
+
+    /// Whether `offset` was committed for a topic whose log this one may not continue.
     pub(super) fn may_skip(&self, log: &Log, offset: i64) -> bool {
         let is_copy = log.epoch > EPOCH_JUMP;
         self.is_of_other_topic && self.stored.is_none() && !is_copy && offset > log.start

@@ -135,3 +135,20 @@ fn an_offset_that_has_outlived_its_topic_is_reported() {
     assert!(other.may_skip(&log, 5));
     assert!(!other.may_skip(&log, 0));
 }
+
+#[test]
+fn a_late_commit_for_a_deleted_topic_skips_nothing() {
+    for (is_of_this_cluster, epoch, expected) in
+        [(true, 0, Resume::New), (false, 0, Resume::At(5, None)), (true, 1000, Resume::At(5, None))]
+    {
+        let log = Log { end: 9, epoch, ..Log::default() };
+        let mut evidence = Evidence {
+            committed: Some(5),
+            is_of_other_topic: true,
+            is_of_this_cluster,
+            ..Evidence::default()
+        };
+        evidence.forget_deleted_topic(&log);
+        assert_eq!(evidence.resume(&log), expected);
+    }
+}

@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use ottla_client::consumer::{Offsets as Commits, Rebalance, RebalanceListener};
-use ottla_client::{Consumer, ConsumerError, FetchError, Partitions, ResetPolicy};
+use ottla_client::{Consumer, ConsumerError, FetchError, GroupProtocol, Partitions, ResetPolicy};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Start;
 use super::delivery::{Delivered, Delivery, Retries};
 use super::positions::Positions;
-use super::retention::{LastingCommits, commit_last};
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
@@ -24,6 +23,9 @@ const REOPEN_BACKOFF: Duration = Duration::from_millis(100);
 const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a task looks whether a paused partition can be read.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
+/// The offsets of an empty group expire, by default after as long as the records. A sink that was
+/// paused or down for longer would then start anew and notice no gap.
+const OFFSET_RETENTION_MS: i64 = 10 * 365 * 86_400_000;
 
 /// Set when the sink must be told of its partitions.
 #[derive(Clone, Default)]
@@ -38,8 +40,6 @@ impl RebalanceListener for Reassigned {
 #[derive(Default)]
 pub(crate) struct Session {
     consumer: Option<Consumer>,
-    /// The surroundings of the latest attempt.
-    task: Option<Task>,
     reassigned: Reassigned,
     retries: Retries,
     positions: Positions,
@@ -48,18 +48,8 @@ pub(crate) struct Session {
 }
 
 /// Returns false if the commit has failed in a rebalance or an outage.
-async fn commit(
-    task: &Task,
-    consumer: &Consumer,
-    lasting: Option<&mut LastingCommits>,
-    offsets: Commits,
-) -> Result<bool> {
+async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
     if offsets.is_empty() {
-        return Ok(true);
-    }
-    if let Some(lasting) = lasting
-        && lasting.try_commit(task, consumer, &offsets).await
-    {
         return Ok(true);
     }
     match consumer.commit_offsets(offsets).await.map_err(ottla_client::Error::from) {
@@ -85,10 +75,10 @@ impl Session {
         };
         let consumer = &*self.consumer.insert(consumer);
         self.reassigned.0.store(true, Ordering::SeqCst);
-        self.task = Some(task.clone());
         task.monitor.started();
         let reassigned = &*self.reassigned.0;
-        let mut lasting = delivery.sink.stored_epochs().is_none().then(LastingCommits::default);
+        let relies_on_group = delivery.sink.stored_epochs().is_none();
+        consumer.set_offset_retention(relies_on_group.then_some(OFFSET_RETENTION_MS));
         let mut idle_polls = 0_u32;
         let mut opened_at = Instant::now();
         loop {
@@ -113,9 +103,7 @@ impl Session {
             let Some(records) = records.filter(|_| !must_open) else {
                 let commits = self.positions.open(task, consumer, &mut delivery).await?;
                 // After a rebalance, another task may have committed later offsets.
-                if reassigned.load(Ordering::SeqCst)
-                    || !commit(task, consumer, lasting.as_mut(), commits).await?
-                {
+                if reassigned.load(Ordering::SeqCst) || !commit(consumer, commits).await? {
                     reassigned.store(true, Ordering::SeqCst);
                     sleep(REOPEN_BACKOFF).await;
                     continue;
@@ -132,8 +120,7 @@ impl Session {
                     task.monitor.enter(State::Running);
                 }
                 if idle_polls % 30 == 2 {
-                    commit(task, consumer, lasting.as_mut(), self.positions.refresh(consumer))
-                        .await?;
+                    commit(consumer, self.positions.refresh(consumer)).await?;
                 }
                 continue;
             }
@@ -143,7 +130,7 @@ impl Session {
             let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
             let commits = self.positions.advance(done, is_drained.then_some(consumer));
             // A failure of this commit only means that records may be read again.
-            commit(task, consumer, lasting.as_mut(), commits).await?;
+            commit(consumer, commits).await?;
             self.is_resumable = result.is_err();
             result?;
             task.monitor.enter(State::Running);
@@ -154,7 +141,9 @@ impl Session {
         let mut settings = task.consumer_config()?;
         settings.max_poll_records = settings.max_poll_records.min(max_batch);
         settings.fetching.reset = ResetPolicy::None;
-        let (consumer, listener) = (task.client.consumer(settings).await?, self.reassigned.clone());
+        // Only this protocol allows commits with a retention of their own.
+        let consumer = task.client.consumer_with_protocol(settings, GroupProtocol::Classic).await?;
+        let listener = self.reassigned.clone();
         let Task { config, storage, .. } = task.clone();
         let subscribed = match config.get("topics.regex") {
             None => consumer.subscribe_with(&config.list("topics"), listener),
@@ -170,10 +159,12 @@ impl Session {
 
     /// Commits for the last time, and leaves the group. `remains` is false for a deleted connector.
     pub(crate) async fn finish(&mut self, remains: bool) {
-        if let (Some(task), Some(consumer)) = (&self.task, &self.consumer)
+        if let Some(consumer) = &self.consumer
+            && let Some(member) = consumer.group_metadata()
             && !self.reassigned.0.load(Ordering::SeqCst)
         {
-            let last = commit_last(task, consumer, &self.positions, remains);
+            consumer.set_offset_retention(remains.then_some(OFFSET_RETENTION_MS));
+            let last = consumer.commit_as(member, self.positions.settled(consumer));
             if let Ok(Err(error)) = timeout(LAST_COMMIT_TIMEOUT, last).await {
                 tracing::debug!(%error, "the last commit of the task has failed");
             }

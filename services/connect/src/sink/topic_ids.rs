@@ -15,6 +15,7 @@ use crate::{Error, Result};
 
 #[derive(Default)]
 pub(crate) struct TopicIds {
+    pub(super) cluster_id: String,
     ids: BTreeMap<String, TopicId>,
     leader_epochs: BTreeMap<TopicPartition, i32>,
 }
@@ -32,8 +33,10 @@ impl TopicIds {
             .with_topics(Some(topics.into_iter().map(topic).collect()))
             .with_allow_auto_topic_creation(false);
         let response = client.admin().await?.ask(Route::Any, request).await;
-        let mut found = Self::default();
-        for topic in response.map_err(Error::of_client)?.topics {
+        let response = response.map_err(Error::of_client)?;
+        let cluster_id = response.cluster_id.unwrap_or_default().to_string();
+        let mut found = Self { cluster_id, ..Self::default() };
+        for topic in response.topics {
             let name = topic.name.unwrap_or_default().to_string();
             ClientError::check(topic.error_code)
                 .map_err(|it| Error::of_client(it).within(&name))?;
