@@ -128,19 +128,16 @@ fn a_parent_follows_its_partitions_and_verify_names_other_definitions() {
 
 #[test]
 #[ignore = "full"]
-fn a_target_from_a_dump_is_refused_until_its_foreign_key_is_dropped() {
+fn a_target_from_a_dump_is_filled_with_a_warning_of_its_foreign_key() {
     let schema = [SCHEMA, PAYMENTS].concat();
     let pair = Pair::start(&schema, &schema);
     let cure = "ALTER TABLE refunds DROP CONSTRAINT refunds_order_id_fkey";
     for option in ["--dry-run", "--no-wait"] {
         let text = pair.copy(option);
-        assert!(
-            text.contains(cure) && !text.contains("valid") && !text.contains("Created"),
-            "{text}"
-        );
+        assert_says(&text, &["Warning:", cure]);
     }
-    pair.sql("copy", cure).unwrap();
-    pair.copy("--no-wait");
+    pair.assert_follows("INSERT INTO orders VALUES (1)", "TABLE orders");
+    pair.assert_follows("INSERT INTO refunds VALUES (1, 1)", "TABLE refunds");
     for migration in [
         "INSERT INTO payments VALUES (1, 'a'), (20, 'b')",
         "CREATE TABLE next PARTITION OF payments FOR VALUES FROM (-9) TO (0);

@@ -15,7 +15,7 @@ const TABLES: &str = "ottla.review.tables";
 
 /// The foreign keys and triggers of the table `$1` that would act on the sink's rows.
 const FOREIGN_KEYS: &str = "
-    SELECT quote_ident(conname), confrelid, conrelid::regclass FROM pg_constraint
+    SELECT quote_ident(conname), conrelid::regclass FROM pg_constraint
     WHERE (conrelid = $1::oid OR conrelid IN (SELECT relid FROM pg_partition_ancestors($1::oid)))
         AND contype = 'f' AND conparentid = 0 AND EXISTS (SELECT FROM pg_trigger
             WHERE tgrelid = $1::oid AND tgisinternal AND tgenabled = 'O')
@@ -68,30 +68,23 @@ pub(super) async fn run(config: &Config) -> Result<Value> {
     let settings = Settings::new(config)?;
     let mut db = super::connect(&settings).await?;
     let mut warnings = BTreeSet::new();
-    let mut existing = Vec::new();
-    let mut empty = BTreeSet::new();
     for planned in &planned {
         let origin = planned.origin.each_ref().map(String::as_str);
         let mut table = Table::of(&settings, &planned.topic, origin)?;
         table.load(&mut db).await?;
         warnings.extend(column_warnings(&mut db, &table, planned).await?);
-        if table.is_empty(&mut db).await? {
-            empty.insert(table.oid);
-        } else {
+        if !table.is_empty(&mut db).await? {
             warnings.insert(format!("{} already has rows in the copy", table.quoted));
         }
-        existing.extend((table.oid != 0).then_some(table));
-    }
-    let mut obstacles = BTreeSet::new();
-    for Table { oid, quoted, .. } in existing {
+        let Table { oid, quoted, .. } = table;
+        if oid == 0 {
+            continue;
+        }
         for row in db.query(FOREIGN_KEYS, &[&oid.to_string()]).await? {
-            let referenced: u32 = row.number(1);
-            let is_obstacle = referenced != oid && empty.contains(&referenced);
-            let findings = if is_obstacle { &mut obstacles } else { &mut warnings };
-            findings.insert(format!(
-                "a row can reach the copy before the one that its foreign key refers to: run \
-                 ALTER TABLE {} DROP CONSTRAINT {}",
-                row.text(2),
+            warnings.insert(format!(
+                "the sink fails if a row arrives before the one that its foreign key refers to: in \
+                 the copy, run ALTER TABLE {} DROP CONSTRAINT {}",
+                row.text(1),
                 row.text(0)
             ));
         }
@@ -101,5 +94,5 @@ pub(super) async fn run(config: &Config) -> Result<Value> {
         }
     }
     db.close().await;
-    Ok(json!({"warnings": warnings, "obstacles": obstacles}))
+    Ok(json!({"warnings": warnings}))
 }

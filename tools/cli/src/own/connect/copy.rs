@@ -58,14 +58,10 @@ fn sink_settings(source: &Properties, url: &str) -> Result<Properties, String> {
 }
 
 /// Has the sink compare the source's tables with those that its database already has.
-async fn compare_definitions(
-    rest: &Rest,
-    source: &Properties,
-    mut sink: Properties,
-) -> Result<(), String> {
+async fn compare_definitions(rest: &Rest, source: &Properties, mut sink: Properties) {
     let tables = &review_source(rest, source).await["tables"];
     if items(tables).is_empty() {
-        return Ok(());
+        return;
     }
     // A name must not pass for a placeholder.
     sink.insert("ottla.review.tables".to_owned(), tables.to_string().replace('$', "\\u0024"));
@@ -74,14 +70,6 @@ async fn compare_definitions(
         Err(reason) => json!({"warnings": [format!("the tables were not compared: {reason}")]}),
     };
     eprint!("{}", printable(&warnings(&review)));
-    let obstacles = sentences("--copy-to:", &review["obstacles"]);
-    if obstacles.is_empty() {
-        return Ok(());
-    }
-    Err(format!(
-        "{obstacles}To keep foreign keys, let a superuser connect with \
-         ?options=-csession_replication_role=replica in the URL."
-    ))
 }
 
 /// Creates the source, and a sink that writes to `url`.
@@ -96,7 +84,7 @@ pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: 
     {
         return Err(format!("--copy-to: {errors}"));
     }
-    compare_definitions(rest, &source, sink.clone()).await?;
+    compare_definitions(rest, &source, sink.clone()).await;
     let name = source.get("name").cloned().unwrap_or_default();
     let options = New { name: None, set: Vec::new(), no_wait: true, ..new.clone() };
     let submission = |properties| Submission { properties, ..Submission::default() };
