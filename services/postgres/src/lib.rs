@@ -8,6 +8,7 @@
 
 mod calendar;
 mod connection;
+mod constraints;
 mod cutoff;
 mod definition;
 mod endpoint;

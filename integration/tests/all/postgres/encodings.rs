@@ -93,7 +93,9 @@ fn a_tolerant_sink_skips_no_valid_change_of_another_producer() {
         rig.db.wait_for(years, expected);
     }
     produce(4, 1990);
-    assert!(rig.rest.wait_for("sink", "FAILED").to_string().contains("drop this constraint"));
+    produce(5, 1991);
+    // The duplicate is no valid change, so it is skipped.
+    rig.db.wait_for(years, "{1971,1990,1972,1991}");
 }
 
 /// `backlog` is a row that the release's sink could write, and `keys` are those of the records.

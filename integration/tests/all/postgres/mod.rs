@@ -2,6 +2,7 @@
 
 mod application;
 mod bypass;
+mod constraints;
 mod continuity;
 mod copy;
 pub(crate) mod database;

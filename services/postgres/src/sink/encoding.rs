@@ -366,8 +366,7 @@ impl Encodings {
         })
     }
 
-    /// Whether a source is known to write `topic`.
-    pub(super) fn has_source(&self, topic: &str) -> bool {
+    fn has_source(&self, topic: &str) -> bool {
         !self.config.reported_encodings(topic).is_empty()
     }
 

@@ -37,6 +37,7 @@ use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
 use self::table::{Table, blame};
 use self::writer::{Writer, finish_part};
 use crate::connection::Connection;
+use crate::constraints::Constraints;
 use crate::cutoff::header;
 use crate::definition::TableDefinition;
 use crate::error::{DbResult, LOGIN_FAILURE};
@@ -51,6 +52,10 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
     SET LOCAL idle_in_transaction_session_timeout = '60s'; \
     SELECT set_config('synchronous_commit', 'local', true) \
     WHERE current_setting('synchronous_commit') = 'off'";
+
+/// The partitions of the topic `$2`, besides `$3`, that the connector's tasks have claimed.
+const OTHER_PARTITIONS: &str = "SELECT FROM {offsets} \
+    WHERE connector = $1 AND split_part(topic, '@', 1) = $2 AND partition <> $3";
 
 /// Writes records to PostgreSQL's tables, each exactly once.
 pub struct PostgresSink {
@@ -219,26 +224,27 @@ impl PostgresSink {
     async fn judge(&mut self, record: &SinkRecord, error: Error) -> Result<Error> {
         let Some(change) = Change::of(record, &self.settings)? else { return Ok(error) };
         let schema = record.record.value.schema.as_ref().and_then(|it| it.name());
-        let is_unwrapped = schema.is_some_and(|it| it.ends_with(".Value"))
-            || self.encodings.has_source(&record.topic);
-        if change.source.is_none() && !is_unwrapped {
-            return Ok(error);
-        }
+        let is_event = change.source.is_some();
+        let is_captured = is_event || schema.is_some_and(|it| it.ends_with(".Value"));
+        let constraints = Constraints::of(&record.record).unwrap_or_default();
         let message = error.to_string();
         let has_code = |code| message.ends_with(&format!("(SQLSTATE {code})"));
         // A sink that only inserts meets a row's primary key again with each of its changes.
         let is_repeat = self.settings.insert_mode == InsertMode::Insert
             && (!self.settings.deletes || message.contains("_pkey"));
-        let cure = if has_code("23503") {
+        let cure = if has_code("23503") && (is_event || constraints.foreign_key) {
             format!(
                 "topics have no common order, so drop the foreign key, or add \
                  options=-csession_replication_role=replica to the parameters of {URL}"
             )
-        } else if (has_code("23505") || has_code("23P01")) && !is_repeat {
+        } else if (has_code("23505") || has_code("23P01"))
+            && !is_repeat
+            && self.may_be_out_of_order(&change, &constraints, &message).await?
+        {
             "a value can reach its new row before it has left the old one, so drop this \
              constraint in the sink's table"
                 .to_owned()
-        } else if has_code("22P02") && message.contains(" enum ") {
+        } else if is_captured && has_code("22P02") && message.contains(" enum ") {
             let table = self.table_of(&change).await?;
             if self.settings.mirrors
                 && enums::extend(&mut self.db, &table, &enums::of_schema(&change)).await?
@@ -250,6 +256,25 @@ impl PostgresSink {
             return Ok(error);
         };
         Ok(Error::fatal(format!("{error}: {cure}")))
+    }
+
+    /// Whether the order of arrival can explain the duplicate value that `message` reports.
+    async fn may_be_out_of_order(
+        &mut self,
+        change: &Change<'_>,
+        constraints: &Constraints,
+        message: &str,
+    ) -> Result<bool> {
+        if constraints.unique.is_empty() {
+            return Ok(false);
+        }
+        let place = [&*change.record.topic, &change.record.partition.to_string()];
+        let others = self.offsets.query(&mut self.db, OTHER_PARTITIONS, &place).await?;
+        if others.is_empty() && !constraints.deferrable {
+            return Ok(false);
+        }
+        let table = self.table_of(change).await?;
+        Ok(constraints.may_include(&mut self.db, table.oid, message).await?)
     }
 
     /// Says whether the writer at `index` should get `change`. A sink that removes no rows has

@@ -10,6 +10,7 @@ use super::column::Cell;
 use super::schemas::{self, Schemas};
 use super::settings::{SNAPSHOT_TRUNCATE, Settings};
 use super::table::Table;
+use crate::constraints;
 use crate::definition::{self, TableDefinition};
 use crate::placeholder::{GENERATION, NEW_KEY, OLD_KEY, STALE};
 
@@ -185,6 +186,10 @@ impl Events {
         if table.generation != 0 {
             record =
                 record.with_header(Text::from_static(GENERATION), Value::Int(table.generation));
+        }
+        if let Some(header) = &table.constraints {
+            record = record
+                .with_header(Text::from_static(constraints::HEADER), Value::String(header.clone()));
         }
         if table.is_stale {
             record = record.with_header(Text::from_static(STALE), constant("true"));

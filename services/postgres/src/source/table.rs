@@ -8,6 +8,7 @@ use super::literals;
 use super::schemas::{self, Schemas};
 use super::settings::Settings;
 use crate::connection::Connection;
+use crate::constraints::Constraints;
 use crate::definition::{Enum, TableDefinition};
 use crate::error::{DbResult, invalid};
 
@@ -24,6 +25,8 @@ pub(super) struct Table {
     pub(super) generation: i64,
     /// Whether a snapshot is going to bring the result of the next events.
     pub(super) is_stale: bool,
+    /// The header with the table's [`Constraints`].
+    pub(super) constraints: Option<Text>,
     /// What the names of the schemas start with.
     namespace: String,
     key: Vec<Column>,
@@ -70,6 +73,21 @@ async fn key_of(
     );
     key.sort_by_key(|position| current.iter().position(|it| it == position));
     Ok(if key.is_empty() { current } else { key })
+}
+
+async fn constraints_header(
+    db: &mut Connection,
+    relation: &Relation,
+    key: &[usize],
+    settings: &Settings,
+) -> DbResult<Option<Text>> {
+    let Relation { oid, schema, name, attributes, .. } = relation;
+    let key = Vec::from_iter(key.iter().map(|it| attributes[*it].name.as_str()));
+    let mut found = Constraints::load(db, *oid, &key).await?;
+    found.unique.retain(|column| settings.columns.allows(&format!("{schema}.{name}.{column}")));
+    // A sink assumes foreign keys for every change event that no transform has unwrapped.
+    found.foreign_key &= settings.config.get("transforms").is_some();
+    Ok((found != Constraints::default()).then(|| serde_json::json!(found).to_string().into()))
 }
 
 fn key_conflict(column: &str) -> Problem {
@@ -140,6 +158,7 @@ impl Table {
             conflict,
             generation: 0,
             is_stale: false,
+            constraints: constraints_header(db, relation, &positions, settings).await?,
             namespace,
             key,
             value,
