@@ -9,7 +9,6 @@ use std::time::Duration;
 use regex::Regex;
 
 use crate::allowed::Allowed;
-use crate::encodings::{ReportsHandle, TopicEncodings};
 use crate::setting::Kind;
 use crate::{Error, Problem, Result, Setting};
 
@@ -28,8 +27,6 @@ pub struct Config {
     pub(crate) secrets: Vec<String>,
     /// The keys that their converter or transform does not know. All sections share them.
     unknown: Arc<Mutex<BTreeSet<String>>>,
-    /// Only a running task has this.
-    pub(crate) reports: Option<ReportsHandle>,
 }
 
 impl Config {
@@ -77,7 +74,6 @@ impl Config {
             allowed,
             secrets: Vec::new(),
             unknown: Arc::clone(&self.unknown),
-            reports: None,
         }
     }
 
@@ -167,22 +163,6 @@ impl Config {
     /// All keys with their values, including those without a definition.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
-    }
-
-    /// What the workers' sources have reported about their records in `topic`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn reported_encodings(&self, topic: &str) -> Vec<TopicEncodings> {
-        self.reports.as_ref().map(|it| it.0.encodings(topic)).unwrap_or_default()
-    }
-
-    /// Waits until [`Self::reported_encodings`] covers all records that are committed by now.
-    #[doc(hidden)]
-    pub async fn await_reports(&self) -> Result<()> {
-        match &self.reports {
-            Some(reports) => reports.0.catch_up().await,
-            None => Ok(()),
-        }
     }
 
     /// Checks a path that does not come from a [`Setting::path`].

@@ -1,16 +1,14 @@
 //! Tells sinks what the numbers and strings in a source's records mean, if those lack schemas.
 //!
-//! A source task notes in its report what its converter drops from each topic's first schema, and
-//! never changes that. Every worker reads all reports. A record that the report does not describe
-//! has its encodings in a header, so no sink depends on when a change happened.
+//! A record that a sink could misread has its encodings in a header. So nothing depends on when a
+//! record was written, or on which worker or cluster reads it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
 
-use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::{Field, Record, Result, Schema, Text, Type, Value};
+use crate::{Field, Record, Schema, Text, Type, Value};
 
 /// Holds a topic's name and [`RowEncodings`], as a JSON array.
 pub(crate) const HEADER: &str = "__ottla.encodings";
@@ -32,6 +30,10 @@ pub enum FieldEncoding {
 }
 
 impl FieldEncoding {
+    /// The sizes of timestamps that need no stated unit: as microseconds they span the years 1978
+    /// to 9999, and as milliseconds they lie beyond.
+    pub const EVIDENT_MICROS: Range<u64> = 253_402_300_800_000..253_402_300_800_000_000;
+
     /// The encoding for a value of `binary.handling.mode`.
     #[must_use]
     pub fn of_binary_mode(mode: &str) -> Self {
@@ -42,7 +44,7 @@ impl FieldEncoding {
         }
     }
 
-    fn of(schema: &Schema) -> Self {
+    pub(crate) fn of(schema: &Schema) -> Self {
         if let Type::Array(item) = schema.kind() {
             return Self::of(item);
         }
@@ -60,7 +62,7 @@ pub(crate) fn row_position(schema: &Schema) -> Option<usize> {
     schema.position("op").and(schema.position("after"))
 }
 
-fn row_fields(schema: &Schema) -> &[Field] {
+pub(crate) fn row_fields(schema: &Schema) -> &[Field] {
     row_position(schema).map_or(schema, |it| &schema.fields()[it].schema).fields()
 }
 
@@ -69,27 +71,17 @@ fn row_fields(schema: &Schema) -> &[Field] {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowEncodings {
     binary: FieldEncoding,
-    /// Without the plain fields.
+    /// Without the plain fields. A key that is a single value has the empty name.
     fields: BTreeMap<String, FieldEncoding>,
-}
-
-impl Default for RowEncodings {
-    fn default() -> Self {
-        Self { binary: FieldEncoding::Base64, fields: BTreeMap::new() }
-    }
 }
 
 impl RowEncodings {
     /// `schema` is that of a row, a key or a change event.
     pub(crate) fn new(schema: &Schema, binary: FieldEncoding) -> Self {
-        let all = row_fields(schema).iter().map(|it| (&it.name, FieldEncoding::of(&it.schema)));
+        let all = row_fields(schema).iter().map(|it| (&*it.name, FieldEncoding::of(&it.schema)));
+        let all = all.chain([("", FieldEncoding::of(schema))]);
         let encoded = all.filter(|(_, it)| *it != FieldEncoding::Plain);
-        Self { binary, fields: encoded.map(|(name, it)| (name.to_string(), it)).collect() }
-    }
-
-    pub(crate) fn describes(&self, schema: &Schema, binary: FieldEncoding) -> bool {
-        let is_same = |it: &Field| self.field(&it.name) == FieldEncoding::of(&it.schema);
-        self.binary == binary && row_fields(schema).iter().all(is_same)
+        Self { binary, fields: encoded.map(|(name, it)| (name.to_owned(), it)).collect() }
     }
 
     pub(crate) fn to_header(&self, topic: &str) -> Text {
@@ -122,66 +114,24 @@ impl RowEncodings {
     /// How the row has a time or a decimal.
     #[must_use]
     pub fn field(&self, name: &str) -> FieldEncoding {
-        self.fields.get(name).copied().unwrap_or(FieldEncoding::Plain)
+        self.fields
+            .get(name)
+            .or_else(|| self.fields.get(""))
+            .copied()
+            .unwrap_or(FieldEncoding::Plain)
     }
 }
-
-/// The encodings of those records of a source in one topic that have no header.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicEncodings {
-    /// Records with earlier timestamps may come from another producer or an earlier release.
-    pub(crate) since: i64,
-    pub(crate) row: RowEncodings,
-}
-
-impl TopicEncodings {
-    pub(crate) fn entries(&self) -> usize {
-        1 + self.row.fields.len()
-    }
-
-    /// The encodings of a record with this timestamp, if they are known.
-    #[must_use]
-    pub fn at(&self, timestamp: i64) -> Option<&RowEncodings> {
-        (self.since <= timestamp).then_some(&self.row)
-    }
-}
-
-/// A task's access to the reports of all tasks.
-pub(crate) trait Reports: Send + Sync {
-    /// What each source that has written `topic` reports about it.
-    fn encodings(&self, topic: &str) -> Vec<TopicEncodings>;
-
-    /// Whether the reports outlast the worker's process.
-    fn is_durable(&self) -> bool;
-
-    /// Waits until this worker has read all reports that are published by now.
-    fn catch_up(&self) -> LocalBoxFuture<'_, Result<()>>;
-
-    /// Writes the task's own report to the status topic now.
-    fn publish(&self) -> LocalBoxFuture<'_, Result<()>>;
-}
-
-#[derive(Clone)]
-pub(crate) struct ReportsHandle(pub(crate) Arc<dyn Reports>);
-
-// The public `Config` holds a handle, and must keep these traits. A handle only reads.
-impl std::panic::UnwindSafe for ReportsHandle {}
-impl std::panic::RefUnwindSafe for ReportsHandle {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn encodings_hold_only_for_their_time_and_their_topic() {
+    fn encodings_hold_only_for_their_topic() {
         let schema = Schema::new(Type::Struct(vec![Field::new("price", Schema::decimal(2))]));
         let row = RowEncodings::new(&schema, FieldEncoding::Hex);
         let header = row.to_header("t");
         assert_eq!(RowEncodings::from_header(&header, "t").as_ref(), Some(&row));
         assert_eq!(RowEncodings::from_header(&header, "derived"), None);
-        let topic = TopicEncodings { since: 10, row };
-        let found = [9, 10].map(|time| topic.at(time).map(|it| it.field("price")));
-        assert_eq!(found, [None, Some(FieldEncoding::Decimal(2))]);
     }
 }

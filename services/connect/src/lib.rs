@@ -29,7 +29,7 @@ mod worker;
 
 pub use config::{Config, Properties};
 pub use data::{Data, Field, Record, Schema, Text, Type, Value, View};
-pub use encodings::{FieldEncoding, RowEncodings, TopicEncodings};
+pub use encodings::{FieldEncoding, RowEncodings};
 pub use error::{Error, ErrorKind, Problem, Result};
 pub use plugin::Plugins;
 pub use secret::{SECRET_KEY, new_secret_key};

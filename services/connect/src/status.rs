@@ -1,12 +1,10 @@
 //! What a task reports about itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-
-use crate::TopicEncodings;
 
 /// The state of a connector or a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,9 +86,6 @@ pub(crate) struct Report {
     pub(crate) topics: BTreeSet<String>,
     /// The offset of the config record that last cleared `topics`.
     pub(crate) topics_reset: i64,
-    /// By topic, for a source whose records lack schemas.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) encodings: BTreeMap<String, TopicEncodings>,
 }
 
 /// A task's handle to its report, which the worker publishes.

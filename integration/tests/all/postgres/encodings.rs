@@ -54,11 +54,12 @@ fn a_sink_reads_values_as_their_source_has_written_them() {
     assert_copied(&rig, "events");
     assert_copied(&rig, "flat");
 
-    // A new sink reads records of both precisions, after a restart.
+    // A new sink reads records of both precisions, after a restart and without their source.
     rig.db.sql(&format!(
         "ALTER TABLE t ALTER seen TYPE timestamp; INSERT INTO t VALUES (2, {AMBIGUOUS})"
     ));
     assert_copied(&rig, "flat");
+    rig.printed_by("delete flat");
     rig.broker.restart();
     create_table(&rig.db, "later");
     rig.rest.create(

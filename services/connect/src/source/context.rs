@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::encodings::EncodingReporter;
+use super::encodings::EncodingHeaders;
 use super::offsets::SourceOffsets;
 use super::signals::Signals;
 use super::topics::Rules;
@@ -50,7 +50,7 @@ pub struct SourceContext {
     task: Task,
     stages: Stages,
     rules: Rules,
-    encodings: Option<EncodingReporter>,
+    encodings: Option<EncodingHeaders>,
     limits: AccumulatorConfig,
     outlet: Outlet,
     committed: SourceOffsets,
@@ -77,7 +77,7 @@ impl SourceContext {
         Ok(Self {
             stages: task.stages()?,
             rules: Rules::new(&task.config)?,
-            encodings: EncodingReporter::new(&task.config),
+            encodings: EncodingHeaders::new(&task.config),
             limits: task.producer_config()?.batching,
             task,
             outlet,
@@ -122,15 +122,14 @@ impl SourceContext {
     /// The record is bad, and the connector does not tolerate that.
     pub fn send(&mut self, mut record: Record) -> Result<()> {
         self.outlet.output.borrow_mut().is_dirty = true;
-        let now = ottla_runtime::now().wall_ms;
-        record.timestamp.get_or_insert(now);
+        record.timestamp.get_or_insert_with(|| ottla_runtime::now().wall_ms);
         match self.stages.transforms.apply(&mut record, None) {
             Ok(true) => {}
             Ok(false) => return Ok(()),
             Err(error) => return self.skip(&record, error),
         }
         if let Some(encodings) = &mut self.encodings {
-            encodings.note(&self.task.monitor, &mut record, now);
+            encodings.add(&mut record);
         }
         let is_ready = self.deferred.is_empty()
             && self.stages.key.can_encode(&record.topic, &record.key)
@@ -181,9 +180,6 @@ impl SourceContext {
     /// A topic or a schema cannot be created. Not cancel safe.
     pub async fn checkpoint(&mut self) -> Result<u64> {
         self.encode_deferred().await?;
-        if let Some(encodings) = &mut self.encodings {
-            encodings.publish(&self.task.config).await?;
-        }
         let number = self.outlet.output.borrow_mut().checkpoint();
         self.ready();
         self.outlet.checkpointed.notify_one();

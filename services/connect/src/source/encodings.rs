@@ -1,185 +1,187 @@
-//! States the encodings of a source's records: in the task's report, or else in their headers.
+//! Adds the header with the encodings to those records of a source that a sink could misread.
 
 use ottla_wire::base::HashMap;
 
-use crate::encodings::{HEADER, row_position};
-use crate::status::Monitor;
-use crate::{
-    Config, Data, FieldEncoding, Record, Result, RowEncodings, Schema, Text, TopicEncodings, Value,
-};
+use crate::encodings::{HEADER, row_fields, row_position};
+use crate::{Config, Data, FieldEncoding, Record, RowEncodings, Schema, Text, Value};
 
-/// Keeps a report within the size of a record. Further topics are left out.
-const MAX_ENTRIES: usize = 5000;
+/// The most topics whose layouts are kept.
+const MAX_TOPICS: usize = 5000;
 
-/// Which records of one schema get a header.
-struct HeaderRule {
+/// What one schema of a topic says about encodings.
+struct Layout {
     schema: Schema,
-    /// The timestamp from which on they need none; `None` if all need one.
-    needless_since: Option<i64>,
-    header: Option<Text>,
+    header: Text,
+    /// The positions of the rows in a change event; none for a plain row.
+    rows: Vec<usize>,
+    /// The encoding of each field of a row, and whether the converter may write an ambiguous
+    /// default in place of a null.
+    fields: Vec<(FieldEncoding, bool)>,
 }
 
-pub(super) struct EncodingReporter {
+/// Whether a sink needs `encoding` to read `value`. In a plain row, a sink takes a decimal as text
+/// and bytes as base64; in a change event, it accepts only what can mean nothing else.
+fn is_ambiguous(value: &Value, encoding: FieldEncoding, is_event: bool) -> bool {
+    match (value, encoding) {
+        (Value::Array(items), _) => items.iter().any(|it| is_ambiguous(it, encoding, is_event)),
+        (Value::Int(number), FieldEncoding::Micros) => {
+            !FieldEncoding::EVIDENT_MICROS.contains(&number.unsigned_abs())
+        }
+        // Such a text is valid as base64, and also as hex or as a decimal.
+        (Value::String(text), FieldEncoding::Plain) if is_event => {
+            !text.is_empty()
+                && text.len().is_multiple_of(4)
+                && text.bytes().all(|it| it.is_ascii_hexdigit())
+        }
+        // Base64 without padding can look like hex.
+        (Value::Bytes(bytes), FieldEncoding::Plain) => is_event && bytes.len().is_multiple_of(3),
+        (Value::Null, _) | (_, FieldEncoding::Plain) => false,
+        _ => true,
+    }
+}
+
+impl Layout {
+    fn new(topic: &str, schema: &Schema, binary: FieldEncoding) -> Self {
+        let after = row_position(schema);
+        let fields = row_fields(schema).iter().map(|field| {
+            let encoding = FieldEncoding::of(&field.schema);
+            let default = field.schema.default_value();
+            (encoding, default.is_some_and(|it| is_ambiguous(it, encoding, after.is_some())))
+        });
+        Self {
+            schema: schema.clone(),
+            header: RowEncodings::new(schema, binary).to_header(topic),
+            rows: after.into_iter().chain(after.and(schema.position("before"))).collect(),
+            fields: fields.collect(),
+        }
+    }
+
+    fn needs_header(&self, value: &Value) -> bool {
+        match value {
+            Value::Struct(parts) if !self.rows.is_empty() => self
+                .rows
+                .iter()
+                .any(|at| parts.get(*at).is_some_and(|row| self.has_ambiguous(row, true))),
+            row => self.has_ambiguous(row, false),
+        }
+    }
+
+    fn has_ambiguous(&self, row: &Value, is_event: bool) -> bool {
+        let Value::Struct(values) = row else { return false };
+        values.iter().zip(&self.fields).any(|(value, &(encoding, has_ambiguous_default))| {
+            match value {
+                Value::Null => has_ambiguous_default,
+                _ => is_ambiguous(value, encoding, is_event),
+            }
+        })
+    }
+}
+
+pub(super) struct EncodingHeaders {
     binary: FieldEncoding,
-    is_durable: bool,
     /// By topic, for its last row.
-    rows: HashMap<Text, HeaderRule>,
+    rows: HashMap<Text, Layout>,
     /// By topic, for the key of its last tombstone.
-    keys: HashMap<Text, HeaderRule>,
-    has_news: bool,
+    keys: HashMap<Text, Layout>,
 }
 
-fn struct_schema(data: &Data) -> Option<&Schema> {
-    data.schema.as_ref().filter(|it| !it.fields().is_empty())
-}
-
-impl EncodingReporter {
+impl EncodingHeaders {
     /// `None` if the records' schemas tell a sink everything.
     pub(super) fn new(config: &Config) -> Option<Self> {
         let binary = config.get("binary.handling.mode").unwrap_or("bytes");
         let schemas = config.string("value.converter.schemas.enable").trim();
         (schemas.eq_ignore_ascii_case("false") || binary != "bytes").then(|| Self {
             binary: FieldEncoding::of_binary_mode(binary),
-            is_durable: config.reports.as_ref().is_none_or(|it| it.0.is_durable()),
             rows: HashMap::default(),
             keys: HashMap::default(),
-            has_news: false,
         })
     }
 
-    /// Reports the encodings of a new topic, and adds a header if the report does not describe
-    /// `record`. `now` is the worker's time.
-    pub(super) fn note(&mut self, monitor: &Monitor, record: &mut Record, now: i64) {
-        let row = struct_schema(&record.value);
-        if row.is_none() && !record.value.value.is_null() {
-            return;
-        }
-        let key = struct_schema(&record.key).filter(|_| row.is_none());
-        let is_key = key.is_some();
-        // A tombstone whose key has no fields goes by the topic's last row.
-        if let Some(schema) = row.or(key)
-            && self.rules(is_key).get(&record.topic).is_none_or(|it| !it.schema.is_same(schema))
-        {
-            if !is_key {
-                self.report(monitor, &record.topic, schema, now);
-            }
-            let rule = self.rule(monitor.0.lock().encodings.get(&*record.topic), schema);
-            let rules = self.rules(is_key);
-            if rules.len() > MAX_ENTRIES {
-                rules.clear();
-            }
-            rules.insert(record.topic.clone(), rule);
-        }
-        let binary = self.binary;
-        if let Some(rule) = self.rules(is_key).get_mut(&record.topic)
-            && rule.needless_since.is_none_or(|since| record.timestamp.unwrap_or(now) < since)
-        {
-            let build = || RowEncodings::new(&rule.schema, binary).to_header(&record.topic);
-            let header = rule.header.get_or_insert_with(build).clone();
+    /// Adds the header if `record` needs it.
+    pub(super) fn add(&mut self, record: &mut Record) {
+        if let Some(header) = self.header(record) {
             record.headers.push((Text::from_static(HEADER), Value::String(header).into()));
         }
     }
 
-    fn rules(&mut self, is_key: bool) -> &mut HashMap<Text, HeaderRule> {
-        if is_key { &mut self.keys } else { &mut self.rows }
-    }
-
-    fn report(&mut self, monitor: &Monitor, topic: &str, schema: &Schema, now: i64) {
-        let topics = &mut monitor.0.lock().encodings;
-        if !topics.contains_key(topic)
-            && topics.values().map(TopicEncodings::entries).sum::<usize>() < MAX_ENTRIES
-        {
-            // A report that is lost in a restart must say the same after it.
-            let row = if self.is_durable {
-                RowEncodings::new(schema, self.binary)
-            } else {
-                RowEncodings::default()
-            };
-            topics.insert(topic.to_owned(), TopicEncodings { since: now, row });
-            self.has_news = true;
+    fn header(&mut self, record: &Record) -> Option<Text> {
+        let is_tombstone = record.value.value.is_null();
+        let Data { schema, value } = if is_tombstone { &record.key } else { &record.value };
+        let schema = schema.as_ref()?;
+        // In the other modes, any string may hold bytes.
+        let is_forced = self.binary != FieldEncoding::Base64;
+        if schema.fields().is_empty() {
+            let is_needed = is_tombstone
+                && (is_forced || is_ambiguous(value, FieldEncoding::of(schema), false));
+            return is_needed
+                .then(|| RowEncodings::new(schema, self.binary).to_header(&record.topic));
         }
-    }
-
-    fn rule(&self, reported: Option<&TopicEncodings>, schema: &Schema) -> HeaderRule {
-        // A sink that knows nothing reads such a row correctly.
-        let is_plain = row_position(schema).is_none()
-            && RowEncodings::default().describes(schema, self.binary);
-        let needless_since = match reported {
-            Some(topic) if !topic.row.describes(schema, self.binary) => None,
-            _ if is_plain => Some(i64::MIN),
-            Some(topic) if self.is_durable => Some(topic.since),
-            _ => None,
+        let layouts = if is_tombstone { &mut self.keys } else { &mut self.rows };
+        let layout = match layouts.get(&record.topic) {
+            Some(known) if known.schema.is_same(schema) => known,
+            _ => {
+                if layouts.len() > MAX_TOPICS {
+                    layouts.clear();
+                }
+                let new = Layout::new(&record.topic, schema, self.binary);
+                layouts.entry(record.topic.clone()).insert_entry(new).into_mut()
+            }
         };
-        HeaderRule { schema: schema.clone(), needless_since, header: None }
-    }
-
-    /// Lets the other workers know of new encodings, before their records are committed.
-    pub(super) async fn publish(&mut self, config: &Config) -> Result<()> {
-        match &config.reports {
-            Some(reports) if std::mem::take(&mut self.has_news) => reports.0.publish().await,
-            _ => Ok(()),
-        }
+        (is_forced || layout.needs_header(value)).then(|| layout.header.clone())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::FieldEncoding::Decimal;
+    use crate::FieldEncoding::{Decimal, Micros, Millis, Plain};
     use crate::{Field, Type};
 
-    const NOW: i64 = 10;
-
-    fn reporter() -> EncodingReporter {
+    fn headers() -> EncodingHeaders {
         let config = Config::new(&[], [("value.converter.schemas.enable", "false")]);
-        EncodingReporter::new(&config).unwrap()
+        EncodingHeaders::new(&config).unwrap()
     }
 
     fn row(scale: i64) -> Record {
-        let price = Field::new("price", Schema::decimal(scale));
-        Record::new("t", Data::new(Schema::new(Type::Struct(vec![price])), Value::Null))
+        let schema = Schema::new(Type::Struct(vec![Field::new("price", Schema::decimal(scale))]));
+        Record::new("t", Data::new(schema, Value::Struct(vec![Value::Bytes(vec![1].into())])))
     }
 
     /// The encoding of the price, if the record gets a header.
-    fn send(
-        reporter: &mut EncodingReporter,
-        monitor: &Monitor,
-        mut record: Record,
-    ) -> Option<FieldEncoding> {
-        reporter.note(monitor, &mut record, NOW);
+    fn send(headers: &mut EncodingHeaders, mut record: Record) -> Option<FieldEncoding> {
+        headers.add(&mut record);
         let header = RowEncodings::header(&record)?;
         Some(RowEncodings::from_header(header, "t").unwrap().field("price"))
     }
 
     #[test]
     fn records_of_one_millisecond_keep_their_own_scales() {
-        let mut reporter = reporter();
-        let monitor = Monitor::default();
-        let found = [2, 2, 4, 4, 2].map(|scale| send(&mut reporter, &monitor, row(scale)));
-        assert_eq!(found, [None, None, Some(Decimal(4)), Some(Decimal(4)), None]);
-        assert_eq!(monitor.0.lock().encodings["t"].at(NOW).unwrap().field("price"), Decimal(2));
+        let mut headers = headers();
+        for scale in [2, 2, 4, 4, 2] {
+            assert_eq!(send(&mut headers, row(scale)), Some(Decimal(scale)));
+        }
     }
 
     #[test]
-    fn a_record_that_is_older_than_the_report_has_a_header() {
-        let old = Record { timestamp: Some(NOW - 1), ..row(2) };
-        assert_eq!(send(&mut reporter(), &Monitor::default(), old), Some(Decimal(2)));
-    }
-
-    #[test]
-    fn a_standalone_worker_does_not_rely_on_its_report() {
-        let mut reporter = EncodingReporter { is_durable: false, ..reporter() };
-        assert_eq!(send(&mut reporter, &Monitor::default(), row(2)), Some(Decimal(2)));
+    fn only_a_value_with_two_readings_needs_a_header() {
+        for (value, encoding, in_row, in_event) in [
+            (Value::Int(1_709_212_455_123_000), Micros, false, false),
+            (Value::Int(73_526_400_000_000), Micros, true, true),
+            (Value::Int(1_709_212_455_123), Millis, true, true),
+            (Value::Array(vec![Value::Null, Value::Int(7)]), Micros, true, true),
+            (Value::Int(7), Plain, false, false),
+            ("12.5".into(), Plain, false, false),
+            ("1200".into(), Plain, false, true),
+            (Value::Bytes(vec![0xd3, 0x4d, 0x34].into()), Plain, false, true),
+        ] {
+            let found = [false, true].map(|is_event| is_ambiguous(&value, encoding, is_event));
+            assert_eq!(found, [in_row, in_event], "{value:?}");
+        }
     }
 
     #[test]
     fn a_tombstone_has_the_scale_of_its_key_after_a_restart() {
-        let monitor = Monitor::default();
-        assert_eq!(send(&mut reporter(), &monitor, row(2)), None);
-        for (scale, expected) in [(2, None), (4, Some(Decimal(4)))] {
-            let tombstone =
-                Record { topic: "t".into(), key: row(scale).value, ..Record::default() };
-            assert_eq!(send(&mut reporter(), &monitor, tombstone), expected);
-        }
+        let tombstone = Record { topic: "t".into(), key: row(4).value, ..Record::default() };
+        assert_eq!(send(&mut headers(), tombstone), Some(Decimal(4)));
     }
 }

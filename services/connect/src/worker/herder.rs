@@ -140,8 +140,6 @@ fn apply(shared: &Shared, reader: &TableReader, records: Vec<ConsumerRecord>, ta
     }
     let position = reader.position(&TopicPartition::new(configs, 0));
     tables.position = position.map(|it| it.0).or(tables.position);
-    let position = reader.position(&TopicPartition::new(shared.storage.status.as_str(), 0));
-    tables.status_position = position.map_or(tables.status_position, |it| it.0);
 }
 
 /// Reads the topics to their ends before anything acts on them.

@@ -10,7 +10,6 @@
 //! | `host` | what differs between a broker and a process of its own |
 //! | `shared` | the state that all of the following use |
 //! | `runner` | one attempt of a task: fencing, and the reaction to a failure |
-//! | `reports` | a task's view of what the other tasks report |
 //! | `actor` | the actor of a task: its messages, and the order of its attempts |
 //! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
 //! | `handle`, `submit`, `offsets`, `verify` | the calls of [`Worker`] |
@@ -23,7 +22,6 @@ mod handle;
 mod herder;
 mod host;
 mod offsets;
-mod reports;
 mod runner;
 mod shared;
 mod submission;

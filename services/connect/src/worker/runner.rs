@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 
 use super::shared::Shared;
 use super::tables::{Stored, TaskId};
-use crate::encodings::ReportsHandle;
 use crate::plugin::Code;
 use crate::sink::Session;
 use crate::source::{self, offsets};
@@ -165,7 +164,7 @@ impl Runner {
         }
         let prepared = (self.target == State::Running)
             .then(|| shared.task(stored, monitor.clone(), stop.clone()));
-        let Some(Ok((plugin, mut task))) = prepared else {
+        let Some(Ok((plugin, task))) = prepared else {
             // A predecessor may have died in a transaction, which blocks consumers until it ends.
             if !stored.is_sink() {
                 match fence(shared.fencing_config(stored), None).await {
@@ -175,7 +174,6 @@ impl Runner {
             }
             return prepared.transpose().map(|_| monitor.enter(self.target));
         };
-        task.config.reports = Some(ReportsHandle(held.runner.clone()));
         held.config = task.config.clone();
         if monitor.update(|it| it.errors == 0) {
             let mut settings = ignored::find(&plugin, &task, &stored.properties);

@@ -70,8 +70,6 @@ pub(super) struct Tables {
     pub(super) reports: BTreeMap<TaskId, Report>,
     /// The next offset to read from the config topic; `None` until it is loaded.
     pub(super) position: Option<i64>,
-    /// The next offset to read from the status topic.
-    pub(super) status_position: i64,
 }
 
 impl Tables {

@@ -1,14 +1,14 @@
 //! Settles what a column's numbers and strings mean where no schema says it.
 //!
-//! The sink's settings decide, or else a record's header or its source's report. Without those, a
-//! column is settled by the first value that can mean only one thing. That is stored in the table
-//! of the offsets: under the topic `TABLE <- TOPIC`, partition -2 has it as JSON in `owner`.
+//! The sink's settings decide, or else a record's header. Without those, a column is settled by
+//! the first value that can mean only one thing. That is stored in the table of the offsets:
+//! under the topic `TABLE <- TOPIC`, partition -2 has it as JSON in `owner`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ottla_connect::FieldEncoding::{self, Base64, Micros, Millis, Plain};
-use ottla_connect::{Config, Error, Result, RowEncodings, SinkRecord, TopicEncodings, Value, View};
+use ottla_connect::{Config, Error, Result, RowEncodings, SinkRecord, Value, View};
 
 use super::change::{Cell, Change};
 use super::offsets::OffsetStore;
@@ -20,8 +20,8 @@ const USUAL_MILLIS: u64 = 10_000_000_000_000;
 /// As milliseconds this is the year 5138; as microseconds, 1973.
 const USUAL_MICROS: u64 = 100_000_000_000_000;
 /// As milliseconds this is the year 10000; as microseconds, 1978.
-const MAX_MILLIS: u64 = 253_402_300_800_000;
-const MAX_MICROS: u64 = MAX_MILLIS * 1000;
+const MAX_MILLIS: u64 = FieldEncoding::EVIDENT_MICROS.start;
+const MAX_MICROS: u64 = FieldEncoding::EVIDENT_MICROS.end;
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// At the first start, lists under the empty topic those that an earlier release has written. A
@@ -54,7 +54,7 @@ pub(super) struct Modes {
     binary: Option<FieldEncoding>,
     /// Whether the unit of the other times follows their column's precision.
     is_adaptive: bool,
-    /// Whether a transform may have changed the unit that the source has reported.
+    /// Whether a transform may have changed the unit that the source has stated.
     converts_times: bool,
 }
 
@@ -191,8 +191,6 @@ fn unknown(family: Family) -> Error {
 pub(super) struct Fields {
     /// `TABLE <- TOPIC`.
     name: String,
-    /// One entry for each source of the topic.
-    reported: Vec<TopicEncodings>,
     /// The last header with encodings, and what it says.
     header: String,
     of_header: Option<RowEncodings>,
@@ -215,6 +213,9 @@ impl Fields {
         let Some(value) = encoded(target, cell.view) else { return Ok(Plain) };
         if let Some(encoding) = self.declared(modes, change.record, cell.name, target) {
             return Ok(encoding);
+        }
+        if modes.is_adaptive && matches!(value, Value::Int(_)) {
+            return Ok(proof(target.family, value).unwrap_or(adaptive_unit(target)));
         }
         let is_event = change.source.is_some();
         match value.as_i64().map(i64::unsigned_abs) {
@@ -261,22 +262,14 @@ impl Fields {
             Family::Bytes => row.binary(),
             _ => row.field(field),
         };
-        let reported = || {
-            if let Some(own) = header.and(self.of_header.as_ref()) {
-                return Some(of_row(own));
-            }
-            let time = record.record.timestamp?;
-            let mut all = self.reported.iter().filter_map(|it| it.at(time)).map(of_row);
-            all.next().filter(|first| all.all(|it| it == *first))
-        };
+        let stated = header.and(self.of_header.as_ref()).map(of_row);
         let unit = match target.family {
-            Family::Bytes => return modes.binary.or_else(reported),
-            Family::Numeric => return modes.decimal.or_else(reported),
+            Family::Bytes => return modes.binary.or(stated),
+            Family::Numeric => return modes.decimal.or(stated),
             Family::Time => modes.time,
             _ => modes.timestamp,
         };
-        unit.or_else(|| reported().filter(|it| *it != Plain && !modes.converts_times))
-            .or_else(|| modes.is_adaptive.then(|| adaptive_unit(target)))
+        unit.or(stated.filter(|it| *it != Plain && !modes.converts_times))
     }
 }
 
@@ -299,10 +292,8 @@ fn search(change: &Change<'_>, field: &str, target: Target) -> Option<FieldEncod
 /// The encodings of all columns that a task writes.
 #[derive(Default)]
 pub(super) struct Encodings {
-    config: Config,
+    is_tolerant: bool,
     inherited_topics: Vec<String>,
-    /// The topics whose reports have reached this worker, if there are any.
-    awaited_topics: BTreeSet<String>,
     /// By `TABLE <- TOPIC` and field. It outlasts a rollback, because a half of the batch may lack
     /// the proof.
     settled: BTreeMap<String, BTreeMap<String, FieldEncoding>>,
@@ -313,13 +304,11 @@ pub(super) struct Encodings {
 
 impl Encodings {
     pub(super) fn new(config: &Config) -> Self {
-        Self { config: config.clone(), ..Self::default() }
+        Self { is_tolerant: config.string("errors.tolerance") == "all", ..Self::default() }
     }
 
     pub(super) async fn load(&mut self, db: &mut Connection, store: &OffsetStore) -> Result<()> {
-        self.awaited_topics.clear();
-        let is_tolerant = self.config.string("errors.tolerance") == "all";
-        store.query(db, NOTE_INHERITED, &[&is_tolerant.to_string()]).await?;
+        store.query(db, NOTE_INHERITED, &[&self.is_tolerant.to_string()]).await?;
         for row in store.query(db, LOAD, &[]).await? {
             if row.text(0).is_empty() {
                 self.inherited_topics = row.list(1);
@@ -331,29 +320,11 @@ impl Encodings {
         Ok(())
     }
 
-    /// A topic's first records can arrive before the report of a source on another worker.
-    pub(super) async fn await_reports(&mut self, records: &[SinkRecord]) -> Result<()> {
-        let mut is_current = false;
-        for run in records.chunk_by(|a, b| a.topic == b.topic) {
-            let topic = &*run[0].topic;
-            if self.awaited_topics.contains(topic) {
-                continue;
-            }
-            if !is_current && !self.has_source(topic) {
-                self.config.await_reports().await?;
-                is_current = true;
-            }
-            self.awaited_topics.insert(topic.to_owned());
-        }
-        Ok(())
-    }
-
     /// The index in `selected` of the fields that `topic` brings to `table`.
     pub(super) fn select(&mut self, table: &str, topic: &str) -> usize {
         let name = format!("{table} <- {topic}");
         self.selected.iter().position(|it| it.name == name).unwrap_or_else(|| {
             self.selected.push(Fields {
-                reported: self.config.reported_encodings(topic),
                 header: String::new(),
                 of_header: None,
                 settled: self.settled.get(&name).cloned().unwrap_or_default(),
@@ -364,10 +335,6 @@ impl Encodings {
             });
             self.selected.len() - 1
         })
-    }
-
-    fn has_source(&self, topic: &str) -> bool {
-        !self.config.reported_encodings(topic).is_empty()
     }
 
     /// Stores what has been settled, in the open transaction.
@@ -423,19 +390,16 @@ mod tests {
     }
 
     #[test]
-    fn a_header_overrides_the_report_for_its_own_record() {
+    fn a_header_holds_only_for_its_own_record() {
         let row = |unit: &str| serde_json::json!({"binary": "base64", "fields": {"at": unit}});
-        let report = serde_json::json!([{"since": 0, "row": row("millis")}]);
-        let reported = serde_json::from_value(report).unwrap();
-        let mut fields = Fields { reported, ..Fields::default() };
-        let mut plain = ottla_connect::Record::new("t", Value::Null);
-        plain.timestamp = Some(1);
+        let mut fields = Fields::default();
+        let plain = ottla_connect::Record::new("t", Value::Null);
         let header = serde_json::json!(["t", row("micros")]).to_string();
         let changed = plain.clone().with_header("__ottla.encodings", Value::String(header.into()));
         let target = new_column("timestamp", -1).target;
-        for (record, unit) in [(changed, Micros), (plain, Millis)] {
+        for (record, unit) in [(changed, Some(Micros)), (plain, None)] {
             let record = SinkRecord::new(record, 0, 0);
-            assert_eq!(fields.declared(&Modes::default(), &record, "at", target), Some(unit));
+            assert_eq!(fields.declared(&Modes::default(), &record, "at", target), unit);
         }
     }
 

@@ -126,7 +126,6 @@ async fn check_table(db: &mut Connection, settings: &Settings, topic: &str) -> R
 
 impl PostgresSink {
     async fn write(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()> {
-        self.encodings.await_reports(records).await?;
         if self.settings.mirrors {
             Box::pin(self.extend_enums(records)).await?;
         }
