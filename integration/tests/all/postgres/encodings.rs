@@ -99,6 +99,18 @@ fn a_tolerant_sink_skips_no_valid_change_of_another_producer() {
     rig.db.wait_for(years, "{1971,1990,1972,1991}");
 }
 
+#[test]
+#[ignore = "gate"]
+fn plain_rows_may_mix_milliseconds_and_microseconds() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE t (at timestamp)");
+    let times = [1_709_212_455_123_000_i64, 1_709_212_455_123, 32_503_593_600_000];
+    rig.produce("t", &times.map(|at| format!("|{}\n", json!({"at": at}))).concat());
+    rig.rest.create("sink", &sink(&rig.db, &json!({"topics": "t"})));
+    let years = "SELECT array_agg(extract(year FROM at) ORDER BY at) FROM t";
+    rig.db.wait_for(years, "{2024,2024,2999}");
+}
+
 /// `backlog` is a row that the release's sink could write, and `keys` are those of the records.
 fn connectors_go_on_after_an_upgrade(backlog: &str, keys: &str) {
     let mut rig = Rig::of_release(Database::start(), previous_release());

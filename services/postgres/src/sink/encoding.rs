@@ -23,6 +23,8 @@ const USUAL_MICROS: u64 = 100_000_000_000_000;
 const MAX_MILLIS: u64 = FieldEncoding::EVIDENT_MICROS.start;
 const MAX_MICROS: u64 = FieldEncoding::EVIDENT_MICROS.end;
 const MILLIS_PER_DAY: u64 = 86_400_000;
+/// Settles a column whose plain rows have both units, so that each timestamp's size must decide.
+const MIXED: FieldEncoding = Plain;
 
 /// At the first start, lists under the empty topic those that an earlier release has written. A
 /// tolerant sink (`$2`) of 0.2.0, which has feeds, may have skipped what it could not read. A feed
@@ -124,6 +126,16 @@ fn is_usual_as_millis(value: &Value) -> bool {
     value.as_i64().is_some_and(|it| it.unsigned_abs() < USUAL_MILLIS)
 }
 
+/// Whether a timestamp is clearly in another unit than its column. Whole days of microseconds are
+/// not: they are more likely dates around 1970.
+fn has_other_unit(column: Option<FieldEncoding>, size: u64) -> bool {
+    match column {
+        Some(Millis) => size >= MAX_MILLIS,
+        Some(Micros) => size < USUAL_MILLIS && !size.is_multiple_of(MILLIS_PER_DAY * 1000),
+        _ => false,
+    }
+}
+
 /// Debezium's default unit for a column.
 fn adaptive_unit(target: Target) -> FieldEncoding {
     if (0..=3).contains(&target.modifier) { Millis } else { Micros }
@@ -156,7 +168,6 @@ impl Undeclared {
         let Self { target, is_event, is_inherited, settled } = self;
         match settled {
             _ if !is_event && target.family == Family::Time => Some(Millis),
-            // An application's producers may disagree about the unit.
             Some(Micros) if !is_event && size < USUAL_MILLIS => is_inherited.then_some(Millis),
             Some(Micros) => Some(Micros),
             _ if size >= MAX_MICROS => is_inherited.then_some(Micros),
@@ -166,7 +177,7 @@ impl Undeclared {
             // The end of the year 9999 often stands for "never".
             _ if (MAX_MILLIS - 2 * MILLIS_PER_DAY..MAX_MILLIS).contains(&size) => Some(Millis),
             _ if size >= USUAL_MICROS => (is_inherited || !is_event).then_some(Micros),
-            Some(Millis) => Some(Millis),
+            Some(Millis | MIXED) => Some(Millis),
             _ => (is_event || is_inherited || size < USUAL_MILLIS).then_some(Millis),
         }
     }
@@ -235,6 +246,18 @@ impl Fields {
         if is_open && !self.searched.contains(cell.name) {
             self.searched.insert(cell.name.to_owned());
             settled = search(change, cell.name, target).or(settled);
+        }
+        // An application's producers may disagree about the unit.
+        if let (false, Family::Timestamp, Value::Int(number)) = (is_event, target.family, value)
+            && has_other_unit(known.or(settled), number.unsigned_abs())
+        {
+            settled = Some(MIXED);
+            tracing::warn!(
+                table = self.name,
+                field = cell.name,
+                "reading timestamps as milliseconds or microseconds by their size: if they have \
+                 one unit, set time.precision.mode, and check the rows from 1966 to 1973"
+            );
         }
         let column = Undeclared { target, is_event, is_inherited: self.is_inherited, settled };
         let encoding = column.encoding(value).ok_or_else(|| unknown(target.family))?;
