@@ -2,6 +2,7 @@
 #   docker build -t ottla .
 #   docker run -p 9092:9092 -p 127.0.0.1:8081:8081 -v ottla:/var/lib/ottla ottla
 FROM debian:stable-slim AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates
 COPY ottla image/ /source/
 RUN /source/assemble /source/ottla /image
 

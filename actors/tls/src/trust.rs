@@ -111,7 +111,15 @@ impl Trust {
                     .map(drop)
             })
         };
-        verified.map_err(|error| explain(leaf, role, &error))
+        verified.map_err(|error| {
+            let mut reason = explain(leaf, role, &error);
+            // A configured trust store is never empty.
+            if self.certificates.is_empty() {
+                reason += ". This system has no CA certificates: for a public server, install the \
+                           package ca-certificates or set SSL_CERT_FILE";
+            }
+            reason
+        })
     }
 
     /// Version 1 has no extensions, so only the issuer's signature remains to be checked.

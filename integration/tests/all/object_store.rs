@@ -80,7 +80,7 @@ fn a_backup_in_s3_is_collected_and_restored_and_mistakes_are_explained() {
     for (variable, url, advice) in [
         (Some("AWS_SECRET_ACCESS_KEY=wrong-secret-key"), URL, "access is denied"),
         (Some("AWS_ACCESS_KEY_ID=wrong-access-key"), URL, "access is denied"),
-        (Some("AWS_CA_BUNDLE="), URL, "certificate"),
+        (Some("AWS_CA_BUNDLE="), URL, "to the trust store (AWS_CA_BUNDLE)"),
         (None, "s3://absent/prefix", "the bucket does not exist"),
         (None, "s3://ottla/some", "no backup at this URL"),
     ] {

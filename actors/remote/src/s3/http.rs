@@ -90,8 +90,11 @@ impl Clients {
     async fn exchange(self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
         let url = request.uri().clone();
         let client = self.client(&url)?;
-        let failed =
-            |error: BoxError| StoreError::Unreachable(format!("{}: {error}", client.address()));
+        let failed = |error: BoxError| {
+            // TLS errors advise Kafka's setting, which does not apply to a store.
+            let reason = error.to_string().replace("ssl.truststore.location", "AWS_CA_BUNDLE");
+            StoreError::Unreachable(format!("{}: {reason}", client.address()))
+        };
         let request = convert(request).await.map_err(failed)?;
         let (head, body) = client.send(request).await.map_err(failed)?.into_parts();
         let proxy = body.proxy();
