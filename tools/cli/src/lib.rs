@@ -22,6 +22,7 @@ mod logging;
 mod output;
 mod own;
 mod server;
+mod service;
 mod settings;
 mod slip;
 mod tools;

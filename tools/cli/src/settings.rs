@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use ottla_config::{Loaded, Settings, Sources};
 
 use crate::failure::Failure;
+use crate::service::Service;
 
 /// The settings sources given on the command line.
 #[derive(Clone, Debug, clap::Args)]
@@ -57,6 +58,31 @@ impl Arguments {
     /// the overrides.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
         self.load_in(&ProcessEnv::current())
+    }
+
+    /// The installed service, if it starts the broker with exactly these arguments.
+    pub(crate) fn service(&self) -> Option<Service> {
+        Service::of(self.file.as_ref().filter(|_| self.overrides.is_empty())?)
+    }
+
+    /// Like [`Self::load`], but with the directories of [`Self::service`], unless a broker has run
+    /// with these arguments in the working directory.
+    pub(crate) fn load_for_service(&self) -> Result<Loaded, Failure> {
+        let loaded = self.load()?;
+        let Some(service) = self.service() else { return Ok(loaded) };
+        let overrides = service.directory_overrides(&loaded.settings);
+        let has_run_here =
+            |dir: &PathBuf| dir.is_relative() && dir.join("meta.properties").exists();
+        if overrides.is_empty() || loaded.settings.log_dirs.iter().any(has_run_here) {
+            return Ok(loaded);
+        }
+        eprintln!(
+            "Using {}, because ottla.service runs this file in {}. --data selects another \
+             directory.",
+            overrides.join(" and "),
+            service.working_dir.display()
+        );
+        Self { overrides, ..self.clone() }.load()
     }
 
     /// Loads the settings as a process with the working directory and environment variables in

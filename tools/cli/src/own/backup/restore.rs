@@ -19,6 +19,7 @@ use super::failed;
 use super::points::{DownloadProgress, PointChoice, format_time, point_json, reported};
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::service::has_relative_dirs;
 
 /// How often the command says that it is waiting for the store.
 const RETRY_NOTICE_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +46,8 @@ pub(crate) struct Arguments {
 
 /// Restores the node, and says what to do next.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let loaded = arguments.settings.with_data(arguments.data.as_deref()).load()?;
+    let sources = arguments.settings.with_data(arguments.data.as_deref());
+    let loaded = sources.load_for_service()?;
     // A misspelt key could turn a restore into a drill, or a drill into a restore.
     for notice in loaded.notices.iter().filter(|notice| notice.not_needed().is_none()) {
         eprintln!("warning: {notice}");
@@ -53,6 +55,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let settings = Arc::new(loaded.settings);
     let node_id = settings.node_id;
     let directories = directories(&settings);
+    let warnings = start_warnings(&sources, &settings);
     let options = RestoreOptions {
         not_after_ms: arguments.choice.time,
         skips_damage: arguments.skip_damaged,
@@ -90,7 +93,33 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         access(&summary.access),
         damage(&summary),
     ];
-    arguments.output.print(&text.concat(), &document)
+    arguments.output.print(&text.concat(), &document)?;
+    for warning in warnings {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
+}
+
+/// What could keep the next start from using the restored directories.
+fn start_warnings(sources: &crate::settings::Arguments, settings: &Settings) -> Vec<String> {
+    let directories = directories(settings).join(" ");
+    let mut warnings = Vec::new();
+    if sources.file().is_some() && has_relative_dirs(settings) {
+        warnings.push(format!(
+            "the data directory is a relative path, so a broker or service that starts in another \
+             directory would be empty. Start it here, or put the absolute path into the file: \
+             {directories}"
+        ));
+    }
+    if let Some(user) = sources.service().and_then(|service| service.user)
+        && rustix::process::geteuid().is_root()
+    {
+        warnings.push(format!(
+            "the files belong to root. Before you start ottla.service, run: chown -RH {user}: \
+             {directories}"
+        ));
+    }
+    warnings
 }
 
 async fn restore(

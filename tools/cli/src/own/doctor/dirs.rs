@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ottla_inspect::doctor::{Section, check_free_space};
 use ottla_log::storage::check::{CheckReport, Severity, check_dir_with, segment_bytes};
 use ottla_log::storage::{Disk, FreeSpaceConfig, RealDisk};
-use ottla_tools::kit::Progress;
+use ottla_tools::kit::{Progress, absolute};
 use ottla_wire::base::TopicPartition;
 
 /// Checks each directory, and that they all belong to the same node. `node` is the configured node
@@ -27,8 +27,10 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: FreeSpaceConfig)
         let mut section = Section::new(dir.display().to_string());
         if !dir.exists() {
             section.summary = "not found".to_owned();
-            let advice = "the broker creates it at startup; check that the path is correct";
-            section.add(Severity::Note, dir.display().to_string(), "does not exist", advice);
+            let advice = "a broker would create it empty; unless it is meant to be new, check the \
+                          path, the mount and the working directory";
+            let place = absolute(dir).display().to_string();
+            section.add(Severity::Warning, place, "does not exist", advice);
             sections.push(section);
             continue;
         }
@@ -117,7 +119,7 @@ mod tests {
         assert_eq!(errors.len(), 2, "{errors:?}");
         assert!(errors[0].starts_with("belongs to node 1 of cluster c, not to node 0"));
         assert!(errors[1].starts_with("the partition is also in "));
-        assert_eq!(sections[2].findings[0].severity, Severity::Note);
+        assert_eq!(sections[2].findings[0].severity, Severity::Warning);
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     } else {
         // Load the settings once for all the branches below: the properties file may be a pipe,
         // which can be read only once.
-        let loaded = arguments.settings.load();
+        let loaded = arguments.settings.load_for_service();
         let is_bare = arguments.settings.is_empty()
             && loaded.as_ref().is_ok_and(|loaded| !is_in_use(&loaded.settings));
         if arguments.context.is_some() || file.is_some() {
