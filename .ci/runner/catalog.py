@@ -15,7 +15,7 @@ AREAS = {
     "manual": "guide|documents|own_words|doctests",
     "mirrors": "mirror|runbook",
     "monitoring": "alerts|monitoring|metrics|doctor|::logs::",
-    "packages": "packages|helm_chart|container_images|semver|single_features",
+    "packages": "packages|helm_chart|container_images|workflow|semver|single_features",
     "performance": "bench|::costs::|performance_limits|allocation",
     "replication": "^sim|cluster|replica|repair|quorum|metadata|membership|rolling|faults|runbook",
     "security": "acl|sasl|tls|quota|fail_closed|security|fuzz",
@@ -56,6 +56,7 @@ CHECKS = [
         "full",
         'nice cargo check --manifest-path core/fuzz/Cargo.toml --target-dir "$TMPDIR"',
     ),
+    check("github_workflow", "full", ".tools/bin/actionlint"),
     # A lost record or a failed row fails the comparison. A time never does.
     check("benchmark_comparison", "full", 'benches/compare --short --out "$TMPDIR" --name ci'),
 ]
