@@ -83,6 +83,8 @@ mod offsets_topic;
 mod old;
 mod operations;
 mod own_words;
+#[cfg(test)]
+mod packages;
 mod performance_limits;
 #[cfg(test)]
 mod placement;
