@@ -11,9 +11,15 @@ use crate::error::BenchError;
 #[group(skip)]
 pub struct Common {
     /// Address of the broker
-    #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    #[arg(long, short, value_name = "HOST:PORT", default_value = "localhost:9092")]
+    // The command line fills in an empty address from these two options.
+    #[arg(default_value_if("context", clap::builder::ArgPredicate::IsPresent, ""))]
+    #[arg(default_value_if("command_config", clap::builder::ArgPredicate::IsPresent, ""))]
     pub bootstrap_server: String,
-    /// Client property file whose security.protocol, ssl.* and sasl.* settings are used
+    /// The cluster, as named in `ottla context list`; the current context is never used
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    /// Client property file whose address, security.protocol, ssl.* and sasl.* settings are used
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// Process id of a local broker, to measure its CPU and memory usage

@@ -37,7 +37,7 @@ pub enum Failure {
     /// A request about connectors failed.
     #[error("{0}")]
     Connector(String),
-    /// The contexts file is unusable or lacks the requested context.
+    /// A context or a client file is unusable, or the guard has refused the command.
     #[error("{0}")]
     Context(String),
     /// The broker hit a fatal error and should be restarted by its process manager.
@@ -55,6 +55,12 @@ pub enum Failure {
     /// A file or the terminal could not be written.
     #[error("cannot write {what}: {source}")]
     Write { what: String, source: std::io::Error },
+}
+
+impl From<ottla_tools::kit::Stop> for Failure {
+    fn from(stop: ottla_tools::kit::Stop) -> Self {
+        Self::Context(stop.into())
+    }
 }
 
 impl Failure {

@@ -9,6 +9,7 @@
 //! (a port in use, an unwritable directory) and 2 for an invalid command line or setting. `bench`
 //! exits with 130 after Ctrl-C; `status` and `stop` exit with 3 if no broker is running.
 
+mod actions;
 mod build_profile;
 mod called;
 mod completions;
@@ -33,6 +34,7 @@ use std::time::Instant;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ottla_tools::cat;
 
+pub use self::actions::declared_actions;
 pub use self::failure::Failure;
 pub use self::library::{DemoArguments, Library, RunningEngine, StartingEngine};
 pub use self::output::print;
@@ -131,11 +133,14 @@ pub fn run(begun: Instant, library: Library) -> ExitCode {
     }
     let argv = grammar::normalise(&line, call.argv());
     let matches = headings::with_everyday_commands(line).try_get_matches_from(argv);
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let (cli, matches) = match matches.and_then(|it| Ok((Cli::from_arg_matches(&it)?, it))) {
+        Ok(parsed) => parsed,
         Err(complaint) if complaint.use_stderr() => return slip::report(&complaint, &call),
         Err(help) => return into_exit_code(output::print(&help.render().to_string()).map(done)),
     };
+    if let Err(refusal) = actions::guard(&matches, &cli.command) {
+        return into_exit_code(Err(refusal.into()));
+    }
     let outcome = match cli.command {
         Command::Start(arguments) if arguments.dry_run => dry_run::run(&arguments),
         Command::Start(arguments) => start::run(&arguments, begun).map(done),

@@ -16,6 +16,7 @@ fn resolved(line: &str, in_file: &str, in_context: Option<&str>) -> Result<Strin
     let context = in_context.map(|text| Context {
         bootstrap_server: "context:1".to_owned(),
         command_config: Some(write("client.properties", text)),
+        url: None,
         protected: false,
     });
     let mut properties = settings::properties(&options)?;

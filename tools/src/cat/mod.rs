@@ -19,7 +19,7 @@ use options::{EarlyExit, Mode, Options};
 use ottla_client::{ClientConfig, ConsumerConfig};
 
 use super::kit::contexts::Context;
-use super::kit::{Out, Properties, Stop, block_on, contexts, remember_cluster};
+use super::kit::{Cluster, Out, Properties, Source, Stop, block_on, contexts, remember_cluster};
 use crate::clients::{consuming, producing};
 
 const USAGE: &str = "Usage: ottla cat <options> [file1 file2 .. | topic1 topic2 ..]
@@ -33,6 +33,7 @@ For most modes:
   -b <host:port,..>  bootstrap servers; default: the current context, or else (except when
                      producing) localhost:9092
   --context <name>   the cluster, as named in `ottla context list`
+  --command-config <file>  a client properties file, instead of the default of -F
   -t <topic>         topic; with -Q: topic:partition:timestamp, repeatable
   -p <partition>     partition
   -D <delimiter>     message delimiter (default \\n)
@@ -167,27 +168,22 @@ fn address(
     resolve: impl FnOnce(Option<&str>) -> Result<Option<(String, Context)>, String>,
 ) -> Result<String, Stop> {
     let missing = || usage("-b <broker,..> missing");
-    let mut given = properties.get("bootstrap.servers").map(str::to_owned);
+    let given = properties.get("bootstrap.servers").map(str::to_owned);
     let is_inline = settings::has_inline_address(options);
     if is_inline && given.is_none() {
         // An empty `-b` or `-X` address, as from an unset shell variable, is an error. Falling back
         // to the current context or the default could select the wrong cluster.
         return Err(missing());
     }
+    let inline = given.as_deref().filter(|_| is_inline);
     let named = options.context.as_deref();
-    if (named.is_some() || given.is_none())
-        && let Some((_, context)) = resolve(named).map_err(Stop::error)?
-    {
-        let mut all = context.properties()?;
-        all.extend(std::mem::take(properties));
-        *properties = all;
-        if !is_inline {
-            given = Some(context.bootstrap_server);
-        }
-    }
+    let cluster = Cluster::choose(inline, named, std::mem::take(properties), resolve)?;
+    *properties = cluster.settings;
     // As with kcat, producing requires an explicit address.
     let has_default = options.mode.is_some_and(|mode| mode != Mode::Produce);
-    given.or_else(|| has_default.then(|| contexts::DEFAULT_ADDRESS.to_owned())).ok_or_else(missing)
+    (has_default || cluster.source != Source::Default)
+        .then_some(cluster.bootstrap)
+        .ok_or_else(missing)
 }
 
 fn usage(text: &str) -> Stop {

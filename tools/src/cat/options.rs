@@ -47,6 +47,7 @@ pub(super) struct Query {
 pub(super) struct Options {
     pub(super) mode: Option<Mode>,
     pub(super) context: Option<String>,
+    pub(super) command_config: Option<String>,
     pub(super) group: String,
     pub(super) topic: Option<String>,
     pub(super) queries: Vec<Query>,
@@ -143,10 +144,11 @@ pub(super) fn parse(words: &[String]) -> Result<Options, EarlyExit> {
             continue;
         }
         let (name, attached) = word.split_once('=').map_or((&**word, None), |(a, b)| (a, Some(b)));
-        if matches!(name, "--bootstrap-server" | "--context") {
+        if matches!(name, "--bootstrap-server" | "--context" | "--command-config") {
             let value = attached.or_else(|| words.next().map(String::as_str));
             let value = value.ok_or_else(|| EarlyExit::Unknown(word.clone()))?;
             match name {
+                "--command-config" => options.command_config = Some(value.to_owned()),
                 "--context" => options.context = Some(value.to_owned()),
                 _ => options.value('b', value)?,
             }

@@ -16,6 +16,9 @@ pub(super) fn properties(options: &Options) -> Result<Properties, Stop> {
     // Retry a message for as long as kcat does.
     properties.set("delivery.timeout.ms", "300000");
     properties.set("client.id", "rdkafka");
+    if let Some(path) = &options.command_config {
+        properties.extend(Properties::file(path)?);
+    }
     for path in files(options)? {
         for (name, value) in read(&path)? {
             set(&mut properties, &name, &value)
@@ -94,6 +97,7 @@ fn set(properties: &mut Properties, name: &str, value: &str) -> Result<(), Strin
 fn files(options: &Options) -> Result<Vec<String>, Stop> {
     match &options.files {
         Some(files) if !files.is_empty() => return Ok(files.clone()),
+        _ if options.command_config.is_some() => return Ok(Vec::new()),
         files => {
             if let Ok(path) = std::env::var("KCAT_CONFIG") {
                 return Ok(vec![path]);

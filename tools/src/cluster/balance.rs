@@ -109,9 +109,6 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         return out.line("\nNothing was moved: add --execute");
     }
     out.flush()?;
-    let what =
-        format!("Reassign {} and elect leaders", counted(proposed.brokers.len(), "partition"));
-    given.confirm_change(admin, &what).await?;
     out.line("")?;
     if let Some(rate) = rate {
         // Set the throttle before the first record is replicated. It also covers the reassignments

@@ -14,7 +14,6 @@ use crate::reassignment::command_rate::CommandRate;
 
 /// Cancels what it can, and then fails if a move remains.
 pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    given.confirm_change(admin, "Cancel all moves of replicas").await?;
     let mut cancelled = Vec::new();
     let mut failures = Vec::new();
     // Reassignments come first, because cancelling them does not wait for any broker.

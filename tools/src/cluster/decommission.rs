@@ -205,7 +205,6 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     if given.has("dry-run") {
         return print_dry_run(given, id, &step, &Load::of(&state), out);
     }
-    given.confirm_change(admin, &format!("Decommission broker {id}")).await?;
     if state.brokers.get(&id).is_some_and(|it| !it.is_fenced && !it.is_cordoned) {
         cordon(admin, id, out).await?;
     }
@@ -343,7 +342,6 @@ pub(super) async fn unregister(
     if given.is_native() {
         check_replicas(admin, id, given.has("force")).await?;
     }
-    given.confirm_change(admin, &format!("Unregister broker {id}")).await?;
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {
             out.error("The brokers are too old to support unregistering a broker.")

@@ -14,12 +14,26 @@ use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::{Admin, ClientConfig};
 use serde_json::{Value, json};
 
-use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
+use super::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
 
 /// The definition of `ottla cluster`, also run as `kafka-cluster`.
 pub const TOOL: Tool = Tool {
     name: "cluster",
     about: "Start, inspect, balance and restart a cluster; remove brokers",
+    actions: &[
+        Action::reads("cluster-id"),
+        Action::reads("list-endpoints"),
+        Action::reads("status"),
+        Action::reads("balance"),
+        Action::changes("balance --execute", "Move replicas and elect leaders"),
+        Action::changes("cancel-moves", "Cancel all moves of replicas"),
+        Action::changes("decommission", "Decommission the broker").previews(),
+        Action::changes("unregister", "Unregister broker {id}"),
+        Action::local("dev"),
+        Action::local("start"),
+        Action::changes("restart", "Restart all nodes").aimed_at(hosts::targets),
+        Action::changes("stop", "Stop all nodes").aimed_at(hosts::targets),
+    ],
     spec,
     run,
 };
@@ -31,8 +45,7 @@ fn spec() -> Spec {
         .short("i")
         .required()
         .flag("force", "Unregister the broker even if it still has replicas.")
-        .ottla_only()
-        .yes();
+        .ottla_only();
     let endpoints = connection().flag("include-fenced-brokers", "Include fenced brokers.");
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
@@ -50,7 +63,7 @@ fn spec() -> Spec {
             "Move all replicas off a broker and unregister it",
             decommission::spec(connection()),
         )
-        .command("cancel-moves", "Cancel all moves of replicas", connection().yes())
+        .command("cancel-moves", "Cancel all moves of replicas", connection())
         .command("start", "Start brokers on remote hosts over ssh", hosts::start_spec())
         .command("restart", "Restart or upgrade remote hosts, one at a time", hosts::restart_spec())
         .command("stop", "Stop the brokers on remote hosts", hosts::spec())

@@ -36,7 +36,6 @@ pub(super) fn with_options(spec: Spec) -> Spec {
     .value("timeout", Kind::Integer, "seconds", "Stop waiting after this long without progress.")
     .default("600")
     .ottla_only()
-    .yes()
 }
 
 /// The value of `--throttle`.

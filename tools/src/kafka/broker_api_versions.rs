@@ -6,12 +6,13 @@ use ottla_client::messages::ApiVersionsResponse;
 use ottla_client::{Admin, ClientError};
 use serde_json::{Value, json};
 
-use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla broker-api-versions`, also run as `kafka-broker-api-versions`.
 pub const TOOL: Tool = Tool {
     name: "broker-api-versions",
     about: "Show the API versions that each broker supports",
+    actions: &[Action::reads("")],
     spec,
     run,
 };

@@ -12,11 +12,18 @@ use parking_lot::Mutex;
 use crate::clients::consuming;
 use crate::clients::producing::{now_ms, number};
 use crate::kit::times::date;
-use crate::kit::{Kind, Out, ParsedArgs, Progress, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{
+    Action, Kind, Out, ParsedArgs, Progress, Spec, Stop, Tool, block_on, interrupted,
+};
 
 /// The definition of `ottla consumer-perf-test`, also run as `kafka-consumer-perf-test`.
-pub const TOOL: Tool =
-    Tool { name: "consumer-perf-test", about: "Measure consumer throughput", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "consumer-perf-test",
+    about: "Measure consumer throughput",
+    actions: &[Action::routine("")],
+    spec,
+    run,
+};
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;

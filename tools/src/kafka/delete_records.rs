@@ -7,13 +7,14 @@ use serde_json::{Map, Value, json};
 
 use crate::kit::java::{hash_order, partition_hash};
 use crate::kit::{
-    JsonFile, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception,
+    Action, JsonFile, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception,
 };
 
 /// The definition of `ottla delete-records`, also run as `kafka-delete-records`.
 pub const TOOL: Tool = Tool {
     name: "delete-records",
     about: "Delete records up to the offsets in a JSON file; see also trim",
+    actions: &[Action::deletes("", "Delete the records in {offset-json-file}")],
     spec,
     run,
 };
@@ -33,7 +34,6 @@ fn spec() -> Spec {
         )
         .required()
         .command_config()
-        .yes()
         .output()
 }
 
@@ -44,9 +44,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     block_on(async {
         let admin = given.admin()?;
         let before = read(&JsonFile::read(path)?)?;
-        given
-            .confirm(&admin, &format!("Delete records of {}", counted(before.len(), "partition")))
-            .await?;
         if output == Output::Table {
             out.line("Executing records delete operation")?;
         }

@@ -12,12 +12,13 @@ use ottla_wire::record::Header;
 use serde_json::{Value, json};
 
 use crate::clients::producing::{configure, start};
-use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla e2e-latency`, also run as `kafka-e2e-latency`.
 pub const TOOL: Tool = Tool {
     name: "e2e-latency",
     about: "Measure end-to-end latency from producer to consumer",
+    actions: &[Action::routine("")],
     spec,
     run,
 };

@@ -13,11 +13,21 @@ use ottla_metadata::METADATA_LEVEL_FEATURE;
 use ottla_wire::base::BrokerId;
 use serde_json::{Value, json};
 
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla features`, also run as `kafka-features`.
-pub const TOOL: Tool =
-    Tool { name: "features", about: "Show or raise the cluster's feature levels", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "features",
+    about: "Show or raise the cluster's feature levels",
+    actions: &[
+        Action::reads("describe"),
+        Action::changes("upgrade", "Raise feature levels").previews(),
+        Action::changes("downgrade", "Lower feature levels").previews(),
+        Action::changes("disable", "Disable {feature}").previews(),
+    ],
+    spec,
+    run,
+};
 
 /// Kafka's feature whose levels are named after its releases.
 const METADATA_VERSION: &str = "metadata.version";
@@ -49,7 +59,7 @@ fn spec() -> Spec {
             )
             .value("feature", Kind::Text, "name=level", "A feature and its new level; repeatable.")
     };
-    let common = |spec: Spec| spec.flag("dry-run", "Only check the change.").output().yes();
+    let common = |spec: Spec| spec.flag("dry-run", "Only check the change.").output();
     let lowering = |spec: Spec| common(spec.flag("unsafe", "Accept the loss of metadata."));
     let names = Spec::argparse4j().value("feature", Kind::Text, "name", "A feature; repeatable.");
     Spec::argparse4j()
@@ -79,9 +89,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             let supported = api_versions(&admin, Route::Any).await?.supported_features;
             let own = supported.iter().filter(|it| &*it.name == METADATA_LEVEL_FEATURE);
             levels.extend(own.map(|it| (it.name.to_string(), it.max_version)));
-        }
-        if !options.has("dry-run") && !options.has("yes") {
-            given.confirm_change(&admin, "Change feature levels").await?;
         }
         let outcome = update(&admin, command, options, &levels).await?;
         report(command, options, &levels, outcome, out)

@@ -8,12 +8,13 @@ use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
 use super::topics::filter::Filter;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
 /// The definition of `ottla get-offsets`, also run as `kafka-get-offsets`.
 pub const TOOL: Tool = Tool {
     name: "get-offsets",
     about: "Print partition offsets: earliest, latest or by timestamp",
+    actions: &[Action::reads("")],
     spec,
     run,
 };

@@ -4,10 +4,16 @@
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::kit::java::{hash_order, string_hash};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
 
 /// The definition of `kafka-groups`.
-pub const TOOL: Tool = Tool { name: "groups", about: "List groups of all types", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "groups",
+    about: "List groups of all types",
+    actions: &[Action::reads("")],
+    spec,
+    run,
+};
 
 const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 

@@ -3,12 +3,13 @@
 use ottla_wire::base::TopicPartition;
 use serde_json::{Value, json};
 
-use crate::kit::{JsonFile, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
+use crate::kit::{Action, JsonFile, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 
 /// The definition of `ottla leader-election`, also run as `kafka-leader-election`.
 pub const TOOL: Tool = Tool {
     name: "leader-election",
     about: "Trigger a preferred or unclean leader election",
+    actions: &[Action::changes("", "Run the {election-type} election of leaders")],
     spec,
     run,
 };

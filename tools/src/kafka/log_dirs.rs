@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::kit::java::{hash_order, partition_hash, string_hash};
 use crate::kit::{
-    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times,
+    Action, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times,
     warn_if_stale, widest,
 };
 
@@ -17,6 +17,7 @@ use crate::kit::{
 pub const TOOL: Tool = Tool {
     name: "log-dirs",
     about: "Show the disk usage of the brokers' log directories",
+    actions: &[Action::reads("--describe")],
     spec,
     run,
 };

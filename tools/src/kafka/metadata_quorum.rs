@@ -11,14 +11,19 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::kit::{
-    Kind, NO_QUORUM, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, is_without_quorum,
-    left, widest,
+    Action, Kind, NO_QUORUM, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on,
+    is_without_quorum, left, widest,
 };
 
 /// The definition of `ottla metadata-quorum`, also run as `kafka-metadata-quorum`.
 pub const TOOL: Tool = Tool {
     name: "metadata-quorum",
     about: "Describe the metadata quorum; add or remove controllers",
+    actions: &[
+        Action::reads("describe"),
+        Action::changes("add-controller", "Add a controller").previews(),
+        Action::changes("remove-controller", "Remove controller {controller-id}").previews(),
+    ],
     spec,
     run,
 };

@@ -1,12 +1,13 @@
 //! `kafka-preferred-replica-election`: what `kafka-leader-election` replaced in Kafka 3.0.
 
 use super::leader_election::{JSON_FILE_HELP, elect, partitions_in_file};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 /// The definition of `ottla preferred-replica-election`, also run by Kafka's script name.
 pub const TOOL: Tool = Tool {
     name: "preferred-replica-election",
     about: "Elect the preferred leaders, like Kafka's tool before 3.0",
+    actions: &[Action::changes("", "Elect the preferred leaders")],
     spec,
     run,
 };

@@ -10,7 +10,7 @@ use ottla_placement::{Goal, Placement, Planner};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
-use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception};
+use crate::kit::{Action, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception};
 use crate::reassignment::log_dir_moves::{self, Dirs, Progress};
 use crate::reassignment::placement_file::{PlacementFile, print_plan, topics_to_move};
 use crate::reassignment::throttles;
@@ -19,6 +19,13 @@ use crate::reassignment::throttles;
 pub const TOOL: Tool = Tool {
     name: "reassign-partitions",
     about: "Reassign partitions to other brokers or log directories",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--generate"),
+        Action::routine("--verify"),
+        Action::changes("--execute", "Reassign the partitions in {reassignment-json-file}"),
+        Action::changes("--cancel", "Cancel the moves in {reassignment-json-file}"),
+    ],
     spec,
     run,
 };
@@ -80,7 +87,6 @@ fn spec() -> Spec {
         .flag("preserve-throttles", "Do not remove the throttles.")
         .value("timeout", Kind::Long, "ms", "How long to wait for log directory moves to start.")
         .command_config()
-        .yes()
         .output()
 }
 
@@ -209,9 +215,6 @@ async fn execute(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(),
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));
     }
-    given
-        .confirm_change(admin, &format!("Reassign {}", counted(targets.len(), "partition")))
-        .await?;
     let now = with_dirs(admin, before).await?;
     if given.output()? == Output::Table {
         out.line(format!("Current partition replica assignment\n\n{now}\n"))?;

@@ -18,13 +18,15 @@ use serde_json::json;
 use super::topics::filter::Filter;
 use crate::clients::producing::now_ms;
 use crate::kit::{
-    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times, warn_if_stale,
+    Action, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times,
+    warn_if_stale,
 };
 
 /// The definition of `ottla replica-verification`, also run as `kafka-replica-verification`.
 pub const TOOL: Tool = Tool {
     name: "replica-verification",
     about: "Check that all replicas of topics hold the same records",
+    actions: &[Action::reads("")],
     spec,
     run,
 };

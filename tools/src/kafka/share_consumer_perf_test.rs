@@ -12,11 +12,16 @@ use super::consumer_perf_test::{Consumed, MIB, reporting, size, warn_of_shortfal
 use crate::clients::consuming::{configure_share, report_unconfirmed};
 use crate::clients::producing::{now_ms, number};
 use crate::kit::times::date;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, signalled};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, signalled};
 
 /// The definition of `ottla share-consumer-perf-test`, also run by its `kafka-` name.
-pub const TOOL: Tool =
-    Tool { name: "share-consumer-perf-test", about: "Measure share group throughput", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "share-consumer-perf-test",
+    about: "Measure share group throughput",
+    actions: &[Action::routine("")],
+    spec,
+    run,
+};
 
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, \
                       data.consumed.in.nMsg, fetch.time.ms";

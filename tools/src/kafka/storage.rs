@@ -14,11 +14,16 @@ use ottla_log::storage::{LogDir, Owner, RealDisk, base64_uuid, create_dir_durabl
 use ottla_sasl::BootstrapUsers;
 use uuid::Uuid;
 
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 /// The definition of `ottla storage`, also run as `kafka-storage`.
-pub const TOOL: Tool =
-    Tool { name: "storage", about: "Set a cluster id and first users before a start", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "storage",
+    about: "Set a cluster id and first users before a start",
+    actions: &[Action::local("format"), Action::local("random-uuid")],
+    spec,
+    run,
+};
 
 /// Kafka's options that Ottla accepts but does not need, each with the reason.
 const UNUSED: [(&str, &str); 3] = [

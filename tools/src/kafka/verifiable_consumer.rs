@@ -14,12 +14,13 @@ use serde_json::Value;
 
 use crate::clients::consuming;
 use crate::clients::producing::now_ms;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
 /// The definition of `ottla verifiable-consumer`, also run as `kafka-verifiable-consumer`.
 pub const TOOL: Tool = Tool {
     name: "verifiable-consumer",
     about: "Consume as a group member and print each event as JSON",
+    actions: &[Action::routine("")],
     spec,
     run,
 };

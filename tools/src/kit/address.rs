@@ -7,11 +7,111 @@
 //! 5. the current context
 //! 6. `localhost:9092`, for `ottla NAME` only
 
+use std::time::Duration;
+
+use ottla_client::{Admin, ClientConfig};
+
 use super::contexts::{self, Context, DEFAULT_ADDRESS};
 use super::native::Origin;
 use super::{ParsedArgs, Properties, Stop, check_address};
 
 const OPTION: &str = "bootstrap-server";
+/// How long brokers may take to name their cluster.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a cluster's address came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// An option or a `key=value` argument.
+    Argument,
+    /// The named or the current context.
+    Context,
+    /// A client file.
+    File,
+    /// Nowhere: it is the default address.
+    Default,
+}
+
+/// The cluster that a command connects to.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// The bootstrap servers.
+    pub bootstrap: String,
+    /// Where they came from.
+    pub source: Source,
+    /// The context in use, with its name.
+    pub context: Option<(String, Context)>,
+    /// The client settings of the context, overridden by those of the command line.
+    pub settings: Properties,
+}
+
+impl Cluster {
+    /// Resolves `--bootstrap-server`, `--context` and the settings of `--command-config`.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read, or the context does not exist.
+    pub fn resolve(
+        address: Option<&str>,
+        context: Option<&str>,
+        file: Properties,
+    ) -> Result<Self, Stop> {
+        Self::choose(address, context, file, contexts::resolve)
+    }
+
+    /// Ranks the sources. `find_context` returns the named context, or else the current one.
+    ///
+    /// # Errors
+    /// Fails as `resolve` does.
+    pub fn choose(
+        address: Option<&str>,
+        named: Option<&str>,
+        file: Properties,
+        find_context: impl FnOnce(Option<&str>) -> Result<Option<(String, Context)>, String>,
+    ) -> Result<Self, Stop> {
+        let in_file = file.get("bootstrap.servers");
+        // The current context's login must not go to a cluster that was addressed in another way.
+        let context = match named.is_some() || address.or(in_file).is_none() {
+            true => find_context(named).map_err(Stop::error)?,
+            false => None,
+        };
+        let (bootstrap, source) = match (address, &context, in_file) {
+            (Some(address), ..) => (address, Source::Argument),
+            (_, Some((_, context)), _) => (context.bootstrap_server.as_str(), Source::Context),
+            (.., Some(address)) => (address, Source::File),
+            _ => (DEFAULT_ADDRESS, Source::Default),
+        };
+        let bootstrap = bootstrap.to_owned();
+        let mut settings =
+            context.as_ref().map(|(_, it)| it.properties()).transpose()?.unwrap_or_default();
+        settings.extend(file);
+        Ok(Self { bootstrap, source, context, settings })
+    }
+
+    /// Builds the configuration of a client for this cluster.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid.
+    pub fn client(&self) -> Result<ClientConfig, Stop> {
+        client_config(&self.bootstrap, &self.settings)
+    }
+}
+
+pub(super) fn client_config(bootstrap: &str, settings: &Properties) -> Result<ClientConfig, Stop> {
+    let mut config = ClientConfig::new(bootstrap);
+    settings.client(&mut config)?;
+    Ok(config)
+}
+
+/// Asks the brokers for the id of their cluster.
+///
+/// # Errors
+/// Says why there is no response.
+pub async fn cluster_id(mut config: ClientConfig) -> Result<String, String> {
+    config.api_timeout = CLUSTER_ID_TIMEOUT;
+    let admin = Admin::start(config).map_err(|error| error.to_string())?;
+    let cluster = admin.describe_cluster().await.map_err(|error| error.to_string())?;
+    Ok(cluster.cluster_id.to_string())
+}
 
 /// Sets `--bootstrap-server` if it is missing, and loads the settings of the context in use.
 pub(super) fn fill(given: &mut ParsedArgs) -> Result<(), Stop> {
@@ -40,35 +140,31 @@ fn fill_with(
         // Kafka's tools, the command decides whether it needs `--bootstrap-server`.
         return Ok(());
     }
-    if let Some((_, context)) = context.as_ref().filter(|_| named.is_some()) {
-        given.context = context.properties()?;
-    }
+    let inline = given.inline_properties();
+    let address = inline.get("bootstrap.servers");
+    let file = given.file_properties()?;
+    let cluster = Cluster::choose(address, named.as_deref(), file, |_| Ok(context))?;
+    given.context = cluster.settings;
     if is_addressed {
         return Ok(());
     }
-    let address_in = |settings: Properties| settings.get("bootstrap.servers").map(str::to_owned);
-    let mut explicit = address_in(given.inline_properties());
-    if explicit.is_none() && named.is_none() {
-        explicit = address_in(given.file_properties()?);
-    }
-    let (address, origin) = match (explicit, context) {
-        (Some(address), _) => (address, Origin::CommandLine),
-        (None, Some((name, context))) if named.is_some() => {
-            (context.bootstrap_server, Origin::Context(name))
-        }
-        (None, Some((name, context))) => {
-            reject_stray_address(given)?;
-            given.context = context.properties()?;
-            (context.bootstrap_server, Origin::Context(name))
-        }
-        (None, None) => {
-            reject_stray_address(given)?;
-            (DEFAULT_ADDRESS.to_owned(), Origin::Fallback)
-        }
+    given.origin = match (cluster.source, cluster.context) {
+        (Source::Context, Some((name, _))) => Origin::Context(name),
+        (Source::Default, _) => Origin::Fallback,
+        _ => Origin::CommandLine,
     };
-    given.add(OPTION, &address);
-    given.origin = origin;
+    if named.is_none() && given.origin != Origin::CommandLine {
+        reject_stray_address(given)?;
+    }
+    given.add(OPTION, &cluster.bootstrap);
     Ok(())
+}
+
+impl ParsedArgs {
+    /// Whether nothing names a cluster, so that the default address is used.
+    pub(crate) fn has_default_address(&self) -> bool {
+        self.origin == Origin::Fallback
+    }
 }
 
 /// Fails if a positional argument that the command would ignore looks like `host:port`. The user

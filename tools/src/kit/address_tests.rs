@@ -37,7 +37,12 @@ fn file(text: &str) -> NamedTempFile {
 
 fn context(command_config: Option<&NamedTempFile>) -> Context {
     let command_config = command_config.map(|file| file.path().display().to_string());
-    Context { bootstrap_server: "context:1".to_owned(), command_config, protected: false }
+    Context {
+        bootstrap_server: "context:1".to_owned(),
+        command_config,
+        url: None,
+        protected: false,
+    }
 }
 
 /// Parses `line` with the tool's options and resolves the address. `context` is both the current

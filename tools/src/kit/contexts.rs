@@ -22,7 +22,9 @@ pub struct Context {
     pub bootstrap_server: String,
     /// A client properties file.
     pub command_config: Option<String>,
-    /// Whether commands need confirmation before they delete or overwrite anything.
+    /// The URL for `ottla connect`, if it is not the one that the brokers report.
+    pub url: Option<String>,
+    /// Whether commands need confirmation before they change or delete anything.
     pub protected: bool,
 }
 
@@ -68,7 +70,7 @@ impl Contexts {
             let bootstrap_server = text("bootstrap-server")?;
             let protected = found.get("protected").and_then(Value::as_bool).unwrap_or(false);
             let command_config = text("command-config");
-            let context = Context { bootstrap_server, command_config, protected };
+            let context = Context { bootstrap_server, command_config, url: text("url"), protected };
             all.insert(name.clone(), context);
         }
         let current = value.get("current").and_then(|name| Some(name.as_str()?.to_owned()));
@@ -84,6 +86,7 @@ impl Contexts {
                 let object = json!({
                     "bootstrap-server": server,
                     "command-config": config,
+                    "url": context.url,
                     "protected": context.protected,
                 });
                 (name.clone(), object)
@@ -137,7 +140,12 @@ mod tests {
         let mut contexts = Contexts::default();
         let bootstrap_server = "a:1,b:2".to_owned();
         let command_config = Some("/c".into());
-        let context = Context { bootstrap_server, command_config, protected: true };
+        let context = Context {
+            bootstrap_server,
+            command_config,
+            url: Some("http://a:3".into()),
+            protected: true,
+        };
         contexts.all.insert("one \"two\"".into(), context);
         contexts.current = Some("one \"two\"".into());
         assert_eq!(Contexts::parse(&contexts.text()), Some(contexts));

@@ -3,14 +3,97 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use kafka_protocol::messages::DescribeClusterRequest;
-use ottla_client::{Admin, ClientConfig, Route};
+use ottla_client::{Admin, ClientConfig, HttpEndpoint, Route};
 use ottla_metadata::reports::HttpReport;
+use ottla_sasl::Secret;
+use serde_json::Value;
 
 use super::Properties;
 
 /// How long the brokers may take to name their HTTP listeners.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// A server of a JSON API, with the login for it.
+pub struct HttpServer {
+    url: String,
+    endpoint: HttpEndpoint,
+    authorization: Option<String>,
+}
+
+impl HttpServer {
+    /// Prepares requests with the `ssl.*` settings of a client, and this `Authorization` header.
+    ///
+    /// # Errors
+    /// The URL is invalid, or a trust store cannot be read.
+    pub fn new(
+        url: &str,
+        settings: &Properties,
+        authorization: Option<String>,
+    ) -> Result<Self, String> {
+        let tls = settings.iter().filter(|(key, _)| key.starts_with("ssl."));
+        let tls =
+            tls.filter_map(|(key, _)| Some((key.to_owned(), Secret::new(settings.get(key)?))));
+        let endpoint = HttpEndpoint::new("--url", url, &Vec::from_iter(tls));
+        let endpoint = endpoint.map_err(|error| error.to_string())?;
+        Ok(Self { url: url.to_owned(), endpoint, authorization })
+    }
+
+    /// The server's URL.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Replaces the time limit of a request.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { endpoint: self.endpoint.with_timeout(timeout), ..self }
+    }
+
+    /// Sends a request, and returns the status and the body of the response.
+    ///
+    /// # Errors
+    /// Says why there is no response.
+    pub async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: String,
+    ) -> Result<(u16, Vec<u8>), String> {
+        let mut headers = vec![("content-type", "application/json")];
+        headers.extend(self.authorization.as_deref().map(|it| ("authorization", it)));
+        let response =
+            self.endpoint.request(method, path, &headers, body, MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|error| format!("cannot reach {}: {error}", self.url))?;
+        Ok((response.status, response.body))
+    }
+
+    /// The id of the server's Kafka cluster, as Connect or a schema registry reports it.
+    pub(super) async fn cluster_id(&self) -> Result<Option<String>, String> {
+        let mut outcome = Ok(None);
+        for (path, field) in
+            [("/", "/kafka_cluster_id"), ("/v1/metadata/id", "/scope/clusters/kafka-cluster")]
+        {
+            let (status, body) = self.request("GET", path, String::new()).await?;
+            let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+            if let Some(id) = json.pointer(field).and_then(Value::as_str) {
+                return Ok(Some(id.to_owned()));
+            }
+            if !matches!(status, 200 | 404) {
+                outcome = Err(format!("it responds with HTTP status {status}"));
+            }
+        }
+        outcome
+    }
+}
+
+/// The `Authorization` header for `NAME:PASSWORD`.
+pub fn basic_authorization(login: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(login))
+}
 
 /// `NAME:PASSWORD` from a client's properties, in Java's form or librdkafka's.
 #[must_use]
@@ -27,7 +110,7 @@ pub fn sasl_login(file: &Properties) -> Option<String> {
 
 /// Asks the brokers in turn, until one gives a report that `is_enough`. Other kinds of brokers
 /// give none.
-pub(crate) async fn find_report(
+pub async fn find_report(
     config: ClientConfig,
     is_enough: impl Fn(&HttpReport) -> bool,
 ) -> Option<HttpReport> {
@@ -50,7 +133,7 @@ pub(crate) async fn find_report(
 }
 
 /// The scheme, host and port of a URL, with one name for all loopback addresses.
-pub(crate) fn origin(url: &str) -> Option<(&str, &str, &str)> {
+pub fn origin(url: &str) -> Option<(&str, &str, &str)> {
     let (scheme, rest) = url.split_once("://").filter(|_| !url.contains(','))?;
     let authority = rest.split('/').next()?;
     let (host, port) = authority.rsplit_once(':').unwrap_or((authority, ""));
@@ -58,7 +141,16 @@ pub(crate) fn origin(url: &str) -> Option<(&str, &str, &str)> {
     Some((scheme, if address.is_ok_and(|it| it.is_loopback()) { "localhost" } else { host }, port))
 }
 
+/// The `host:port` that a URL is served at.
+pub(super) fn socket_address(url: &str) -> Option<String> {
+    Some(match origin(url)? {
+        ("https", host, "") => format!("{host}:443"),
+        (_, host, "") => format!("{host}:80"),
+        (_, host, port) => format!("{host}:{port}"),
+    })
+}
+
 /// Whether no network can read a password that is sent to `url`.
-pub(crate) fn is_private(url: &str) -> bool {
+pub fn is_private(url: &str) -> bool {
     matches!(origin(url), Some(("https", ..) | (_, "localhost", _)))
 }

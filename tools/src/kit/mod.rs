@@ -7,10 +7,10 @@
 //!
 //! ```ignore
 //! //! `kafka-log-dirs`: …
-//! use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+//! use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 //!
 //! pub const TOOL: Tool =
-//!     Tool { name: "log-dirs", about: "Show how much …", spec, run };
+//!     Tool { name: "log-dirs", about: "Show how much …", actions: &[Action::reads("")], spec, run };
 //!
 //! fn spec() -> Spec {
 //!     Spec::joptsimple()
@@ -37,9 +37,10 @@
 //!   Kafka's tool; invoked as `ottla NAME` (native mode), it is adapted to interactive use.
 //!   Machine-readable output is the same in both. For native mode, a command adds
 //!   `Spec::examples`, `Spec::short_help` and `Spec::implicit`, reports where it changed
-//!   something (`ParsedArgs::cluster_label`), asks for confirmation before deleting
-//!   (`ParsedArgs::confirm`), and calls `Out::fail` where Kafka's tool would exit with 0
-//!   despite an error.
+//!   something (`ParsedArgs::cluster_label`), and calls `Out::fail` where Kafka's tool would exit
+//!   with 0 despite an error.
+//! - **Actions** ([`Action`]): a command declares what each of its actions changes. `--dry-run`,
+//!   `--yes` and protected contexts are enforced from that before `run` is called.
 //! - **Wording**: options, values, columns, error names and exit codes are Kafka's, and so are the
 //!   line prefixes that scripts match on. The sentences are our own, and say what went wrong and
 //!   what to do.
@@ -69,6 +70,7 @@
 //!   return [`Stop::Exit`]. [`exception`] has the names of Kafka's errors, [`java`] reproduces the
 //!   iteration order of Java hash maps, and [`times`] parses dates and durations.
 
+mod action;
 mod address;
 mod argparse;
 mod clap;
@@ -77,6 +79,7 @@ mod client_settings;
 pub mod contexts;
 pub mod exception;
 mod formats;
+mod guard;
 pub mod http_access;
 pub mod java;
 mod joptsimple;
@@ -102,7 +105,10 @@ pub mod verbs;
 pub(crate) mod zookeeper;
 mod zookeeper_option;
 
+pub use action::{Action, Effect};
+pub use address::{Cluster, Source, cluster_id};
 pub(crate) use formats::Output;
+pub use guard::CommandLine;
 pub(crate) use json_file::JsonFile;
 pub use lookup::{absolute, listed};
 pub(crate) use lookup::{is_missing, offsets, partitions};
@@ -116,6 +122,7 @@ pub use parsed_args::ParsedArgs;
 pub(crate) use parsed_args::dashed;
 pub use progress::Progress;
 pub(crate) use progress::length_of_input;
+pub use protection::Target;
 pub use reach::{check_address, remember_cluster, startup_delay};
 pub use runtime::{block_on, interrupted};
 pub(crate) use runtime::{signalled, warn_of_unreachable};

@@ -25,6 +25,8 @@ pub struct ParsedArgs {
     pub(super) files: OnceCell<Properties>,
     /// Where the cluster address came from.
     pub(super) origin: Origin,
+    /// The label of the cluster, if the guard has left a question to the command.
+    pub(super) unconfirmed: Option<String>,
 }
 
 impl ParsedArgs {
@@ -39,6 +41,7 @@ impl ParsedArgs {
             context: Properties::default(),
             files: OnceCell::new(),
             origin: Origin::default(),
+            unconfirmed: None,
         }
     }
 

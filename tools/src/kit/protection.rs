@@ -1,106 +1,140 @@
-//! Confirmation prompts before destructive operations, and the detection of protected clusters.
+//! Finds out whether a command is aimed at the cluster of a protected context, however it has
+//! addressed that cluster.
 
-use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 
-use ottla_client::Admin;
+use ottla_client::{Admin, ClientConfig};
 use ottla_wire::base::host_and_port;
 use tokio::net::lookup_host;
 
-use super::contexts::Contexts;
-use super::native::Origin;
-use super::{ParsedArgs, Stop};
+use super::Stop;
+use super::address::{client_config, cluster_id};
+use super::contexts::{Context, Contexts};
+use super::http_access::{HttpServer, socket_address};
 
-impl ParsedArgs {
-    /// Asks for confirmation of a deletion if the cluster was selected by a context (a saved
-    /// connection) and the session is interactive. A cluster whose context is marked as protected
-    /// always needs confirmation or `--yes`, however it was addressed.
-    ///
-    /// # Errors
-    /// Fails if the user declines, or if confirmation is required but the session is not
-    /// interactive.
-    pub(crate) async fn confirm(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
-        self.prompt(admin, what, matches!(self.origin, Origin::Context(_)), "deleted").await
-    }
+/// What an action is aimed at.
+pub enum Target {
+    /// The cluster that this client reaches.
+    Brokers(Box<ClientConfig>),
+    /// Brokers that are not to be contacted, separated by commas.
+    Addresses(String),
+    /// A broker's HTTP listener, a Connect worker or a schema registry.
+    Http(Box<HttpServer>),
+}
 
-    /// Like [`confirm`](Self::confirm), but for overwrites, which need confirmation only on a
-    /// protected cluster.
-    ///
-    /// # Errors
-    /// Fails as `confirm` does.
-    pub(crate) async fn confirm_change(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
-        self.prompt(admin, what, false, "changed").await
-    }
+/// Why a target needs confirmation, as the subject and the predicate of a sentence.
+pub(super) struct Protection {
+    pub(super) cluster: String,
+    pub(super) finding: String,
+}
 
-    /// Asks on every cluster, and takes only `--yes` from a script.
-    ///
-    /// # Errors
-    /// Fails as `confirm` does.
-    pub(crate) async fn require_consent(&self, admin: &Admin, what: &str) -> Result<(), Stop> {
-        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-        if !is_interactive && !self.has("yes") {
-            return Err(Stop::error("nothing was changed: pass --yes to confirm"));
-        }
-        self.prompt(admin, what, true, "changed").await
-    }
-
-    async fn prompt(
-        &self,
-        admin: &Admin,
-        what: &str,
-        usually: bool,
-        done: &str,
-    ) -> Result<(), Stop> {
-        if !self.is_native() || self.has("yes") {
-            return Ok(());
-        }
-        let addresses = self.values("bootstrap-server").join(",");
-        let protected = protected(admin, &addresses).await?;
-        let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-        let place = match protected {
-            None if usually && is_interactive => self.cluster_label(),
-            None => return Ok(()),
-            Some(name) if is_interactive => format!("{name} ({addresses}), which is protected"),
-            Some(name) => {
-                return Err(Stop::error(format!(
-                    "{name} ({addresses}) is protected, so nothing was {done}: pass --yes to \
-                     confirm"
-                )));
-            }
-        };
-        write!(io::stderr(), "{what} on {place}? [y/N] ")?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer).map_err(Stop::error)?;
-        match answer.trim().to_ascii_lowercase().as_str() {
-            "y" | "yes" => Ok(()),
-            _ => Err(Stop::error(format!("nothing was {done}"))),
-        }
+impl Protection {
+    fn by(context: &str, address: &str) -> Self {
+        Self { cluster: format!("{context} ({address})"), finding: "is protected".to_owned() }
     }
 }
 
-/// Returns the name of a protected context (a saved connection) that refers to the cluster that
-/// `admin` reached at `addresses`, if there is one. The context may list any of that cluster's
-/// brokers. No other cluster is contacted.
+/// Looks for the targets among the `protected` contexts.
 ///
 /// # Errors
-/// Fails if the contexts file cannot be read or the cluster does not respond, because protection
-/// cannot then be ruled out.
-async fn protected(admin: &Admin, addresses: &str) -> Result<Option<String>, Stop> {
-    let mut contexts = Contexts::load().map_err(Stop::error)?.all;
-    contexts.retain(|_, context| context.protected);
-    if contexts.is_empty() {
-        return Ok(None);
-    }
-    let brokers = admin.describe_cluster().await?.brokers;
-    let advertised = brokers.iter().map(|broker| host_and_port(&broker.host, broker.port));
-    let reached: Vec<_> = addresses.split(',').map(str::to_owned).chain(advertised).collect();
-    let reached = Addresses::of(reached.iter().map(String::as_str)).await;
-    for (name, context) in contexts {
-        if reached.overlaps(&Addresses::of(context.bootstrap_server.split(',')).await) {
-            return Ok(Some(name));
+/// Fails if the target's brokers do not respond, because protection cannot then be ruled out.
+pub(super) async fn find(
+    protected: &Contexts,
+    targets: &[Target],
+) -> Result<Option<Protection>, Stop> {
+    for target in targets.iter().filter(|_| !protected.all.is_empty()) {
+        let found = match target {
+            Target::Brokers(config) => of_brokers(protected, config).await?,
+            Target::Addresses(addresses) => of_addresses(protected, addresses).await,
+            Target::Http(server) => of_server(protected, server).await,
+        };
+        if found.is_some() {
+            return Ok(found);
         }
     }
     Ok(None)
+}
+
+async fn of_addresses(protected: &Contexts, addresses: &str) -> Option<Protection> {
+    let target = Addresses::of(addresses.split(',')).await;
+    for (name, context) in &protected.all {
+        if target.overlaps(&addresses_of(context).await) {
+            return Some(Protection::by(name, addresses));
+        }
+    }
+    None
+}
+
+/// A context may name any broker of the cluster, and any listener of that broker. It is contacted
+/// only if it shares a host with the target.
+async fn of_brokers(
+    protected: &Contexts,
+    config: &ClientConfig,
+) -> Result<Option<Protection>, Stop> {
+    let bootstrap = config.bootstrap.join(",");
+    if let Some(found) = of_addresses(protected, &bootstrap).await {
+        return Ok(Some(found));
+    }
+    let cluster = Admin::start(config.clone())?.describe_cluster().await?;
+    let advertised =
+        Vec::from_iter(cluster.brokers.iter().map(|it| host_and_port(&it.host, it.port)));
+    let target =
+        Addresses::of(advertised.iter().chain(&config.bootstrap).map(String::as_str)).await;
+    for (name, context) in &protected.all {
+        let own = addresses_of(context).await;
+        if target.overlaps(&own)
+            || target.shares_host(&own)
+                && id_of(context).await.is_ok_and(|id| id == cluster.cluster_id.as_str())
+        {
+            return Ok(Some(Protection::by(name, &bootstrap)));
+        }
+    }
+    Ok(None)
+}
+
+/// Workers and proxies have addresses of their own, so the cluster id decides.
+async fn of_server(protected: &Contexts, server: &HttpServer) -> Option<Protection> {
+    let url = server.url();
+    let target = Addresses::of(socket_address(url).as_deref().into_iter()).await;
+    let server_id = server.cluster_id().await;
+    for (name, context) in &protected.all {
+        if urls_of(context).iter().any(|it| it.trim_end_matches('/') == url.trim_end_matches('/')) {
+            return Some(Protection::by(name, url));
+        }
+        let is_same = match &server_id {
+            Ok(Some(id)) => id_of(context).await.map(|it| it == *id),
+            Ok(None) => Ok(false),
+            Err(why) => Err(why.clone()),
+        };
+        let finding = match is_same {
+            Ok(true) => return Some(Protection::by(name, url)),
+            Ok(false) => continue,
+            Err(why) => format!("may belong to the protected context {name} ({why})"),
+        };
+        if protected.current.as_ref() == Some(name)
+            || target.shares_host(&addresses_of(context).await)
+        {
+            return Some(Protection { cluster: url.to_owned(), finding });
+        }
+        // An unrelated context that is out of reach must not block the work on all other clusters.
+        eprintln!("WARN {url} {finding}");
+    }
+    None
+}
+
+async fn addresses_of(context: &Context) -> Addresses {
+    Addresses::of(context.bootstrap_server.split(',')).await
+}
+
+fn urls_of(context: &Context) -> Vec<String> {
+    let settings = context.properties().unwrap_or_default();
+    let registries = settings.get("schema.registry.url").into_iter().flat_map(|it| it.split(','));
+    registries.chain(context.url.as_deref()).map(|url| url.trim().to_owned()).collect()
+}
+
+async fn id_of(context: &Context) -> Result<String, String> {
+    let config = context.properties().and_then(|it| client_config(&context.bootstrap_server, &it));
+    cluster_id(config?).await
 }
 
 /// A set of addresses, as written and as resolved.
@@ -118,6 +152,10 @@ impl Addresses {
             all.resolved.extend(lookup_host(address).await.into_iter().flatten());
         }
         all
+    }
+
+    fn shares_host(&self, other: &Self) -> bool {
+        self.resolved.iter().any(|own| other.resolved.iter().any(|it| it.ip() == own.ip()))
     }
 
     fn overlaps(&self, other: &Self) -> bool {

@@ -443,11 +443,6 @@ impl Spec {
         self.value("output", Kind::Text, "table|json|yaml", about).ottla_only()
     }
 
-    /// Adds Ottla's `--yes`, for commands that ask before deleting or overwriting.
-    pub(crate) fn yes(self) -> Self {
-        self.flag("yes", "Do not ask for confirmation.").ottla_only()
-    }
-
     /// Adds a subcommand (argparse4j).
     pub(crate) fn command(mut self, name: &'static str, about: &'static str, spec: Self) -> Self {
         self.commands.push((name, about, Self { about, ..spec }));

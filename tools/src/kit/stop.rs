@@ -62,6 +62,12 @@ impl Stop {
     }
 }
 
+impl From<Stop> for String {
+    fn from(stop: Stop) -> Self {
+        stop.message().unwrap_or_default().to_owned()
+    }
+}
+
 impl From<ClientError> for Stop {
     fn from(error: ClientError) -> Self {
         Self::error(error)

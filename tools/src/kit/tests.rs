@@ -17,8 +17,13 @@ fn spec() -> Spec {
         .default("latest")
 }
 
-const TOOL: Tool =
-    Tool { name: "tool", about: "Do it", spec, run: |_: &ParsedArgs, _: &mut Out| Ok(()) };
+const TOOL: Tool = Tool {
+    name: "tool",
+    about: "Do it",
+    actions: &[],
+    spec,
+    run: |_: &ParsedArgs, _: &mut Out| Ok(()),
+};
 
 fn given(words: &str) -> Result<ParsedArgs, Stop> {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();

@@ -3,6 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use super::action::Action;
+use super::guard::with_yes;
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Spec, Style};
@@ -19,6 +21,8 @@ pub struct Tool {
     pub name: &'static str,
     /// The one-line description for `ottla --help`.
     pub about: &'static str,
+    /// What each of the command's actions changes.
+    pub actions: &'static [Action],
     /// Builds the option declarations.
     pub spec: fn() -> Spec,
     /// Runs the command with its parsed arguments.
@@ -40,6 +44,7 @@ impl Tool {
                 out.reserve();
             }
             zookeeper_option::resolve(&mut given)?;
+            given.guard(self.actions)?;
             (self.run)(&given, &mut out)
         });
         // Flush first, so that earlier output precedes the error.
@@ -87,7 +92,7 @@ impl Tool {
 
     /// Returns the command's spec, including the options common to all commands.
     pub fn full_spec(&self) -> Spec {
-        with_common_options(Spec { about: self.about, ..(self.spec)() })
+        with_common_options(with_yes(Spec { about: self.about, ..(self.spec)() }, self.actions))
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_client::Tcp;
 use super::Stop;
 
 /// The session timeout, which also bounds the wait for a server.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Opens a session. `address` is `host:port,host:port/chroot`.
 pub(crate) async fn connect(address: &str) -> Result<Session, Stop> {

@@ -44,7 +44,7 @@ impl Command<'_> {
             if !adoption.topics.is_empty() && !given.has("yes") {
                 writeln!(io::stderr(), "{}", printable(&std::mem::take(&mut lines)))?;
                 let topics = counted(adoption.topics.len(), "topic");
-                given.require_consent(admin, &format!("End all writes to {topics}")).await?;
+                given.require_consent(&format!("End all writes to {topics}"))?;
             }
             self.create_others(&request, false).await?;
             adoption = self.begin(&request, &adoption.topics).await?;

@@ -32,7 +32,6 @@ impl Command<'_> {
         if self.given.has("dry-run") {
             return self.dry_run(MirrorRequest::CheckPromotion { name, topics, ignore }).await;
         }
-        self.given.confirm_change(&self.admin, &format!("Promote mirror {name}")).await?;
         self.repeat(MirrorRequest::Promote { name, topics, ignore: Some(ignore) }).await
     }
 
@@ -64,14 +63,11 @@ impl Command<'_> {
 
     pub(super) async fn failover(&self) -> Result<Report, Stop> {
         let name = self.name.to_owned();
-        self.given.confirm_change(&self.admin, &format!("Fail over mirror {name}")).await?;
         self.repeat(MirrorRequest::Failover { name, topics: self.patterns("topic") }).await
     }
 
     pub(super) async fn delete(&self) -> Result<Report, Stop> {
         let name = self.name;
-        let question = format!("Delete mirror {name} and make its topics writable as they are");
-        self.given.confirm(&self.admin, &question).await?;
         let mut report = self.repeat(MirrorRequest::Delete { name: name.to_owned() }).await?;
         if !report.has_failed {
             report.lines.push(format!("Deleted mirror {name}."));

@@ -19,12 +19,29 @@ use ottla_inspect::Error;
 use serde_json::Value;
 
 use crate::kit::verbs::list_by_default;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, check_address};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, check_address};
 
 /// The definition of `ottla mirror`.
 pub const TOOL: Tool = Tool {
     name: "mirror",
     about: "Copy a live Kafka or Ottla cluster with its offsets, and move in",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--status"),
+        Action::reads("--verify"),
+        Action::routine("--create").previews(),
+        Action::changes("--create --acls", "Create mirror {name} and copy ACLs").previews(),
+        Action::deletes_matches("--create --adopt").previews(),
+        Action::changes("--update", "Change mirror {name}"),
+        Action::changes("--pause", "Pause mirror {name}"),
+        Action::changes("--resume", "Resume mirror {name}"),
+        Action::changes("--promote", "Promote mirror {name}").previews(),
+        Action::changes("--failover", "Fail over mirror {name}"),
+        Action::deletes(
+            "--delete",
+            "Delete mirror {name} and make its topics writable as they are",
+        ),
+    ],
     spec,
     run,
 };
@@ -86,7 +103,6 @@ fn spec() -> Spec {
         .value("timeout", Kind::Text, "time", "How long to wait, such as 30s. Default: 5m.")
         .bootstrap()
         .command_config()
-        .yes()
         .output()
 }
 

@@ -7,8 +7,10 @@ use ottla_metadata::reports::HttpReport;
 use ottla_registry::{Definition, Format, Reference, Registry};
 use serde_json::Value;
 
-use crate::kit::http_access::{find_report, is_private, origin, sasl_login};
-use crate::kit::{Kind, ParsedArgs, Properties, Spec, Stop};
+use crate::kit::http_access::{
+    HttpServer, basic_authorization, find_report, is_private, origin, sasl_login,
+};
+use crate::kit::{Kind, ParsedArgs, Properties, Spec, Stop, Target, block_on};
 
 const URL: &str = "schema.registry.url";
 const USER_INFO: &str = "basic.auth.user.info";
@@ -31,6 +33,18 @@ impl ParsedArgs {
     /// The registry at a URL, or else the cluster's own: its topic if the user has the rights for
     /// that, and its REST API if not.
     pub(super) async fn registry(&self, access: Access) -> Result<Registry, Stop> {
+        let (url, properties) = self.registry_settings(access).await?;
+        match url {
+            Some(url) => remote(&url, &properties),
+            None => Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?))),
+        }
+    }
+
+    /// The registry's URL unless its topic is used, and the settings with the login for it.
+    async fn registry_settings(
+        &self,
+        access: Access,
+    ) -> Result<(Option<String>, Properties), Stop> {
         let mut properties = self.properties()?;
         let mut url = self.value("schema-registry")?.or(properties.get(URL)).map(str::to_owned);
         let has_own_login = properties
@@ -43,10 +57,7 @@ impl ParsedArgs {
             properties.set(USER_INFO, &login);
             url.get_or_insert(own);
         }
-        match url {
-            Some(url) => remote(&url, &properties),
-            None => Ok(Registry::from_client(&Client::from_config(self.client_with(&properties)?))),
-        }
+        Ok((url, properties))
     }
 
     /// The registry, if one is configured or the user can see its topic.
@@ -59,6 +70,42 @@ impl ParsedArgs {
         let mut names = topics.iter().filter_map(|topic| topic.name.as_ref());
         let exists = names.any(|name| name.as_str() == "_schemas");
         exists.then(|| Registry::from_client(&Client::from_config(config.clone())))
+    }
+}
+
+/// What a change of the registry is aimed at, for the guard.
+pub(super) fn targets(given: &ParsedArgs) -> Result<Vec<Target>, Stop> {
+    if !given.has("schema-registry") && given.properties()?.get(URL).is_none() {
+        return Ok(vec![given.brokers_target()?]);
+    }
+    let mut targets = Vec::new();
+    // A registry in a cluster's client settings belongs to it; one on the command line need not.
+    if !given.has("schema-registry") && !given.has_default_address() {
+        targets.push(given.brokers_target()?);
+    }
+    let (urls, properties) = block_on(given.registry_settings(Access::Write))?;
+    let mut settings = properties.clone();
+    for (key, _) in properties.iter() {
+        if let Some((own, value)) = key.strip_prefix("schema.registry.").zip(properties.get(key)) {
+            settings.set(own, value);
+        }
+    }
+    for url in urls.unwrap_or_default().split(',') {
+        let (url, login) = split_login(url.trim());
+        let basic = login.or(settings.get(USER_INFO)).map(basic_authorization);
+        let bearer = settings.get("bearer.auth.token").map(|token| format!("Bearer {token}"));
+        let server = HttpServer::new(&url, &settings, basic.or(bearer)).map_err(Stop::error)?;
+        targets.push(Target::Http(Box::new(server)));
+    }
+    Ok(targets)
+}
+
+/// Takes `NAME:PASSWORD@` out of a URL.
+fn split_login(url: &str) -> (String, Option<&str>) {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    match rest.rsplit_once('@') {
+        Some((login, address)) => (format!("{scheme}://{address}"), Some(login)),
+        None => (format!("{scheme}://{rest}"), None),
     }
 }
 

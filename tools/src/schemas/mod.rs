@@ -17,11 +17,34 @@ use serde_json::{Value, json};
 
 use crate::kit::local_start::await_local_start;
 use crate::kit::verbs::list_by_default;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla schemas`.
-pub const TOOL: Tool =
-    Tool { name: "schemas", about: "Register, check, show and delete schemas", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "schemas",
+    about: "Register, check, show and delete schemas",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::reads("--check"),
+        Action::reads("--config"),
+        Action::routine("--register"),
+        Action::changes("--config --compatibility", "Set the level to {compatibility}")
+            .aimed_at(connection::targets),
+        Action::changes("--config --mode", "Set the mode to {mode}").aimed_at(connection::targets),
+        Action::changes("--import", "Import the schemas and their settings")
+            .previews()
+            .aimed_at(connection::targets),
+        Action::deletes("--delete", "Delete the subject {subject}").aimed_at(connection::targets),
+        Action::deletes(
+            "--delete --schema-version",
+            "Delete version {schema-version} of {subject}",
+        )
+        .aimed_at(connection::targets),
+    ],
+    spec,
+    run,
+};
 
 const ACTIONS: &[&str] = &["list", "describe", "register", "check", "delete", "config", "import"];
 
@@ -72,7 +95,6 @@ fn spec() -> Spec {
         .schema_registry()
         .bootstrap()
         .command_config()
-        .yes()
         .output()
 }
 
@@ -215,10 +237,6 @@ impl Command<'_> {
             None => (api::DELETE_SUBJECT.of(subject), format!("the subject {subject}")),
         };
         let what = if given.has("permanent") { what + " permanently" } else { what };
-        // A registry that the command line names need not belong to any cluster that it knows.
-        if !given.has("schema-registry") {
-            given.confirm(&given.admin()?, &format!("Delete {what}")).await?;
-        }
         let deleted = self.call(call.with("permanent", given.has("permanent"))).await?;
         let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
         let sentence = format!("Deleted {what}{}.", given.context_suffix());

@@ -10,12 +10,13 @@ use serde_json::json;
 use super::secrets::create_private_dir;
 use super::{NODE_KEYSTORE, Secrets, check_host, common_settings};
 use crate::kit::client_files::{properties_text, replace_private, write_private};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, absolute};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, absolute};
 
 /// The definition of `ottla init`.
 pub const TOOL: Tool = Tool {
     name: "init",
     about: "Create the certificates, settings and client files of a secure broker",
+    actions: &[Action::local("")],
     spec,
     run,
 };

@@ -9,11 +9,16 @@ use ottla_inspect::lag;
 
 use crate::clients::producing::now_ms;
 use crate::kafka::console_consumer::{self, Start};
-use crate::kit::{self, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{self, Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla consume`.
-pub const TOOL: Tool =
-    Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "consume",
+    about: "Print the records of a topic from the beginning",
+    actions: &[Action::reads(""), Action::routine("--group")],
+    spec,
+    run,
+};
 
 /// How long the search for open transactions may take. An offline partition would block it.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,12 +2,21 @@
 //! behaves as `ottla consumer-groups`.
 
 use crate::kafka::consumer_groups;
-use crate::kit::{Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
+use crate::kit::{Action, Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The definition of `ottla groups`.
 pub const TOOL: Tool = Tool {
     name: "groups",
     about: "Show groups and queues, their members and their lag",
+    actions: &[
+        Action::reads(""),
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::reads("--reset-offsets"),
+        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
+        Action::deletes_matches("--delete"),
+        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
+    ],
     spec,
     run,
 };

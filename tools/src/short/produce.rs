@@ -2,11 +2,16 @@
 //! promptly.
 
 use crate::kafka::console_producer::{self, Input};
-use crate::kit::{Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
+use crate::kit::{Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The definition of `ottla produce`.
-pub const TOOL: Tool =
-    Tool { name: "produce", about: "Produce each line of standard input to a topic", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "produce",
+    about: "Produce each line of standard input to a topic",
+    actions: &[Action::routine("")],
+    spec,
+    run,
+};
 
 /// The default `linger.ms`, short so that each line is sent promptly. Kafka's console producer
 /// waits a second.

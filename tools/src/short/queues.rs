@@ -10,12 +10,17 @@ use serde_json::json;
 
 use crate::kafka::consumer_groups;
 use crate::kit::verbs::list_by_default;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted};
 
 /// The definition of `ottla queues`.
 pub const TOOL: Tool = Tool {
     name: "queues",
     about: "Create and show job queues with backoff and dead letters",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::changes("--create", "Create the queue {topic}"),
+    ],
     spec,
     run,
 };
@@ -41,7 +46,6 @@ fn spec() -> Spec {
         .bootstrap()
         .command_config()
         .output()
-        .yes()
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -55,8 +59,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.output()?;
     let config = given.client()?;
     block_on(async {
-        let admin = given.admin()?;
-        given.confirm_change(&admin, &format!("Create the queue {}", queue.topic.name)).await?;
         let created = queue.create(&Client::from_config(config)).await?;
         given.report(&json!(created), &summary(given, &created), out)
     })

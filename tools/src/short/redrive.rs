@@ -10,11 +10,16 @@ use ottla_inspect::redrive::{
 use serde_json::json;
 
 use crate::clients::producing;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, signalled};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, signalled};
 
 /// The definition of `ottla redrive`.
-pub const TOOL: Tool =
-    Tool { name: "redrive", about: "Queue the dead letters of a group again", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "redrive",
+    about: "Queue the dead letters of a group again",
+    actions: &[Action::changes("", "Redrive the dead letters of {group}").previews()],
+    spec,
+    run,
+};
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -46,7 +51,6 @@ fn spec() -> Spec {
         .command_config()
         .command_property("Set a producer property.")
         .output()
-        .yes()
 }
 
 fn producer_config(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
@@ -76,7 +80,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let admin = &Admin::start(config.client.clone())?;
         let mut redrive = Redrive::prepare(admin, group, &request).await.map_err(explain)?;
         if !request.dry_run {
-            given.confirm_change(admin, &format!("Redrive the dead letters of {group}")).await?;
             redrive.start_producer(config).await?;
         }
         let mut signal = pin!(signalled());

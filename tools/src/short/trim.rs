@@ -10,11 +10,18 @@ use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use crate::clients::producing::now_ms;
-use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted};
+use crate::kit::{
+    self, Action, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted,
+};
 
 /// The definition of `ottla trim`.
-pub const TOOL: Tool =
-    Tool { name: "trim", about: "Delete the oldest records of a topic", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "trim",
+    about: "Delete the oldest records of a topic",
+    actions: &[Action::deletes_matches("")],
+    spec,
+    run,
+};
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -34,7 +41,6 @@ fn spec() -> Spec {
         .bootstrap()
         .command_config()
         .output()
-        .yes()
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -60,7 +66,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             counted(partitions.len(), "partition")
         );
         if count > 0 {
-            given.confirm(&admin, &format!("Delete {what}")).await?;
+            given.confirm(&format!("Delete {what}"))?;
         }
         let before = plan.iter().filter(|(_, (from, to))| from < to);
         let before: BTreeMap<_, _> =

@@ -9,6 +9,7 @@
 //! need only mention the same facts ([`Sentences`]). Only the first line of stderr is compared,
 //! since it carries the message.
 
+mod actions;
 mod cat;
 mod cluster;
 mod configs;

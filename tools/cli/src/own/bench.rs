@@ -6,6 +6,7 @@ use ottla_benches::{
     BareOptions, Bench, BenchError, CompareOptions, Comparison, EnginesOptions, FloorsOptions,
     INTERRUPTED, PathsOptions, bare, compare, engines, engines_text, floors, paths,
 };
+use ottla_tools::kit::{Cluster, Properties, Stop, contexts};
 use serde_json::json;
 
 use crate::build_profile::unoptimised_notice;
@@ -47,6 +48,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Kind::One(bench) => {
             let mut bench = bench.clone();
             bench.common_mut().json |= as_json;
+            resolve_cluster(&mut bench)?;
             run_one(&bench)
         }
         Kind::Floors(options) => {
@@ -94,6 +96,26 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             })
         }
     }
+}
+
+/// Applies `--context`, and the address in `--command-config`. The current context is left out, so
+/// that load goes only to a cluster that the command line names.
+fn resolve_cluster(bench: &mut Bench) -> Result<(), Stop> {
+    let common = bench.common_mut();
+    if common.context.is_none() && common.command_config.is_none() {
+        return Ok(());
+    }
+    // The benchmark reads the file itself and reports its errors, so a pipe must stay unread.
+    let path = common.command_config.as_ref().filter(|path| path.is_file());
+    let file = path.and_then(|path| Properties::file(path.to_str()?).ok()).unwrap_or_default();
+    let address = Some(common.bootstrap_server.as_str()).filter(|it| !it.is_empty());
+    let only_named = |name: Option<&str>| name.map_or(Ok(None), |_| contexts::resolve(name));
+    let cluster = Cluster::choose(address, common.context.as_deref(), file, only_named)?;
+    common.bootstrap_server = cluster.bootstrap;
+    if let Some(path) = cluster.context.and_then(|(_, it)| it.command_config) {
+        common.command_config.get_or_insert(path.into());
+    }
+    Ok(())
 }
 
 fn line(text: &str) -> Result<(), Failure> {

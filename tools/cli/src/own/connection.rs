@@ -1,42 +1,52 @@
 //! The options with which a command finds its cluster.
 
+use std::cell::OnceCell;
+
 use ottla_client::ClientConfig;
-use ottla_tools::kit::{Properties, contexts};
+use ottla_tools::kit::{Cluster, Properties, Stop, Target, remember_cluster};
 
 use crate::failure::Failure;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Connection {
-    /// Bootstrap servers [default: those of the current context, else localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT", alias = "broker-list")]
-    bootstrap_server: Option<String>,
+    /// Bootstrap servers [default: those of --command-config or the context, else localhost:9092]
+    #[arg(long, short, global = true, value_name = "HOST:PORT", alias = "broker-list")]
+    pub(super) bootstrap_server: Option<String>,
     /// The cluster to connect to, as named in `ottla context list`
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
-    /// A properties file for the client that connects to the brokers
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<String>,
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(super) context: Option<String>,
+    /// A client properties file with the address, the TLS settings and the login
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(super) command_config: Option<String>,
+    /// The file's settings are kept, because a pipe can be read only once.
+    #[arg(skip)]
+    file: OnceCell<Box<Properties>>,
 }
 
 impl Connection {
-    /// Builds the client configuration from the command line, or else from the named or current
-    /// context.
+    /// The settings of `--command-config`.
+    pub(super) fn file(&self) -> Result<&Properties, Stop> {
+        if let Some(file) = self.file.get() {
+            return Ok(file);
+        }
+        let file = self.command_config.as_deref().map(Properties::file).transpose()?;
+        Ok(self.file.get_or_init(|| Box::new(file.unwrap_or_default())))
+    }
+
+    pub(super) fn cluster(&self) -> Result<Cluster, Stop> {
+        let address = self.bootstrap_server.as_deref();
+        Cluster::resolve(address, self.context.as_deref(), self.file()?.clone())
+    }
+
     pub(super) fn client(&self) -> Result<ClientConfig, Failure> {
-        let given = self.bootstrap_server.as_deref();
-        let context = match (given, &self.context) {
-            (Some(_), None) => None,
-            (_, named) => contexts::resolve(named.as_deref()).map_err(Failure::Context)?,
-        };
-        let address = given.or(context.as_ref().map(|(_, context)| &*context.bootstrap_server));
-        let mut config = ClientConfig::new(address.unwrap_or(contexts::DEFAULT_ADDRESS));
-        let of_context = context.and_then(|(_, context)| context.command_config);
-        let mut properties = Properties::default();
-        let mut files = of_context.iter().chain(&self.command_config);
-        let read =
-            files.try_for_each(|path| Properties::file(path).map(|it| properties.extend(it)));
-        read.and_then(|()| properties.client(&mut config))
-            .map_err(|error| Failure::Context(error.to_string()))?;
-        Ok(config)
+        Ok(self.cluster()?.client()?)
+    }
+
+    /// The cluster, for the guard.
+    pub(super) fn targets(&self) -> Result<Vec<Target>, Stop> {
+        let mut config = self.cluster()?.client()?;
+        remember_cluster(&mut config);
+        Ok(vec![Target::Brokers(Box::new(config))])
     }
 }

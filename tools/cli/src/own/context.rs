@@ -1,6 +1,7 @@
 //! `ottla context`: named clusters, one of which is the default for all commands.
 
 use ottla_tools::kit::contexts::{Context, Contexts};
+use ottla_tools::kit::http_access::origin;
 use ottla_tools::kit::{Properties, check_address};
 
 use crate::failure::Failure;
@@ -32,7 +33,10 @@ enum Action {
         /// A client properties file for this cluster
         #[arg(long, value_name = "F")]
         command_config: Option<String>,
-        /// Require confirmation or --yes before commands delete or overwrite anything in this
+        /// The URL for `ottla connect` [default: the one that the brokers report]
+        #[arg(long, value_parser = http_url)]
+        url: Option<String>,
+        /// Require confirmation or --yes before commands change or delete anything in this
         /// cluster; stays set until the context is removed
         #[arg(long)]
         protected: bool,
@@ -55,7 +59,7 @@ enum Action {
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mut contexts = Contexts::load().map_err(Failure::Context)?;
     let done = match &arguments.action {
-        Action::Add { name, address, bootstrap_server, command_config, protected } => {
+        Action::Add { name, address, bootstrap_server, command_config, url, protected } => {
             let address = match address.as_ref().or(bootstrap_server.as_ref()) {
                 Some(address) => address.clone(),
                 None => address_in(command_config.as_deref().unwrap_or_default())?,
@@ -71,6 +75,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             let context = Context {
                 bootstrap_server: address.clone(),
                 command_config: command_config.as_deref().map(absolute_path).transpose()?,
+                url: url.clone(),
                 protected,
             };
             contexts.all.insert(name.clone(), context);
@@ -96,6 +101,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     // The confirmation goes to stderr, because scripts rely on stdout being empty.
     eprintln!("{done}");
     arguments.output.print("", &json(&contexts))
+}
+
+fn http_url(text: &str) -> Result<String, &'static str> {
+    match origin(text) {
+        Some(("http" | "https", host, _)) if !host.is_empty() && !text.contains('@') => {
+            Ok(text.to_owned())
+        }
+        _ => Err("write a URL without a login, such as https://broker:8081"),
+    }
 }
 
 /// Reads `bootstrap.servers` from a client properties file.
@@ -125,6 +139,7 @@ fn json(contexts: &Contexts) -> serde_json::Value {
             "context": name,
             "bootstrapServer": context.bootstrap_server,
             "commandConfig": context.command_config,
+            "url": context.url,
             "protected": context.protected,
             "inUse": contexts.current.as_ref() == Some(name),
         })
@@ -142,6 +157,9 @@ fn table(contexts: &Contexts) -> String {
         }
         if context.protected {
             text.push_str("\tprotected");
+        }
+        if let Some(url) = &context.url {
+            text.push_str(&format!("\t{url}"));
         }
         text.push('\n');
     }

@@ -10,7 +10,7 @@ use ottla_client::{Client, ClientConfig, Security};
 use ottla_config::{Settings, read_properties};
 use ottla_connect::{Creator, Properties, Submission, Worker};
 use ottla_http::{Api, Node, Options, Server, handshakes};
-use ottla_tools::kit::{Kind, ParsedArgs, Spec, Stop, Tool};
+use ottla_tools::kit::{Action, Kind, ParsedArgs, Spec, Stop, Tool};
 use ottla_wire::base::Principal;
 
 use super::connect_access::{Access, Logins, has_authorizer};
@@ -22,6 +22,7 @@ use crate::logging;
 pub(crate) const DISTRIBUTED: Tool = Tool {
     name: "connect-distributed",
     about: "Run a connector worker that shares its connectors with others",
+    actions: &[Action::local("")],
     spec: || spec().max_positionals(1).example("worker.properties"),
     run: |given, _| run(given, false),
 };
@@ -29,6 +30,7 @@ pub(crate) const DISTRIBUTED: Tool = Tool {
 pub(crate) const STANDALONE: Tool = Tool {
     name: "connect-standalone",
     about: "Run the connectors of some files in this process",
+    actions: &[Action::local("")],
     spec: || spec().max_positionals(usize::MAX).example("worker.properties nginx.properties"),
     run: |given, _| run(given, true),
 };

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use ottla_tools::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 use super::daemon::{DETACHED, Daemon, detach, log_dir, own_log_dir};
 use super::start;
@@ -16,6 +16,7 @@ pub(crate) const CONSOLE: &str = "kafkaServer.out";
 pub(crate) const TOOL: Tool = Tool {
     name: "server-start",
     about: "Start a broker from a properties file; -daemon runs it in the background",
+    actions: &[Action::local("")],
     spec,
     run,
 };

@@ -1,6 +1,6 @@
 //! `kafka-server-stop`: stops this user's brokers that `kafka-server-start` started.
 
-use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use ottla_tools::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use rustix::process::{Signal, geteuid};
 
 use super::process::Process;
@@ -8,6 +8,7 @@ use super::process::Process;
 pub(crate) const TOOL: Tool = Tool {
     name: "server-stop",
     about: "Stop your brokers that were started with server-start",
+    actions: &[Action::local("")],
     spec,
     run,
 };

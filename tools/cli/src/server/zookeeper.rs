@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ottla_config::{Settings, line_of, read_properties, system_properties};
 use ottla_log::storage::RealDisk;
-use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use ottla_tools::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use ottla_zookeeper::{Config, Server};
 use rustix::process::geteuid;
 
@@ -24,6 +24,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const START: Tool = Tool {
     name: "zookeeper-server-start",
     about: "Start a single ZooKeeper server; -daemon runs it in the background",
+    actions: &[Action::local("")],
     spec: start_spec,
     run: start,
 };
@@ -31,6 +32,7 @@ pub(crate) const START: Tool = Tool {
 pub(crate) const STOP: Tool = Tool {
     name: "zookeeper-server-stop",
     about: "Stop your ZooKeeper servers, or the one started with a given file",
+    actions: &[Action::local("")],
     spec: stop_spec,
     run: stop,
 };

@@ -12,6 +12,7 @@ mod security;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ use serde_json::json;
 
 use self::file::Host;
 use self::remote::{Binary, Installation, Remote};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, block_on};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Target, block_on};
 use crate::secure::Secrets;
 
 /// How long to wait for all brokers to become ready.
@@ -80,12 +81,23 @@ pub(crate) fn restart_spec() -> Spec {
         .default("600")
 }
 
+/// Parses the hosts file. Its text is kept, because a pipe would be empty the second time.
+fn hosts(given: &ParsedArgs) -> Result<Vec<Host>, Stop> {
+    static TEXT: OnceLock<std::io::Result<String>> = OnceLock::new();
+    let path = given.value("hosts")?.unwrap_or_default();
+    let text = TEXT.get_or_init(|| read_text(Path::new(path))).as_ref();
+    let text = text.map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
+    file::parse(text).map_err(|why| Stop::error(format!("{path}: {why}")))
+}
+
+/// The brokers of the hosts file, for the guard.
+pub(super) fn targets(given: &ParsedArgs) -> Result<Vec<Target>, Stop> {
+    Ok(vec![Target::Addresses(bootstrap_servers(&hosts(given)?))])
+}
+
 /// Runs `command` on all hosts and prints one line per host.
 pub(crate) fn run(command: &str, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    let path = given.value("hosts")?.unwrap_or_default();
-    let text = read_text(Path::new(path))
-        .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
-    let hosts = file::parse(&text).map_err(|why| Stop::error(format!("{path}: {why}")))?;
+    let hosts = hosts(given)?;
     let remote = Remote::of(given)?;
     let outcomes = match command {
         "start" => return start(&remote, &hosts, given, out),

@@ -12,12 +12,18 @@ use ottla_metadata::acl::{Acl, AclFilter, PatternFilter};
 use serde_json::{Value, json};
 
 use self::options::{Selection, Target};
-use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, counted};
+use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on, counted};
 
 /// The definition of `ottla acls`, also run as `kafka-acls`.
 pub const TOOL: Tool = Tool {
     name: "acls",
     about: "List, add, remove or explain access rules",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--explain"),
+        Action::changes("--add", "Add ACLs"),
+        Action::changes("--remove", "Remove ACLs"),
+    ],
     spec: options::spec,
     run,
 };
@@ -127,7 +133,6 @@ async fn add(
     let existing = acls::describe(admin, &filters).await?;
     let (old, new): (Vec<&Acl>, Vec<&Acl>) = wanted.iter().partition(|acl| existing.contains(acl));
     if !new.is_empty() {
-        given.confirm_change(admin, &format!("Add {}", counted(new.len(), "ACL"))).await?;
         acls::create(admin, &new).await?;
     }
     let added: Value = new.iter().map(|acl| as_json(acl)).collect();
@@ -154,7 +159,6 @@ async fn remove(
             ask(&format!("Remove {}? (y/n)", counted(found.len(), "ACL")), out)?;
         }
     }
-    given.confirm_change(admin, "Remove ACLs").await?;
     let removed = acls::delete(admin, &filters).await?;
     let value = json!({"removed": removed.iter().map(as_json).collect::<Value>()});
     if given.output()?.print(&value, out)? || !given.is_native() {

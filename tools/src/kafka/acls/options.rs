@@ -66,7 +66,6 @@ pub(super) fn spec() -> Spec {
         .value("host", Kind::Text, "address", "With --explain: the client's IP address.")
         .ottla_only()
         .flag("force", "Remove without asking.")
-        .yes()
         .output()
 }
 

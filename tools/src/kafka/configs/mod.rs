@@ -13,12 +13,13 @@ use ottla_client::{Admin, ClientError};
 use serde_json::json;
 
 use crate::kit::secrets::shown;
-use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
+use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on};
 
 /// The definition of `ottla configs`, also run as `kafka-configs`.
 pub const TOOL: Tool = Tool {
     name: "configs",
     about: "Describe and alter the settings of topics, brokers, groups, users and more",
+    actions: &[Action::reads("--describe"), Action::changes("--alter", "Change these settings")],
     spec: options::spec,
     run,
 };
@@ -74,9 +75,7 @@ impl ConfigsCommand<'_> {
         let add: Added = requested.iter().map(entry).collect();
         let delete = deleted(self.given);
         let kind = self.entities.kind();
-        let settings: Vec<&str> = add.keys().chain(&delete).map(String::as_str).collect();
-        let (settings, whose) = (settings.join(", "), self.entity_label());
-        self.given.confirm_change(admin, &format!("Change {settings} of {whose}")).await?;
+        let whose = self.entity_label();
         // The JSON result lists only the keys that were set, because the values may be passwords.
         let set: Vec<_> = add.keys().collect();
         let result =

@@ -99,7 +99,6 @@ pub(super) fn spec() -> Spec {
         .value("entity-name", Kind::Text, "name", "Long form: the name of the entity.")
         .flag("entity-default", "Long form: the default entity of the type.")
         .output()
-        .yes()
 }
 
 fn entities(spec: Spec) -> Spec {

@@ -33,7 +33,8 @@ pub(crate) use start::Start;
 use tokio::time::{sleep, timeout};
 
 use crate::kit::{
-    Out, ParsedArgs, Progress, Stop, Tool, block_on, exception, signalled, warn_of_unreachable,
+    Action, Out, ParsedArgs, Progress, Stop, Tool, block_on, exception, signalled,
+    warn_of_unreachable,
 };
 use crate::schemas::Decoder;
 
@@ -50,6 +51,7 @@ const WARN_DELAY: Duration = Duration::from_secs(2);
 pub const TOOL: Tool = Tool {
     name: "console-consumer",
     about: "Consume records and print them",
+    actions: &[Action::routine("")],
     spec: options::spec,
     run,
 };

@@ -13,13 +13,14 @@ use super::output::Output;
 use super::{End, GRACE, IDLE_POLL_TIMEOUT, fatal, options, report_timeout, write_failure};
 use crate::clients::consuming::{configure_share, report_unconfirmed};
 use crate::kit::{
-    Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, signalled, warn_of_unreachable,
+    Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, signalled, warn_of_unreachable,
 };
 
 /// The definition of `ottla console-share-consumer`, also run as `kafka-console-share-consumer`.
 pub const TOOL: Tool = Tool {
     name: "console-share-consumer",
     about: "Consume records in a share group and print them",
+    actions: &[Action::routine(""), Action::changes("--reject", "Reject the records of {topic}")],
     spec,
     run,
 };

@@ -26,7 +26,7 @@ use source::{Chunk, Source};
 
 use crate::clients::producing::{DeliveryError, start};
 use crate::kit::{
-    Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
+    Action, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
 };
 use crate::schemas::{Encoder, warn_of_unused_schemas};
 
@@ -34,6 +34,7 @@ use crate::schemas::{Encoder, warn_of_unused_schemas};
 pub const TOOL: Tool = Tool {
     name: "console-producer",
     about: "Produce each line of standard input to a topic",
+    actions: &[Action::routine("")],
     spec,
     run: |given, out| run(given, Input::Bytes, out),
 };

@@ -34,9 +34,7 @@ pub(crate) async fn groups_of(
     out: &mut Out,
 ) -> Result<Vec<String>, ActionError> {
     let (mut deleted, mut kept) = (Vec::new(), Vec::new());
-    given
-        .confirm(admin, &format!("Delete groups {} with their offsets", requested.join(", ")))
-        .await?;
+    given.confirm(&format!("Delete groups {} with their offsets", requested.join(", ")))?;
     let remaining = leaving::wait(given, admin, &requested).await?;
     for group in hash_order(16, requested, |group| string_hash(group)) {
         // DeleteGroups itself deletes a group of any type.
@@ -113,7 +111,6 @@ pub(crate) async fn offsets(
         }
     }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-    given.confirm(admin, &format!("Delete these committed offsets of {group}")).await?;
     match admin.delete_group_offsets(group, &partitions).await {
         Ok(results) => {
             for (partition, result) in results {

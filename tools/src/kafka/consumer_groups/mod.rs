@@ -28,12 +28,21 @@ use ottla_client::{Admin, ClientError};
 use ottla_inspect::groups::{self, GroupType};
 use ottla_inspect::queues::awaits_first_worker;
 
-use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception, warn_if_stale};
+use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on, exception, warn_if_stale};
 
 /// The definition of `ottla consumer-groups`, also run as `kafka-consumer-groups`.
 pub const TOOL: Tool = Tool {
     name: "consumer-groups",
     about: "List, describe and delete consumer groups, and reset their offsets",
+    actions: &[
+        Action::reads("--validate-regex"),
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::reads("--reset-offsets"),
+        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
+        Action::deletes_matches("--delete"),
+        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
+    ],
     spec: options::spec,
     run,
 };

@@ -118,7 +118,6 @@ pub(crate) fn spec() -> Spec {
             "Check whether brokers would accept this topic subscription pattern; needs no broker.",
         )
         .output()
-        .yes()
 }
 
 /// The options that select the target of a reset.

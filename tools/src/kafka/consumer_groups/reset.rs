@@ -80,7 +80,6 @@ pub(super) async fn carry_out(
     let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
     let groups: Vec<&str> = groups.map(String::as_str).collect();
     if changes && !groups.is_empty() {
-        given.confirm_change(admin, &format!("Reset the offsets of {}", groups.join(", "))).await?;
         for (group, offsets) in plans {
             commit(admin, group, offsets).await?;
         }

@@ -15,7 +15,9 @@ use ottla_wire::base::TopicPartition;
 use super::ActionError;
 use super::options::{Numbers, SCENARIOS, target_options};
 use super::reset::{GroupReset, commit, read_plan};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, dashed, exception};
+use crate::kit::{
+    Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, dashed, exception,
+};
 
 const INTERNAL_SUFFIXES: [&str; 4] = [
     "-changelog",
@@ -31,6 +33,7 @@ const DEFINITIONS_SUFFIX: &str = "-definitions-changelog";
 pub const TOOL: Tool = Tool {
     name: "streams-application-reset",
     about: "Delete the state of a streams application and rewind its input",
+    actions: &[Action::deletes_matches("").previews()],
     spec,
     run,
 };
@@ -51,7 +54,6 @@ fn spec() -> Spec {
     target_options(spec)
         .flag("dry-run", "Show the changes without making them.")
         .flag("force", "Remove members that are still in the group.")
-        .yes()
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -127,7 +129,7 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     if given.has("dry-run") {
         return Ok(out.line("Dry run: nothing was changed.")?);
     }
-    given.confirm(admin, &format!("Delete the state of {group}")).await?;
+    given.confirm(&format!("Delete the state of {group}"))?;
     remove(admin, group, members).await?;
     commit(admin, group, &offsets).await?;
     for topic in internal {
@@ -201,7 +203,7 @@ async fn retire(
     if given.has("dry-run") {
         return Ok(out.line("Dry run: nothing was changed.")?);
     }
-    given.confirm(admin, &format!("Delete the state of these steps of {group}")).await?;
+    given.confirm(&format!("Delete the state of these steps of {group}"))?;
     remove(admin, group, members).await?;
     for name in &retired {
         delete(admin, name).await?;

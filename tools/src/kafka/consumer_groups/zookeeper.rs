@@ -13,7 +13,7 @@ use crate::kit::{Out, ParsedArgs, Stop, left, widest};
 const GROUPS: &str = "/consumers";
 
 /// The options that these groups support, beside the address.
-const SUPPORTED: [&str; 5] = ["list", "describe", "delete", "group", "command-config"];
+const SUPPORTED: [&str; 6] = ["list", "describe", "delete", "yes", "group", "command-config"];
 
 pub(super) async fn run(given: &ParsedArgs, address: &str, out: &mut Out) -> Result<(), Stop> {
     let is_known =
@@ -44,6 +44,7 @@ async fn act(given: &ParsedArgs, session: &Session, out: &mut Out) -> Result<(),
         } else if given.has("describe") {
             describe(given, read_partitions(session, &path).await.map_err(failed)?, out).await?;
         } else if children(session, &format!("{path}/ids")).await.map_err(failed)?.is_empty() {
+            given.confirm(&format!("Delete group {group} with its offsets"))?;
             delete_all(session, &path).await.map_err(failed)?;
             out.line(format!("Deleted group '{group}' from ZooKeeper."))?;
         } else {

@@ -17,11 +17,16 @@ use error::DumpError;
 use ottla_inspect::internal::decoder::{Class, Decoder};
 use printer::Printer;
 
-use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool};
+use crate::kit::{self, Action, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool};
 
 /// The definition of `ottla dump-log`, also run as `kafka-dump-log`.
-pub const TOOL: Tool =
-    Tool { name: "dump-log", about: "Dump log segments and indexes, without a broker", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "dump-log",
+    about: "Dump log segments and indexes, without a broker",
+    actions: &[Action::reads("")],
+    spec,
+    run,
+};
 
 /// Kafka's default decoder.
 const TEXT: &str = "org.apache.kafka.tools.api.StringDecoder";

@@ -19,11 +19,16 @@ use stats::Stats;
 use tokio::sync::Notify;
 
 use crate::clients::producing::{DeliveryError, Throttle, now_ms};
-use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{Action, Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
 /// The definition of `ottla producer-perf-test`, also run as `kafka-producer-perf-test`.
-pub const TOOL: Tool =
-    Tool { name: "producer-perf-test", about: "Measure producer throughput", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "producer-perf-test",
+    about: "Measure producer throughput",
+    actions: &[Action::routine("")],
+    spec,
+    run,
+};
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;

@@ -124,7 +124,6 @@ pub(super) async fn alter_settings(
         .collect();
     let names = existing(admin, given).await?;
     for name in &names {
-        given.confirm_change(admin, &format!("Change the settings of {name}")).await?;
         admin.alter_configs(ResourceKind::Topic, name, &changes).await??;
         out.line(format!("Updated config for topic {name}."))?;
     }
@@ -142,7 +141,6 @@ pub(super) async fn alter(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> R
     if names.is_empty() {
         return given.output()?.print(&result, out).map(drop);
     }
-    given.confirm_change(admin, &format!("Change the partitions of {}", names.join(", "))).await?;
     let mut assignments: Vec<Option<Assignment>> = vec![None; names.len()];
     if !brokers.is_empty() {
         let described = admin.describe_topics(&names, i32::MAX).await?;
@@ -173,7 +171,7 @@ pub(super) async fn delete(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> 
     }
     let named = |(name, size): &Found| format!("topic {name} ({})", counted(*size, "partition"));
     let all: Vec<String> = found.iter().map(named).collect();
-    given.confirm(admin, &format!("Delete {}", all.join(", "))).await?;
+    given.confirm(&format!("Delete {}", all.join(", ")))?;
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     let results = admin.delete_topics(&names).await?;
     let deleted: Vec<_> = results.iter().filter(|(_, it)| it.is_ok()).map(|it| &it.0).collect();

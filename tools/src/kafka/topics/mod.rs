@@ -9,12 +9,19 @@ use filter::Filter;
 use ottla_client::Admin;
 use ottla_metadata::SERVICE_TOPICS;
 
-use crate::kit::{Out, ParsedArgs, Stop, Tool, aligned, block_on, counted};
+use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, aligned, block_on, counted};
 
 /// The definition of `ottla topics`, also run as `kafka-topics`.
 pub const TOOL: Tool = Tool {
     name: "topics",
     about: "Create, delete, describe, alter and list topics",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::routine("--create"),
+        Action::changes("--alter", "Change topic {topic}"),
+        Action::deletes_matches("--delete"),
+    ],
     spec: options::spec,
     run,
 };

@@ -72,7 +72,7 @@ pub(super) fn spec() -> Spec {
         .value("config", Kind::Text, "name=value", config)
         .more(more)
         .value("delete-config", Kind::Text, "name", "With --alter --zookeeper: remove a setting.");
-    reports(numbers(spec)).output().yes()
+    reports(numbers(spec)).output()
 }
 
 fn numbers(spec: Spec) -> Spec {

@@ -133,7 +133,6 @@ impl Call<'_> {
         if self.given.is_native() && !self.options.has("force") {
             self.refuse_unless_hanging(&at, marker).await?;
         }
-        self.confirm(&format!("Abort a transaction in {at}")).await?;
         let written = self.admin.write_abort_marker(&at, marker).await;
         written.map_err(failed(format!("cannot abort the transaction in {at}")))?;
         let id = marker.producer_id;
@@ -185,7 +184,6 @@ impl Call<'_> {
             // Fencing a mistyped id would register it and report success.
             self.admin.describe_transaction(id).await.map_err(failed())?;
         }
-        self.confirm(&format!("Fence the producer of {id}")).await?;
         self.admin.fence_producer(id).await.map_err(failed())?;
         self.done(&json!({"fenced": id}), &format!("Fenced the producer of {id}"), out)
     }

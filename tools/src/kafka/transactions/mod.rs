@@ -10,12 +10,22 @@ mod open;
 
 use ottla_inspect::transactions::Scope;
 
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla transactions`, also run as `kafka-transactions`.
 pub const TOOL: Tool = Tool {
     name: "transactions",
     about: "Show transactions, and find and abort those that block consumers",
+    actions: &[
+        Action::reads("list"),
+        Action::reads("describe"),
+        Action::reads("describe-producers"),
+        Action::reads("find-hanging"),
+        Action::reads("open"),
+        Action::changes("open --abort", "Abort open transactions"),
+        Action::changes("abort", "Abort a transaction in {topic}"),
+        Action::changes("forceTerminateTransaction", "Fence the producer of {transactionalId}"),
+    ],
     spec,
     run,
 };
@@ -46,7 +56,7 @@ fn spec() -> Spec {
         .command(
             "forceTerminateTransaction",
             "Fence the producer of an id, which aborts its transaction",
-            with_id("transactionalId").output().yes(),
+            with_id("transactionalId").output(),
         )
         .command("open", "Explain or abort what holds consumers back (the default)", open_spec())
         .by_default()
@@ -79,7 +89,6 @@ fn abort_spec() -> Spec {
         .flag("force", "Write the marker even if a coordinator may still commit the transaction.")
         .ottla_only()
         .output()
-        .yes()
 }
 
 fn hanging_spec() -> Spec {
@@ -105,7 +114,6 @@ fn open_spec() -> Spec {
              --producer-id, also one that is still running.",
         )
         .output()
-        .yes()
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -142,13 +150,5 @@ impl Call<'_> {
             return Err(self.options.usage("--partition needs --topic"));
         }
         Ok(Scope { topic, partition })
-    }
-
-    /// Asks for confirmation where the cluster's context requires it.
-    async fn confirm(&self, what: &str) -> Result<(), Stop> {
-        match self.options.has("yes") {
-            true => Ok(()),
-            false => self.given.confirm_change(self.admin, what).await,
-        }
     }
 }

@@ -93,9 +93,6 @@ impl Call<'_> {
                 out.fail();
             }
         }
-        if !chosen.is_empty() {
-            self.confirm(&format!("Abort {}", counted(chosen.len(), "open transaction"))).await?;
-        }
         let Aborts { ended, fenced, failures } = abort_all(self.admin, chosen).await?;
         fenced.iter().for_each(|id| eprintln!("Fenced the producer of {}.", id.escape_debug()));
         for failure in failures {

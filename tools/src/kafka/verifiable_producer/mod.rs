@@ -12,12 +12,15 @@ use ottla_client::{NewRecord, ProduceError, Producer, ProducerConfig, RecordMeta
 use tokio::sync::mpsc;
 
 use crate::clients::producing::{DeliveryError, Throttle, configure, now_ms, start};
-use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted};
+use crate::kit::{
+    Action, Kind, Out, ParsedArgs, Properties, Spec, Stop, Tool, block_on, interrupted,
+};
 
 /// The definition of `ottla verifiable-producer`, also run as `kafka-verifiable-producer`.
 pub const TOOL: Tool = Tool {
     name: "verifiable-producer",
     about: "Produce increasing numbers and print each result as JSON",
+    actions: &[Action::routine("")],
     spec,
     run,
 };

@@ -7,8 +7,8 @@ use std::io::{self, BufRead, Read, Write};
 
 use ottla_bridge::Session;
 
-use self::command::Command;
-use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, zookeeper};
+use self::command::{Command, Operation};
+use crate::kit::{Action, Out, ParsedArgs, Spec, Stop, Target, Tool, block_on, zookeeper};
 
 /// The limit on a line of input: twice the size of the largest znode.
 const MAX_LINE_BYTES: u64 = 2 << 20;
@@ -17,6 +17,12 @@ const MAX_LINE_BYTES: u64 = 2 << 20;
 pub const TOOL: Tool = Tool {
     name: "zookeeper-shell",
     about: "Read and change the znodes of a ZooKeeper server",
+    actions: &[
+        Action::reads(""),
+        Action::changes("create", "Create the znode"),
+        Action::changes("set", "Change the znode"),
+        Action::deletes("delete", "Delete the znode"),
+    ],
     spec,
     run,
 };
@@ -34,18 +40,60 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let command = command.map_err(Stop::error)?;
     out.line(format!("Connecting to {address}"))?;
     block_on(async {
+        if let Some(command) = &command {
+            guard(given, address, command).await?;
+        }
         let session = zookeeper::connect(address).await?;
         let done = match command {
             Some(command) => execute::execute(&session, command, out).await,
-            None => run_from_stdin(&session, out).await,
+            None => run_from_stdin(given, address, &session, out).await,
         };
         session.close().await;
         done
     })
 }
 
+/// Guards one of the shell's commands, which are not known before it has started. Brokers act on
+/// changes in their ZooKeeper, so it shares their protection.
+async fn guard(given: &ParsedArgs, address: &str, command: &Command) -> Result<(), Stop> {
+    let Command::Znode { path, operation, .. } = command else { return Ok(()) };
+    let action = match operation {
+        Operation::Create { .. } => "create",
+        Operation::Set { .. } | Operation::SetAcl { .. } => "set",
+        Operation::Delete { .. } | Operation::DeleteAll => "delete",
+        Operation::Get
+        | Operation::GetAcl
+        | Operation::List
+        | Operation::ListAll
+        | Operation::Stat
+        | Operation::Sync => return Ok(()),
+    };
+    let mut line = given.command_line();
+    line.subcommands.push(action.to_owned());
+    // Any part of the path may be a cluster's chroot.
+    let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
+    let roots = Vec::from_iter(
+        ends.map(|end| format!("{}{}", address.trim_end_matches('/'), &path[..end])),
+    );
+    let targets = move || {
+        let brokers_at = |root: &String| {
+            let brokers = block_on(ottla_bridge::find_brokers(root, zookeeper::TIMEOUT));
+            Ok(Target::Addresses(brokers.map_err(Stop::error)?.join(",")))
+        };
+        roots.iter().map(brokers_at).collect()
+    };
+    // Ask on another thread, so that the session keeps sending pings meanwhile.
+    let asked = actix_rt::task::spawn_blocking(move || line.guard(TOOL.actions, targets));
+    asked.await.map_err(Stop::error)?
+}
+
 /// Runs one command for each line of input. The exit code is that of the last command.
-async fn run_from_stdin(session: &Session, out: &mut Out) -> Result<(), Stop> {
+async fn run_from_stdin(
+    given: &ParsedArgs,
+    address: &str,
+    session: &Session,
+    out: &mut Out,
+) -> Result<(), Stop> {
     out.line("Welcome to ZooKeeper!")?;
     let mut last = Ok(());
     loop {
@@ -59,7 +107,10 @@ async fn run_from_stdin(session: &Session, out: &mut Out) -> Result<(), Stop> {
         }
         let done = match Command::parse(&words) {
             Ok(Command::Quit) => return last,
-            Ok(command) => execute::execute(session, command, out).await,
+            Ok(command) => {
+                guard(given, address, &command).await?;
+                execute::execute(session, command, out).await
+            }
             Err(usage) => Err(Stop::error(usage)),
         };
         last = match done {

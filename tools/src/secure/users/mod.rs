@@ -16,11 +16,22 @@ use ottla_sasl::ScramMechanism;
 use serde_json::json;
 
 use crate::kit::verbs::list_by_default;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla users`.
-pub const TOOL: Tool =
-    Tool { name: "users", about: "Manage users with their rights and client files", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "users",
+    about: "Manage users with their rights and client files",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::routine("--add"),
+        Action::changes("--password", "Change the password of {user}"),
+        Action::deletes("--delete", "Delete the user {user}"),
+    ],
+    spec,
+    run,
+};
 
 const ACTIONS: &[&str] = &["add", "list", "describe", "password", "delete"];
 
@@ -53,7 +64,6 @@ fn spec() -> Spec {
             "SASL_SSL://host:port",
             "Where the user connects. Default: where this command does.",
         )
-        .yes()
         .output()
 }
 
@@ -126,7 +136,6 @@ async fn delete(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Sto
     let admin = given.admin()?;
     let credentials = existing(&admin, user).await?;
     let acls = rights::revocable(&admin, user).await?;
-    given.confirm(&admin, &format!("Delete the user {user}")).await?;
     for (mechanism, _) in credentials {
         let deleted = admin.delete_scram(user, &[mechanism.code()]).await?;
         deleted.map_err(|it| Stop::error(format!("cannot delete the user {user}: {it}")))?;

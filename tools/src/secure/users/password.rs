@@ -89,7 +89,6 @@ impl Login<'_> {
         // The command may be logged in as this user, so its own mechanism changes last.
         credentials.sort_by_key(|(mechanism, _)| *mechanism == self.files.mechanism);
         self.files.mechanism = credentials.last().map_or(self.files.mechanism, |it| it.0);
-        given.confirm_change(&admin, &format!("Change the password of {user}")).await?;
         // After a timeout either password may be the valid one, so the old files are kept too.
         let backup = |path: &Path| path.with_added_extension("old");
         let old: Vec<_> = self.files.paths(self.dir).into_iter().filter(|it| it.exists()).collect();

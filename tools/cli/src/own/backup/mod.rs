@@ -12,7 +12,7 @@ use indicatif::DecimalBytes;
 use ottla_client::{Admin, Route};
 use ottla_metadata::reports::{BackupProgress, BackupReport, BackupRequest, ReportedPoint};
 use ottla_remote::Bucket;
-use ottla_tools::kit::{block_on, remember_cluster};
+use ottla_tools::kit::{Stop, Target, block_on, remember_cluster};
 use serde_json::json;
 
 use self::points::{DownloadProgress, PointChoice, format_time, point_json, reported};
@@ -31,6 +31,24 @@ pub(crate) struct Arguments {
     /// The output format
     #[arg(long, value_enum, default_value_t = Output::Table, global = true)]
     output: Output,
+    /// Do not ask for confirmation
+    #[arg(long, global = true)]
+    yes: bool,
+}
+
+impl Arguments {
+    /// The cluster, for the guard.
+    pub(crate) fn targets(&self) -> Result<Vec<Target>, Stop> {
+        match &self.action {
+            Action::Now { connection, .. }
+            | Action::TakeOver { connection, .. }
+            | Action::Promote { connection } => connection.targets(),
+            Action::Recover(arguments) => arguments.connection.targets(),
+            Action::List { location, .. } | Action::Verify { location, .. } => {
+                location.connection.targets()
+            }
+        }
+    }
 }
 
 #[derive(Debug, clap::Subcommand)]

@@ -38,7 +38,7 @@ pub(super) struct Arguments {
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
     #[command(flatten)]
-    connection: Connection,
+    pub(super) connection: Connection,
 }
 
 pub(super) async fn run(arguments: &Arguments, output: Output) -> Result<(), Failure> {

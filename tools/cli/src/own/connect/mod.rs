@@ -3,6 +3,7 @@
 mod copy;
 mod resources;
 mod rest;
+mod server;
 mod show;
 mod snapshot;
 
@@ -20,7 +21,10 @@ pub(crate) struct Arguments {
     #[command(subcommand)]
     action: Option<Action>,
     #[command(flatten)]
-    server: rest::Options,
+    pub(crate) server: server::Options,
+    /// Do not ask for confirmation
+    #[arg(long, global = true)]
+    yes: bool,
     /// The output format
     #[arg(long, global = true, value_enum, default_value = "table")]
     output: Output,
@@ -137,7 +141,7 @@ type Outcome = Result<(String, Value), String>;
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let action = arguments.action.as_ref().unwrap_or(&Action::List);
     let outcome = actix::System::new().block_on(async {
-        let mut rest = Rest::connect(&arguments.server).await?;
+        let mut rest = arguments.server.connect().await?;
         if let Action::Verify(_) = action {
             rest = rest.with_timeout(ottla_connect::Worker::VERIFY_TIMEOUT);
         }

@@ -19,21 +19,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Checks the cluster behind these bootstrap addresses. `files` are client properties files; later
-/// ones override earlier ones.
-pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
-    check_with(bootstrap, client(bootstrap, files))
-}
-
-/// The bootstrap servers of a client properties file. [`check`] reports a file that cannot be read.
-pub(super) fn address_in(file: &str) -> Option<String> {
-    Properties::file(file).ok()?.get(BOOTSTRAP_SERVERS).map(str::to_owned)
+/// Checks the cluster behind these bootstrap addresses, with these client settings.
+pub(super) fn check(bootstrap: &str, settings: Result<Properties, Stop>) -> Vec<Section> {
+    check_with(bootstrap, settings.and_then(|it| client(bootstrap, &it)))
 }
 
 /// Checks the cluster of a broker that runs on this machine.
 pub(super) fn check_local(broker: &LocalBroker) -> Vec<Section> {
     if let Some(access) = broker.access() {
-        let config = client(&access.address, &[]);
+        let config = client(&access.address, &Properties::default());
         return check_with(&access.address, config.map(|it| it.with_security(&access.security)));
     }
     if broker.settings.listeners.iter().any(|it| it.protocol == SecurityProtocol::Plaintext) {
@@ -86,16 +80,12 @@ fn check_with(bootstrap: &str, config: Result<ClientConfig, Stop>) -> Vec<Sectio
     })
 }
 
-fn client(bootstrap: &str, files: &[&str]) -> Result<ClientConfig, Stop> {
+fn client(bootstrap: &str, properties: &Properties) -> Result<ClientConfig, Stop> {
     let mut config = ClientConfig::new(bootstrap);
     config.client_id = "ottla-doctor".to_owned();
     config.connect_timeout = CONNECT_TIMEOUT;
     config.request_timeout = REQUEST_TIMEOUT;
     config.api_timeout = REQUEST_TIMEOUT;
-    let mut properties = Properties::default();
-    for path in files {
-        properties.extend(Properties::file(path)?);
-    }
     properties.client(&mut config)?;
     // Reading the key marks it as used: it either supplied `bootstrap` or was overridden.
     properties.get(BOOTSTRAP_SERVERS);

@@ -16,7 +16,7 @@ use ottla_broker::storage::free_space_rules;
 use ottla_config::{Loaded, Settings};
 use ottla_inspect::doctor::{Report, Section};
 use ottla_metadata::CLUSTER_METADATA;
-use ottla_tools::kit::contexts::{self, DEFAULT_ADDRESS};
+use ottla_tools::kit::{Cluster, Properties, Stop};
 
 use crate::failure::Failure;
 use crate::output::{Output, print};
@@ -49,11 +49,10 @@ pub(crate) struct Arguments {
 
 /// Runs the checks and prints the findings.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
-    let file = arguments.command_config.as_deref();
     let in_dirs = |dirs| dirs::check(dirs, None, free_space_rules(&Settings::defaults()));
-    let in_file = || broker::address_in(file.filter(|_| arguments.context.is_none())?);
-    let sections = if let Some(bootstrap) = arguments.bootstrap_server.clone().or_else(in_file) {
-        broker::check(&bootstrap, file.as_slice())
+    let connection = [&arguments.bootstrap_server, &arguments.context, &arguments.command_config];
+    let sections = if connection.iter().any(|option| option.is_some()) {
+        from_cluster(arguments)?
     } else if !arguments.log_dirs.is_empty() {
         in_dirs(&arguments.log_dirs)
     } else {
@@ -62,13 +61,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         let loaded = arguments.settings.load_for_service();
         let is_bare = arguments.settings.is_empty()
             && loaded.as_ref().is_ok_and(|loaded| !is_in_use(&loaded.settings));
-        if arguments.context.is_some() || file.is_some() {
-            from_context(arguments)?
-        } else if is_bare {
+        if is_bare {
             // Environment variables may hold settings, which are then checked as well.
             let is_set = |loaded: &Loaded| loaded.settings.values().fixed().next().is_some();
             let settings = loaded.as_ref().is_ok_and(is_set).then(|| settings::check(loaded).0);
-            settings.into_iter().chain(from_context(arguments)?).collect()
+            settings.into_iter().chain(from_cluster(arguments)?).collect()
         } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
             in_dirs(std::slice::from_ref(dir))
         } else {
@@ -90,16 +87,14 @@ fn is_in_use(settings: &Settings) -> bool {
         || LocalBroker::with(settings.clone()).is_ok_and(|it| it.access().is_some())
 }
 
-/// Checks the cluster of the named or current context (a saved connection), or else the one at the
-/// default address.
-fn from_context(arguments: &Arguments) -> Result<Vec<Section>, Failure> {
-    let context = contexts::resolve(arguments.context.as_deref()).map_err(Failure::Context)?;
-    let Some((_, context)) = context else {
-        return Ok(broker::check(DEFAULT_ADDRESS, arguments.command_config.as_deref().as_slice()));
-    };
-    let files = [&context.command_config, &arguments.command_config];
-    let files: Vec<_> = files.into_iter().flatten().map(String::as_str).collect();
-    Ok(broker::check(&context.bootstrap_server, &files))
+/// Checks the cluster that any other command would connect to.
+fn from_cluster(arguments: &Arguments) -> Result<Vec<Section>, Failure> {
+    let file = arguments.command_config.as_deref().map(Properties::file).transpose();
+    let settings = file.as_ref().ok().cloned().flatten().unwrap_or_default();
+    let address = arguments.bootstrap_server.as_deref();
+    let cluster = Cluster::resolve(address, arguments.context.as_deref(), settings)?;
+    // A file that cannot be read becomes a finding of the report.
+    Ok(broker::check(&cluster.bootstrap, file.map(|_| cluster.settings).map_err(Stop::from)))
 }
 
 /// Checks the settings, the log directories that they name and, if a broker is running on those,

@@ -34,7 +34,6 @@ pub(super) async fn reset(
     };
     let plan = reset.plan_for(partitions, out).await?;
     if executes && !plan.is_empty() {
-        given.confirm_change(admin, &format!("Reset the offsets of {group}")).await?;
         let offsets = plan.iter().map(|(at, offset)| (at.clone(), Offset(*offset))).collect();
         for (at, result) in share_offsets::alter(admin, group, &offsets).await?? {
             result.map_err(|refusal| ActionError::Failed(format!("{at}: {refusal}")))?;
@@ -71,8 +70,6 @@ pub(super) async fn delete_offsets(
 ) -> Result<(), ActionError> {
     let group = given.value("group")?.unwrap_or_default();
     let topics = Vec::from_iter(BTreeSet::from_iter(given.values("topic")));
-    let what = format!("Delete the state of {group} in {}", topics.join(", "));
-    given.confirm(admin, &what).await?;
     let mut outcomes = match share_offsets::delete(admin, group, &topics).await? {
         Ok(outcomes) => outcomes,
         Err(refusal) => {

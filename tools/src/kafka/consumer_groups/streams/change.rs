@@ -49,7 +49,6 @@ pub(super) async fn reset(
         doomed.extend(topics_to_delete(given, &group)?);
         plans.push((id.clone(), reset.plan_for(partitions, out).await?));
     }
-    confirm_deletion(given, admin, doomed.iter()).await?;
     carry_out(given, admin, &plans, &refused, out).await?;
     delete_topics(admin, &doomed).await
 }
@@ -80,7 +79,10 @@ pub(super) async fn delete_groups(
             doomed.insert(id.clone(), topics_to_delete(given, &group)?);
         }
     }
-    confirm_deletion(given, admin, doomed.values().flatten()).await?;
+    let names = Vec::from_iter(doomed.values().flatten().map(String::as_str)).join(", ");
+    if !names.is_empty() {
+        given.confirm(&format!("Delete the topics {names}"))?;
+    }
     let deleted = delete::groups_of(GroupType::Streams, ids, given, admin, out).await?;
     doomed.retain(|id, topics| deleted.contains(id) && !topics.is_empty());
     delete_topics(admin, &doomed.values().flatten().cloned().collect()).await?;
@@ -130,18 +132,6 @@ fn topics_to_delete(
     }
     let chosen = if given.has("delete-all-internal-topics") { all } else { named };
     Ok(chosen.into_iter().map(str::to_owned).collect())
-}
-
-async fn confirm_deletion(
-    given: &ParsedArgs,
-    admin: &Admin,
-    topics: impl Iterator<Item = &String>,
-) -> Result<(), ActionError> {
-    let names = Vec::from_iter(topics.map(String::as_str)).join(", ");
-    if !names.is_empty() {
-        given.confirm(admin, &format!("Delete the topics {names}")).await?;
-    }
-    Ok(())
 }
 
 async fn delete_topics(admin: &Admin, topics: &BTreeSet<String>) -> Result<(), ActionError> {

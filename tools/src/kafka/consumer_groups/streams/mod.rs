@@ -9,12 +9,28 @@ use ottla_inspect::groups::GroupType;
 use super::options::{self, Numbers};
 use super::share::{ACTIONS, list, selected};
 use super::{ActionError, admin, report_outcome};
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, warn_if_stale};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, warn_if_stale};
 
 /// The definition of `ottla streams-groups`, also run as `kafka-streams-groups`.
 pub const TOOL: Tool = Tool {
     name: "streams-groups",
     about: "List, describe and delete streams groups, and reset their offsets",
+    actions: &[
+        Action::reads("--list"),
+        Action::reads("--describe"),
+        Action::reads("--reset-offsets"),
+        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
+        Action::deletes_matches("--delete"),
+        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
+        Action::deletes(
+            "--execute --delete-internal-topic",
+            "Reset the offsets and delete {delete-internal-topic}",
+        ),
+        Action::deletes(
+            "--execute --delete-all-internal-topics",
+            "Reset the offsets and delete all internal topics",
+        ),
+    ],
     spec,
     run,
 };
@@ -66,7 +82,6 @@ fn spec() -> Spec {
         .optional()
         .flag("verbose", "With --describe: show more columns.")
         .output()
-        .yes()
 }
 
 fn check(given: &ParsedArgs) -> Result<(), Stop> {

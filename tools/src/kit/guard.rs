@@ -1,0 +1,244 @@
+//! Enforces `--dry-run` and protected contexts from the declared [`Action`]s, before a command
+//! runs.
+
+use std::io::{self, IsTerminal, Write};
+
+use super::action::{Action, Effect};
+use super::contexts::Contexts;
+use super::native::Origin;
+use super::protection::{self, Protection, Target};
+use super::{ParsedArgs, Spec, Stop, block_on, usage};
+
+/// Stands for a command line that selects no declared action, so that the guard fails closed.
+const UNDECLARED: Action = Action::changes("", "Run this command");
+
+/// A parsed command line, from any of the parsers. Abbreviations, verbs and defaults have been
+/// resolved.
+#[derive(Clone, Debug, Default)]
+pub struct CommandLine {
+    /// The name in usage messages, such as `ottla topics`.
+    pub program: String,
+    /// The subcommands, outermost first.
+    pub subcommands: Vec<String>,
+    /// The canonical name and the value of each option.
+    pub options: Vec<(String, String)>,
+}
+
+impl CommandLine {
+    fn has(&self, option: &str) -> bool {
+        self.options.iter().any(|(name, _)| name == option)
+    }
+
+    fn selects(&self, action: &Action) -> bool {
+        action.subcommands().eq(&self.subcommands) && action.options().all(|it| self.has(it))
+    }
+
+    /// The action that may need confirmation: the riskiest of those that the line selects.
+    fn action_to_confirm(&self, actions: &[Action]) -> Result<Option<Action>, Stop> {
+        let mut selected = Vec::from_iter(actions.iter().copied().filter(|it| self.selects(it)));
+        if selected.is_empty() {
+            selected.push(UNDECLARED);
+        }
+        if self.has("dry-run") {
+            let Some(action) = selected.iter().find(|it| !it.has_preview) else { return Ok(None) };
+            let message = match action.words.split_whitespace().next_back() {
+                Some(word) => format!("--dry-run and {word} cannot be used together"),
+                None => "--dry-run needs an action that has a preview".to_owned(),
+            };
+            return Err(usage::error(&self.program, &message));
+        }
+        if self.has("yes") || !super::native::is_native(&self.program) {
+            return Ok(None);
+        }
+        selected.retain(|it| it.effect >= Effect::Changes);
+        let mut riskiest = selected.iter().copied().max_by_key(|it| (it.effect, it.words.len()));
+        // Of several actions, the command might run one that does not ask by itself.
+        if let Some(action) = riskiest.as_mut().filter(|_| selected.len() > 1) {
+            action.question = action.question.or(UNDECLARED.question);
+        }
+        Ok(riskiest)
+    }
+
+    /// Replaces each `{option}` with that option's values.
+    fn fill_in(&self, question: &str) -> String {
+        let mut words = Vec::new();
+        for word in question.split(' ') {
+            let Some(option) = word.strip_prefix('{').and_then(|it| it.strip_suffix('}')) else {
+                words.push(word);
+                continue;
+            };
+            let given = self.options.iter().filter(|(name, _)| name == option);
+            words.extend(given.map(|(_, value)| value.as_str()));
+        }
+        words.join(" ")
+    }
+
+    /// Decides whether the command may run, and asks the user if necessary. `targets` is called
+    /// only if that depends on the cluster. Must be called outside [`block_on`].
+    ///
+    /// # Errors
+    /// Fails if a dry run would act, or if a required confirmation is not given.
+    pub fn guard(
+        &self,
+        actions: &[Action],
+        targets: impl FnOnce() -> Result<Vec<Target>, Stop>,
+    ) -> Result<(), Stop> {
+        self.guard_in_context(actions, None, |_| targets()).map(drop)
+    }
+
+    /// `context` is the label of the cluster if a context has selected it. Returns the label for a
+    /// question that is left to the command.
+    fn guard_in_context(
+        &self,
+        actions: &[Action],
+        context: Option<String>,
+        targets: impl FnOnce(&Action) -> Result<Vec<Target>, Stop>,
+    ) -> Result<Option<String>, Stop> {
+        let Some(action) = self.action_to_confirm(actions)? else { return Ok(None) };
+        let is_deletion = action.effect == Effect::Deletes;
+        let context = context.filter(|_| is_deletion && is_interactive());
+        let mut contexts = Contexts::load().map_err(Stop::error)?;
+        contexts.all.retain(|_, it| it.protected);
+        if contexts.all.is_empty() && context.is_none() {
+            return Ok(None);
+        }
+        let targets = targets(&action)?;
+        let done = if is_deletion { "deleted" } else { "changed" };
+        let cluster = match block_on(protection::find(&contexts, &targets))? {
+            None => context.filter(|_| targets.iter().any(|it| matches!(it, Target::Brokers(_)))),
+            Some(_) if !actions.iter().any(|it| self.selects(it)) => {
+                let known = Vec::from_iter(actions.iter().map(|it| it.words)).join(", ");
+                return Err(usage::error(&self.program, &format!("specify an action: {known}")));
+            }
+            Some(Protection { cluster, finding }) if is_interactive() => {
+                Some(format!("{cluster}, which {finding}"))
+            }
+            Some(Protection { cluster, finding }) => {
+                return Err(Stop::error(format!(
+                    "{cluster} {finding}, so nothing was {done}: pass --yes to confirm"
+                )));
+            }
+        };
+        if let Some((cluster, question)) = cluster.as_ref().zip(action.question) {
+            return ask(&self.fill_in(question), cluster, done).map(|()| None);
+        }
+        Ok(cluster)
+    }
+}
+
+fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+fn ask(question: &str, cluster: &str, done: &str) -> Result<(), Stop> {
+    write!(io::stderr(), "{question} on {cluster}? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(Stop::error)?;
+    match answer.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Stop::error(format!("nothing was {done}"))),
+    }
+}
+
+/// Adds `--yes` to the command, or the subcommands, whose actions may need confirmation.
+pub(super) fn with_yes(mut spec: Spec, actions: &[Action]) -> Spec {
+    for action in actions.iter().filter(|it| it.effect >= Effect::Changes) {
+        let name = action.subcommands().next();
+        let owner = match spec.commands.iter().position(|it| Some(it.0) == name) {
+            Some(at) => &mut spec.commands[at].2,
+            None => &mut spec,
+        };
+        if owner.position("yes").is_none() {
+            *owner = owner.clone().flag("yes", "Do not ask for confirmation.").ottla_only();
+        }
+    }
+    spec
+}
+
+impl ParsedArgs {
+    /// The arguments of the command, and then those of its subcommand.
+    fn levels(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |it| it.command().map(|(_, inner)| inner))
+    }
+
+    pub(crate) fn command_line(&self) -> CommandLine {
+        let subcommands = self.levels().filter_map(Self::command);
+        let options = self.levels().flat_map(Self::in_order);
+        CommandLine {
+            program: self.program.clone(),
+            subcommands: subcommands.map(|(name, _)| name.to_owned()).collect(),
+            options: options.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        }
+    }
+
+    /// Like [`CommandLine::guard`], for a [`Tool`](super::Tool).
+    pub(super) fn guard(&mut self, actions: &[Action]) -> Result<(), Stop> {
+        let addressed = self.levels().find(|it| it.spec.position("bootstrap-server").is_some());
+        let given = addressed.or(self.levels().last()).unwrap_or(self);
+        let context = matches!(given.origin, Origin::Context(_)).then(|| given.cluster_label());
+        let targets = |action: &Action| match action.targets {
+            Some(find) => find(given),
+            None => Ok(vec![given.brokers_target()?]),
+        };
+        self.unconfirmed = self.command_line().guard_in_context(actions, context, targets)?;
+        Ok(())
+    }
+
+    pub(crate) fn brokers_target(&self) -> Result<Target, Stop> {
+        self.reject_bootstrap_controller()?;
+        Ok(Target::Brokers(Box::new(self.client_with(&self.properties()?)?)))
+    }
+
+    /// Asks the question of an [`Action::deletes_matches`], if the guard requires one.
+    pub(crate) fn confirm(&self, question: &str) -> Result<(), Stop> {
+        self.unconfirmed.as_ref().map_or(Ok(()), |cluster| ask(question, cluster, "deleted"))
+    }
+
+    /// Like [`confirm`](Self::confirm), but asks on every cluster, and so fails in a script.
+    pub(crate) fn require_consent(&self, question: &str) -> Result<(), Stop> {
+        if !is_interactive() {
+            return Err(Stop::error("nothing was changed: pass --yes to confirm"));
+        }
+        ask(question, &self.unconfirmed.clone().unwrap_or_else(|| self.cluster_label()), "changed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ACTIONS: &[Action] = &[
+        Action::reads("--list"),
+        Action::routine("--create"),
+        Action::changes("--alter", "Alter {alter} {absent}").previews(),
+        Action::deletes_matches("--delete"),
+    ];
+
+    fn line(program: &str, options: &str) -> CommandLine {
+        let options = options.split(' ').map(|name| (name.to_owned(), "x".to_owned())).collect();
+        CommandLine { program: program.to_owned(), subcommands: Vec::new(), options }
+    }
+
+    #[test]
+    fn the_riskiest_action_counts_and_an_undeclared_one_is_a_change() {
+        let action = |options| line("ottla t", options).action_to_confirm(ACTIONS).unwrap();
+        for options in ["list", "create", "delete yes", "alter dry-run"] {
+            assert!(action(options).is_none(), "{options}");
+        }
+        assert_eq!(action("list delete").unwrap().effect, Effect::Deletes);
+        assert_eq!(action("other").unwrap().effect, Effect::Changes);
+        assert!(action("alter delete").unwrap().question.is_some());
+        let question = action("alter").unwrap().question.unwrap();
+        assert_eq!(line("ottla t", "alter").fill_in(question), "Alter x");
+    }
+
+    #[test]
+    fn a_dry_run_needs_a_preview_of_every_action_under_any_name() {
+        for program in ["ottla t", "kafka-t.sh"] {
+            for options in ["create", "delete yes", "alter delete", "other"] {
+                let line = line(program, &format!("{options} dry-run"));
+                assert!(line.action_to_confirm(ACTIONS).is_err(), "{line:?}");
+            }
+        }
+    }
+}
