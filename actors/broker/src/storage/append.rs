@@ -239,18 +239,13 @@ impl Slot {
             Ok(AppendInfo { last_offset, rolled, .. }) => (last_offset.plus(1), *rolled),
             Err(_) => (Offset::ZERO, false),
         };
-        self.respond_when_synced(upto, WriteReply::Appended(appended), false) || rolled
+        self.respond_when_synced(upto, WriteReply::Appended(appended)) || rolled
     }
 
     /// Sends a reply, never before earlier ones. If it `must_sync` or `flush.messages` is reached,
     /// holds it until the log is fsynced up to `upto`. Returns true if an fsync is needed.
-    pub(super) fn respond_when_synced(
-        &mut self,
-        upto: Offset,
-        reply: WriteReply,
-        must_sync: bool,
-    ) -> bool {
-        let due = must_sync || self.is_flush_due();
+    pub(super) fn respond_when_synced(&mut self, upto: Offset, reply: WriteReply) -> bool {
+        let due = self.is_flush_due();
         if (due || !self.waiting.is_empty()) && !Bug::AckBeforeFsync.is_planted() {
             let upto = if due { upto } else { Offset::ZERO };
             self.waiting.push_back(PendingReply { upto, reply });

@@ -235,7 +235,7 @@ impl StorageActor {
             result,
             reply,
         });
-        let flush = slot.respond_when_synced(end, answer, false) || rolled || starts_sync;
+        let flush = slot.respond_when_synced(end, answer) || rolled || starts_sync;
         self.sweep.touched(id, slot);
         self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);

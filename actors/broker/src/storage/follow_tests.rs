@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
 use ottla_log::storage::Checkpoint;
