@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_broker::access::Attempt;
 use ottla_broker::broker::{Gateway, InProcess};
 use ottla_client::ClientConfig;
-use ottla_http::{Identity, Node, Operation, Options, Proof, Resource, Verified};
+use ottla_http::{Identity, Node, OidcOptions, Operation, Options, Proof, Resource, Verified};
 use ottla_metadata::acl::Subject;
 use ottla_wire::base::host_and_port;
 
@@ -59,6 +59,10 @@ impl Node for EngineNode {
         self.gateway.verify(proof, peer)
     }
 
+    fn log_failed_login(&self, peer: SocketAddr, reason: &str) {
+        self.gateway.log_failed_login(peer, reason);
+    }
+
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {
         self.gateway.allows(Attempt { subject: subject(who), operation, resource })
     }
@@ -81,6 +85,7 @@ pub(super) fn options(engine: &Engine) -> Options {
     let own = own.chain(url.and_then(|it| it.split('/').nth(2)));
     Options {
         advertised_url: url.map(|it| it.trim_end_matches('/').to_owned()),
+        oidc: OidcOptions::read(|key| settings.get(key)),
         read_only: settings.ottla_http_read_only,
         export: settings.ottla_http_export_enable,
         max_body_bytes: settings.ottla_http_max_body_bytes.unsigned_abs() as usize,

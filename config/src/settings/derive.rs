@@ -88,10 +88,19 @@ impl Derived {
     fn check(&self, values: &Values) -> Result<(), SettingError> {
         at_least(values, "log.roll.ms", self.log_roll_ms, 1)?;
         at_least(values, "log.roll.jitter.ms", self.log_roll_jitter_ms, 0)?;
-        let key = "ottla.http.advertised.url";
-        let url = values.read::<Option<String>>(key)?.unwrap_or_default();
-        if !(url.is_empty() || url.starts_with("http://") || url.starts_with("https://")) {
-            return Err(SettingError::invalid(key, &url, "a URL with http:// or https://"));
+        let text = |key| values.read::<Option<String>>(key).map(Option::unwrap_or_default);
+        let issuer = "ottla.http.oidc.issuer";
+        for key in ["ottla.http.advertised.url", issuer] {
+            let url = text(key)?;
+            if !(url.is_empty() || url.starts_with("http://") || url.starts_with("https://")) {
+                return Err(SettingError::invalid(key, &url, "a URL with http:// or https://"));
+            }
+        }
+        // Half a configuration would leave the console open.
+        let url = text(issuer)?;
+        if url.is_empty() != text("ottla.http.oidc.client.id")?.is_empty() {
+            let reason = "single sign-on needs both this and ottla.http.oidc.client.id";
+            return Err(SettingError::conflict(issuer, &url, reason));
         }
         let per_ip: i32 = values.read("max.connections.per.ip")?;
         if per_ip == 0 && self.max_connections_per_ip_overrides.is_empty() {

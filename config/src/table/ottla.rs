@@ -169,6 +169,36 @@ pub(super) static KEYS: &[Definition] = &[
         .default("16777216")
         .between(1024, 1_073_741_824),
     key(
+        "ottla.http.oidc.client.id",
+        Kind::String,
+        "The console's client id at the identity provider.",
+    ),
+    key(
+        "ottla.http.oidc.client.secret",
+        Kind::Password,
+        "That client's secret. If not set: a public client.",
+    ),
+    key(
+        "ottla.http.oidc.issuer",
+        Kind::String,
+        "The URL of an OpenID Connect provider, for single sign-on to the console.",
+    ),
+    key("ottla.http.oidc.scope", Kind::String, "The scopes that single sign-on requests.")
+        .default("openid profile email"),
+    key(
+        "ottla.http.oidc.truststore.location",
+        Kind::String,
+        "A PEM file of CAs for the provider. If not set: the system's.",
+    ),
+    key(
+        "ottla.http.oidc.user.claim",
+        Kind::String,
+        "The claim of the ID token that names the user.",
+    )
+    .default("sub")
+    .rule(Rule::NonEmptyText),
+    key("ottla.http.oidc.user.prefix", Kind::String, "What precedes that claim in the user name."),
+    key(
         "ottla.http.read.only",
         Kind::Boolean,
         "Whether this node rejects every HTTP request that would change something.",

@@ -9,10 +9,12 @@ use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage, HttpRequest, ResponseError};
+use ottla_wire::base::Principal;
 use percent_encoding::percent_decode_str;
 
 use crate::body::allow_large_body;
 use crate::in_flight::InFlight;
+use crate::login::peer;
 use crate::origin::{check_host, check_origin};
 use crate::route::Rules;
 use crate::state::State;
@@ -107,6 +109,12 @@ pub(crate) fn audit(request: &HttpRequest) {
         let (principal, host) = (caller.principal().as_str(), caller.address());
         tracing::info!(principal, %host, "HTTP {} {}", request.method(), request.path());
     }
+}
+
+/// Logs a successful single sign-on.
+pub(crate) fn audit_sign_in(principal: &Principal, request: &HttpRequest) {
+    let host = peer(request).ip().to_canonical();
+    tracing::info!(principal = principal.as_str(), %host, "signed in by single sign-on");
 }
 
 fn add_headers(response: &mut ServiceResponse, rules: &Rules) {

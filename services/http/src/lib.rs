@@ -22,6 +22,7 @@ mod guard;
 mod in_flight;
 mod login;
 mod node;
+mod oidc;
 mod openapi;
 mod origin;
 mod proxy;
@@ -39,6 +40,7 @@ pub use caller::Caller;
 pub use cluster::Recorder;
 pub use error::{ApiError, ApiResult};
 pub use node::{Identity, Node, User};
+pub use oidc::OidcOptions;
 pub use ottla_metadata::acl::{Operation, Resource};
 pub use ottla_sasl::{Proof, Verified};
 pub use route::{Access, Route};
@@ -49,6 +51,7 @@ pub use state::Options;
 #[must_use]
 pub fn all_routes() -> Vec<Route> {
     let mut routes = session::routes();
+    routes.extend(oidc::routes());
     routes.extend(registry::routes());
     routes.extend(cluster::routes());
     #[cfg(feature = "connect")]

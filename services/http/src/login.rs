@@ -9,7 +9,7 @@ use actix_web::http::header::{AUTHORIZATION, COOKIE};
 use actix_web::{HttpMessage, HttpRequest, web};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_sasl::{Proof, Secret, Verified};
+use ottla_sasl::{IdTokenUse, Proof, Secret, Verified};
 use ottla_wire::base::{HashMap, Principal};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::error::{ApiError, ApiResult};
 use crate::node::{Identity, Node, User};
+use crate::oidc::{OidcOptions, Provider, parse_session};
 use crate::origin::header;
 
 /// How long a successful check is remembered, because hashing a password takes milliseconds.
@@ -30,15 +31,16 @@ pub(crate) struct Logins {
     recent: Mutex<HashMap<String, (Principal, Instant)>>,
     /// One check at a time, so that guessing passwords takes at most one core.
     turn: Arc<Semaphore>,
-}
-
-impl Default for Logins {
-    fn default() -> Self {
-        Self { recent: Mutex::default(), turn: Arc::new(Semaphore::new(1)) }
-    }
+    /// The identity provider of single sign-on.
+    pub(crate) provider: Option<Arc<Provider>>,
 }
 
 impl Logins {
+    pub(crate) fn new(oidc: Option<OidcOptions>) -> Self {
+        let provider = oidc.map(|options| Arc::new(Provider::new(options)));
+        Self { recent: Mutex::default(), turn: Arc::new(Semaphore::new(1)), provider }
+    }
+
     pub(crate) async fn identify(
         &self,
         node: &Arc<dyn Node>,
@@ -51,7 +53,7 @@ impl Logins {
         } else if !node.requires_login() {
             certified.unwrap_or(Principal::ANONYMOUS)
         } else if let Some(text) =
-            header(request, AUTHORIZATION).or_else(|| cookie(&**node, request))
+            header(request, AUTHORIZATION).or_else(|| cookie(request, &cookie_name(&**node)))
         {
             self.recall_or_verify(node, request, text).await?
         } else {
@@ -71,8 +73,13 @@ impl Logins {
             return Ok(principal.clone());
         }
         let malformed = || ApiError::new(40101, "expected Basic or Bearer credentials");
-        let verified =
-            self.verify(node, request, parse(credentials).ok_or_else(malformed)?).await?;
+        let verified = match self.provider.as_ref().zip(parse_session(&**node, credentials)) {
+            Some((provider, (sign_in, token))) => provider
+                .validate(token, IdTokenUse::Session, &sign_in)
+                .await
+                .inspect_err(|error| node.log_failed_login(peer(request), &error.message))?,
+            None => self.verify(node, request, parse(credentials).ok_or_else(malformed)?).await?,
+        };
         let (principal, mut recent) = (Principal::user(&verified.user), self.recent.lock());
         recent.retain(|_, (_, end)| now < *end);
         if recent.len() < MAX_REMEMBERED {
@@ -100,7 +107,7 @@ impl Logins {
 }
 
 /// The peer of a Unix socket has no address, and matches only ACLs for all hosts.
-fn peer(request: &HttpRequest) -> SocketAddr {
+pub(crate) fn peer(request: &HttpRequest) -> SocketAddr {
     request.peer_addr().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into())
 }
 
@@ -110,8 +117,8 @@ pub(crate) fn cookie_name(node: &dyn Node) -> String {
     "ottla_".chars().chain(id.take(22)).collect()
 }
 
-fn cookie<'a>(node: &dyn Node, request: &'a HttpRequest) -> Option<&'a str> {
-    let name = cookie_name(node) + "=";
+pub(crate) fn cookie<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
+    let name = format!("{name}=");
     let lines = request.headers().get_all(COOKIE);
     let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(&name))

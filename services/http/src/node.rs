@@ -43,10 +43,12 @@ pub trait Node: Send + Sync + 'static {
     }
     /// Whether anonymous requests are rejected.
     fn requires_login(&self) -> bool;
-    /// Those of `password`, `token` and `certificate` that can be used.
+    /// Those of `oidc`, `password`, `token` and `certificate` that can be used.
     fn login_methods(&self) -> Vec<&'static str>;
     /// Checks a login, and logs a failure. Blocks for some milliseconds.
     fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified>;
+    /// Logs a failed single sign-on, if the node offers that.
+    fn log_failed_login(&self, _peer: SocketAddr, _reason: &str) {}
     /// Whether the ACLs allow the operation. Logs nothing.
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool;
     /// Logs and counts a denial.

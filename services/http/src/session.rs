@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::{Access, ApiError, ApiResult, Body, Route};
 
 /// Browsers drop longer cookies.
-const MAX_COOKIE_BYTES: usize = 4000;
+pub(crate) const MAX_COOKIE_BYTES: usize = 4000;
 
 pub(crate) fn routes() -> Vec<Route> {
     let path = "/api/session";
@@ -27,18 +27,18 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Session {
+pub(crate) struct Session {
     /// Null until the caller has logged in.
     principal: Option<String>,
     login_required: bool,
-    /// Any of `password`, `token` and `certificate`.
+    /// Any of `oidc`, `password`, `token` and `certificate`.
     methods: Vec<&'static str>,
     read_only: bool,
     export: bool,
 }
 
 impl Session {
-    fn new(state: &State, principal: Option<Principal>) -> Self {
+    pub(crate) fn new(state: &State, principal: Option<Principal>) -> Self {
         Self {
             principal: principal.map(|it| it.to_string()),
             login_required: state.node.requires_login(),
@@ -79,18 +79,19 @@ async fn log_in(
         Some(ticket) => format!("ticket:{}", ticket.expose()),
         None => format!("bearer:{token}"),
     };
-    let cookie = cookie(&state, &request, &value, verified.lifetime_ms / 1000);
+    let cookie =
+        set_cookie(&request, &cookie_name(&*state.node), &value, verified.lifetime_ms / 1000);
     let session = Session::new(&state, Some(Principal::user(&verified.user)));
     Ok(HttpResponse::Ok().insert_header((SET_COOKIE, cookie)).json(session))
 }
 
 async fn log_out(state: web::Data<State>, request: HttpRequest) -> HttpResponse {
-    HttpResponse::NoContent().insert_header((SET_COOKIE, cookie(&state, &request, "", 0))).finish()
+    let cookie = set_cookie(&request, &cookie_name(&*state.node), "", 0);
+    HttpResponse::NoContent().insert_header((SET_COOKIE, cookie)).finish()
 }
 
 /// The cookie is for the whole host, because a proxy may add a prefix that is not known here.
-fn cookie(state: &State, request: &HttpRequest, value: &str, seconds: u64) -> String {
+pub(crate) fn set_cookie(request: &HttpRequest, name: &str, value: &str, seconds: u64) -> String {
     let secure = if request.connection_info().scheme() == "https" { "; Secure" } else { "" };
-    let name = cookie_name(&*state.node);
     format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }

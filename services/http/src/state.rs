@@ -16,6 +16,7 @@ use crate::body::BODY_COPIES;
 use crate::error::{ApiError, ApiResult};
 use crate::login::Logins;
 use crate::node::{Identity, Node};
+use crate::oidc::OidcOptions;
 use crate::route::Route;
 use crate::unsent::Unsent;
 
@@ -47,6 +48,8 @@ pub struct Options {
     pub allowed_hosts: Vec<String>,
     /// The URL at which clients reach this server, without a slash at its end.
     pub advertised_url: Option<String>,
+    /// Single sign-on, if it is set up.
+    pub oidc: Option<OidcOptions>,
 }
 
 impl Default for Options {
@@ -57,6 +60,7 @@ impl Default for Options {
             max_body_bytes: 16 << 20,
             allowed_hosts: Vec::new(),
             advertised_url: None,
+            oidc: None,
         }
     }
 }
@@ -110,7 +114,8 @@ impl State {
     pub(crate) fn new(node: Arc<dyn Node>, options: Options) -> Self {
         let two_bodies = options.max_body_bytes.saturating_mul(2 * BODY_COPIES);
         let memory = fit_memory_limit(MEMORY_BYTES, 4).max(two_bodies);
-        let (routes, parts, logins, unsent, clients) = Default::default();
+        let logins = Logins::new(options.oidc.clone());
+        let (routes, parts, unsent, clients) = Default::default();
         let (searches, tails) =
             (Limit::new(MAX_SEARCHES, "searches"), Limit::of_consumers(MAX_TAILS, "tails"));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);

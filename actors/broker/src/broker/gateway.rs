@@ -105,19 +105,20 @@ impl Gateway {
         }
     }
 
-    /// Whether the broker has an authorizer, or a listener for clients that authenticates them.
+    /// Whether the broker has an authorizer, single sign-on, or a listener that authenticates.
     #[must_use]
     pub fn requires_login(&self) -> bool {
         let Some(node) = self.0.upgrade() else { return true };
         let mut listeners = node.settings.listeners.iter().chain(&node.settings.http_listener);
         node.access.is_some()
+            || has_single_sign_on(&node.settings)
             || listeners.any(|it| {
                 uses_sasl(it.protocol)
                     || node.tls.listener(&it.name).is_some_and(|tls| tls.requires_certificate())
             })
     }
 
-    /// Those of `password`, `token` and `certificate` that can be used.
+    /// Those of `oidc`, `password`, `token` and `certificate` that can be used.
     #[must_use]
     pub fn login_methods(&self) -> Vec<&'static str> {
         let Some(node) = self.0.upgrade() else { return Vec::new() };
@@ -130,6 +131,7 @@ impl Gateway {
         let asks = settings.for_listener(LISTENER, "ssl.client.auth");
         let asks = asks.is_some_and(|(_, it)| !it.trim().eq_ignore_ascii_case("none"));
         methods.extend(node.tls.listener(LISTENER).filter(|_| asks).map(|_| "certificate"));
+        methods.extend(has_single_sign_on(&node.settings).then_some("oidc"));
         methods
     }
 
@@ -139,6 +141,13 @@ impl Gateway {
         let node = self.0.upgrade()?;
         let ticket_ms = node.settings.ottla_http_session_ms.unsigned_abs();
         begin_login(&node)?.verify(proof, peer, &node.cluster_id, ticket_ms)
+    }
+
+    /// Logs a failed single sign-on, at a limited rate.
+    pub fn log_failed_login(&self, peer: SocketAddr, reason: &str) {
+        if let Some(node) = self.0.upgrade() {
+            node.logins.sign_on_failures.log(peer, LISTENER, &reason);
+        }
     }
 
     /// Whether the ACLs allow `attempt`.
@@ -159,6 +168,10 @@ impl Gateway {
             control.deny(&node.image.load(), attempt, &LISTENER);
         }
     }
+}
+
+fn has_single_sign_on(settings: &Settings) -> bool {
+    settings.get("ottla.http.oidc.issuer").is_some_and(|it| !it.trim().is_empty())
 }
 
 /// The SASL listener whose users are valid over HTTP.

@@ -11,7 +11,7 @@ const LINES_PER_WINDOW: usize = 20;
 
 /// The failed logins of one listener.
 #[derive(Default)]
-pub(super) struct FailureLog(Mutex<Window>);
+pub(crate) struct FailureLog(Mutex<Window>);
 
 #[derive(Default)]
 struct Window {
@@ -38,7 +38,7 @@ impl Window {
 }
 
 impl FailureLog {
-    pub(super) fn log(&self, peer: SocketAddr, listener: &str, reason: &dyn Display) {
+    pub(crate) fn log(&self, peer: SocketAddr, listener: &str, reason: &dyn Display) {
         let line = (peer.ip(), reason.to_string());
         let Some(unlogged) = self.0.lock().admit(monotonic_ms(), line) else { return };
         let unlogged = Some(unlogged).filter(|count| *count > 0);

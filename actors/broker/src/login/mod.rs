@@ -37,6 +37,7 @@ pub struct Logins {
     /// The metadata on the node's disk, until it has caught up with the quorum. The voters must log
     /// in to each other before they can commit and apply anything.
     pub(crate) previous_image: Arc<ArcSwapOption<MetadataImage>>,
+    pub(crate) sign_on_failures: FailureLog,
 }
 
 /// What the connections of one listener share.

@@ -242,8 +242,8 @@ impl Slot {
         self.respond_when_synced(upto, WriteReply::Appended(appended)) || rolled
     }
 
-    /// Sends a reply, never before earlier ones. If it `must_sync` or `flush.messages` is reached,
-    /// holds it until the log is fsynced up to `upto`. Returns true if an fsync is needed.
+    /// Sends a reply, never before earlier ones. If `flush.messages` is reached, holds it until the
+    /// log is fsynced up to `upto`. Returns true if an fsync is needed.
     pub(super) fn respond_when_synced(&mut self, upto: Offset, reply: WriteReply) -> bool {
         let due = self.is_flush_due();
         if (due || !self.waiting.is_empty()) && !Bug::AckBeforeFsync.is_planted() {

@@ -1,9 +1,11 @@
 //! OAUTHBEARER (RFC 7628): the client's message, and the signed JSON web token in it.
 
 mod keys;
+mod openid;
 mod token;
 
 pub use keys::KeySet;
+pub use openid::{IdTokenError, IdTokenRules, IdTokenUse, SignIn};
 pub use token::Token;
 pub(crate) use token::{Claims, TokenError, TokenRules};
 

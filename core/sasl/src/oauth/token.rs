@@ -65,16 +65,10 @@ impl TokenRules {
         keys: &KeySet,
         now_ms: i64,
     ) -> Result<Claims, TokenError> {
-        let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
-        let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
-        // `crit` lists extensions that must be understood, and none is.
-        let header = json(header).filter(|header| header.get("crit").is_none());
-        let (header, signature) = header.zip(decode(signature)).ok_or(TokenError::Malformed)?;
-        keys.verify(&header, signed.as_bytes(), &signature)?;
-        self.check(&json(claims).ok_or(TokenError::Malformed)?, now_ms)
+        self.check(&signed_claims(token, keys)?, now_ms)
     }
 
-    fn check(&self, claims: &Value, now_ms: i64) -> Result<Claims, TokenError> {
+    pub(super) fn check(&self, claims: &Value, now_ms: i64) -> Result<Claims, TokenError> {
         let left_ms = time_ms(claims, "exp").ok_or(TokenError::Missing("exp"))?;
         let left_ms = left_ms.saturating_sub(now_ms);
         // A token that is valid only thanks to the skew lasts until the skew is used up.
@@ -134,12 +128,23 @@ impl Token {
     }
 }
 
+/// The claims of `token`, if one of `keys` has signed it.
+pub(super) fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, TokenError> {
+    let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+    let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
+    // `crit` lists extensions that must be understood, and none is.
+    let header = json(header).filter(|header| header.get("crit").is_none());
+    let (header, signature) = header.zip(decode(signature)).ok_or(TokenError::Malformed)?;
+    keys.verify(&header, signed.as_bytes(), &signature)?;
+    json(claims).ok_or(TokenError::Malformed)
+}
+
 fn json(encoded: &str) -> Option<Value> {
     serde_json::from_slice(&decode(encoded)?).ok()
 }
 
 /// A claim in seconds since the epoch, which may have a fraction, in milliseconds.
-fn time_ms(claims: &Value, name: &str) -> Option<i64> {
+pub(super) fn time_ms(claims: &Value, name: &str) -> Option<i64> {
     // The conversion saturates.
     Some((claims.get(name)?.as_f64()? * 1000.0) as i64)
 }

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use ottla_integration::http::{Http, Response};
 use ottla_integration::installed::program;
-use ottla_integration::{OttlaCluster, wait_for};
+use ottla_integration::{OttlaCluster, OttlaOptions, wait_for};
 use serde_json::{Value, json};
 
 use super::provider::{Provider, token};
@@ -15,11 +15,12 @@ use super::{AUTHORIZER, Home, LIMIT, SCRAM, SECRET, login, options};
 const NAME: &str = "payroll";
 /// Part of the records, the schema and the consumer instance. No request of the walk contains it.
 const CONTENT: &str = "salary";
-const PUBLIC: [&str; 3] = ["/", "/api/openapi.json", "/api/session"];
+const PUBLIC: [&str; 4] = ["/", "/api/openapi.json", "/api/session", "/api/session/oidc"];
 
-fn secured_cluster() -> OttlaCluster {
+/// The nodes of a cluster with logins and ACLs.
+pub(super) fn secured_nodes() -> OttlaOptions {
     let own = format!("{SCRAM} username=node password={SECRET};");
-    let options = options("PLAIN,SCRAM-SHA-256")
+    options("PLAIN,SCRAM-SHA-256")
         .with_http()
         .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT")
         .set("inter.broker.listener.name", "PLAINTEXT")
@@ -32,8 +33,7 @@ fn secured_cluster() -> OttlaCluster {
         .set("authorizer.class.name", AUTHORIZER)
         .set("super.users", "User:admin")
         .set("num.partitions", 3)
-        .set("offsets.topic.num.partitions", 1);
-    OttlaCluster::start(3, &options)
+        .set("offsets.topic.num.partitions", 1)
 }
 
 /// Puts a record on each node, and creates a subject and a group.
@@ -121,7 +121,8 @@ fn walk_all_routes(nodes: &[Http]) {
 #[test]
 #[ignore = "gate"]
 fn no_route_of_any_node_serves_a_caller_without_the_right() {
-    let (mut cluster, home) = (secured_cluster(), Home::new());
+    let mut cluster = OttlaCluster::start(3, &secured_nodes());
+    let home = Home::new();
     let nodes = [1, 2, 3].map(|id| cluster.node(id).http());
     fill(&nodes[0].login("admin", SECRET));
     walk_all_routes(&nodes);

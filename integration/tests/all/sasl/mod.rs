@@ -8,6 +8,8 @@ mod oauth;
 mod protocol;
 mod provider;
 mod secrets;
+#[cfg(test)]
+mod sign_on;
 mod users;
 
 use std::fs::Permissions;

@@ -5,6 +5,7 @@ import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/h
 import { asError, request, session, useResource } from "./lib/api";
 import { PageRights } from "./lib/rights";
 import { query, route } from "./lib/router";
+import { completeSignOn, reportLoginError } from "./lib/sign-on";
 import { persistent, useStore } from "./lib/store";
 import type { Assessment, Rights, Session } from "./lib/types";
 import { Login } from "./pages/login";
@@ -153,4 +154,6 @@ function App() {
   );
 }
 
-render(<App />, document.body);
+void completeSignOn()
+  .catch(reportLoginError)
+  .then(() => render(<App />, document.body));

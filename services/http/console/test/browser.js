@@ -24,21 +24,28 @@ export const [main, dialog] = [page.locator("main"), page.locator("dialog")];
 page.setDefaultTimeout(120_000);
 
 let base = "";
+/** The other sites that the browser may visit. @type {string[]} */
+export const otherSites = [];
 /** @type {string[]} */
 const problems = [];
 page.on("pageerror", (error) => problems.push(String(error.stack)));
 page.on("console", (it) => /Content Security Policy/.test(it.text()) && problems.push(it.text()));
-page.on("request", (it) => it.url().startsWith(base) || problems.push(`loaded ${it.url()}`));
+page.on(
+  "request",
+  (it) =>
+    [base, ...otherSites].some((site) => it.url().startsWith(site)) ||
+    problems.push(`loaded ${it.url()}`),
+);
 if (BUNDLE)
   await page.route("**/assets/*", (it) =>
     it.fulfill({ path: join(BUNDLE, basename(it.request().url())) }),
   );
 
 /** @param {string} address */
-export async function connect(address) {
+export async function connect(address, path = "") {
   await page.goto("about:blank");
   base = address;
-  await page.goto(base);
+  await page.goto(base + path);
 }
 
 /** @param {string} path */

@@ -146,6 +146,9 @@ export interface Schemas {
   Session?: Session;
   Setting?: Setting;
   SettingChanges?: SettingChanges;
+  SignInCode?: SignInCode;
+  SignInRedirect?: SignInRedirect;
+  SignInRequest?: SignInRequest;
   StreamedData?: StreamedData;
   StreamedRecord?: StreamedRecord;
   Timeline?: Timeline;
@@ -1160,7 +1163,7 @@ export interface Session {
   export: boolean;
   login_required: boolean;
   /**
-   * Any of `password`, `token` and `certificate`.
+   * Any of `oidc`, `password`, `token` and `certificate`.
    */
   methods: string[];
   /**
@@ -1203,6 +1206,29 @@ export interface Setting {
  */
 export interface SettingChanges {
   [k: string]: string | null;
+}
+/**
+ * The console's address, and the parameters with which the provider has redirected to it.
+ */
+export interface SignInCode {
+  code?: string | null;
+  error?: string | null;
+  error_description?: string | null;
+  iss?: string | null;
+  redirect_uri: string;
+  state?: string | null;
+}
+export interface SignInRedirect {
+  /**
+   * Where the browser signs in.
+   */
+  url: string;
+}
+export interface SignInRequest {
+  /**
+   * The console's address, which the provider must know.
+   */
+  redirect_uri: string;
 }
 export interface StreamedData {
   data?: unknown;

@@ -1,20 +1,23 @@
-// Logs in as one of the broker's users. The page's link is kept.
+// Logs in as one of the broker's users, or by single sign-on. The page's link is kept.
 import { useState } from "preact/hooks";
-import { asError, request, session } from "../lib/api";
+import { request, session } from "../lib/api";
 import { sentence } from "../lib/format";
+import { beginSignOn, loginError, reportLoginError } from "../lib/sign-on";
+import { useStore } from "../lib/store";
 import type { Session } from "../lib/types";
 import { Field } from "../ui/fields";
 import { Notice } from "../ui/layout";
 
 export function Login({ methods }: { methods: string[] }) {
-  const typed = methods.filter((it) => it !== "certificate");
+  const typed = methods.filter((it) => it === "password" || it === "token");
+  const hasSignOn = methods.includes("oidc");
   const [method, setMethod] = useState(typed[0]);
-  const [error, setError] = useState("");
+  const error = useStore(loginError);
   const logIn = (form: HTMLFormElement) =>
-    request<Session>("POST", "api/session", Object.fromEntries(new FormData(form))).then(
-      (user) => session.set(user),
-      (thrown) => setError(asError(thrown).message),
-    );
+    request<Session>("POST", "api/session", Object.fromEntries(new FormData(form))).then((user) => {
+      loginError.set("");
+      session.set(user);
+    }, reportLoginError);
   return (
     <main class="login">
       <form
@@ -28,11 +31,25 @@ export function Login({ methods }: { methods: string[] }) {
           <img src="assets/icon.svg" alt="" />
           Log in to Ottla
         </h1>
-        <p class="muted">
-          {method
-            ? "Use the same credentials as in a Kafka client."
-            : "This server needs a client certificate. Install yours in the browser, and reload."}
-        </p>
+        {hasSignOn && (
+          <button
+            type="button"
+            class="button primary"
+            onClick={() => beginSignOn().catch(reportLoginError)}
+          >
+            Continue with single sign-on
+          </button>
+        )}
+        {method && (
+          <p class="muted">
+            {hasSignOn ? "Or use" : "Use"} the same credentials as in a Kafka client.
+          </p>
+        )}
+        {!method && !hasSignOn && (
+          <p class="muted">
+            This server needs a client certificate. Install yours in the browser, and reload.
+          </p>
+        )}
         {typed.length > 1 && <Field label="Method" name="" options={typed} onChange={setMethod} />}
         {method === "password" && (
           <>
@@ -49,7 +66,7 @@ export function Login({ methods }: { methods: string[] }) {
         {method === "token" && <Field label="Token" name="token" type="password" required />}
         {error && <Notice tone="bad">{sentence(error)}</Notice>}
         {method && (
-          <button type="submit" class="button primary">
+          <button type="submit" class={hasSignOn ? "button" : "button primary"}>
             Log in
           </button>
         )}

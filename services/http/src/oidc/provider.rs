@@ -1,0 +1,238 @@
+//! Requests to the OpenID provider. None is sent before somebody uses single sign-on, so a node
+//! starts and accepts passwords while the provider is down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::{rt, web};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ottla_client::HttpEndpoint;
+use ottla_sasl::{IdTokenError, IdTokenRules, IdTokenUse, KeySet, Secret, SignIn, Verified};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{OidcOptions, refusal};
+use crate::state::Limit;
+use crate::{ApiError, ApiResult};
+
+/// The shortest time between two discoveries, which any stranger can cause.
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
+/// How soon a session in use notices that the provider has withdrawn its key.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+const MAX_EXCHANGES: usize = 64;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// The provider's discovery document.
+#[derive(Deserialize)]
+struct Metadata {
+    issuer: String,
+    authorization_endpoint: String,
+    token_endpoint: String,
+    jwks_uri: String,
+    #[serde(default)]
+    token_endpoint_auth_methods_supported: Vec<String>,
+    #[serde(default)]
+    claims_parameter_supported: bool,
+}
+
+struct Discovered {
+    metadata: Metadata,
+    keys: KeySet,
+    rules: IdTokenRules,
+}
+
+type Discovery = ApiResult<Arc<Discovered>>;
+
+pub(crate) struct Provider {
+    options: OidcOptions,
+    /// The end and the result of the last discovery. Locked during the next one.
+    attempt: tokio::sync::Mutex<Option<(Instant, Discovery)>>,
+    /// The last successful discovery, which keeps sessions valid during an outage.
+    known: Mutex<Option<Arc<Discovered>>>,
+    exchanges: Limit,
+}
+
+impl Provider {
+    pub(crate) fn new(options: OidcOptions) -> Self {
+        Self {
+            options,
+            attempt: tokio::sync::Mutex::default(),
+            known: Mutex::default(),
+            exchanges: Limit::new(MAX_EXCHANGES, "sign-ins"),
+        }
+    }
+
+    /// Where the browser signs in. Fails while the provider is down, so that the person stays on
+    /// the page that also takes a password.
+    pub(super) async fn authorization_url(
+        &self,
+        sign_in: &SignIn<'_>,
+        redirect_uri: &str,
+    ) -> ApiResult<String> {
+        let Discovered { metadata, rules, .. } = &*self.discover().await?;
+        let scopes = self.options.scope.split([' ', ',']).filter(|it| !["", "openid"].contains(it));
+        let scopes: Vec<_> = std::iter::once("openid").chain(scopes).collect();
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs([
+            ("response_type", "code"),
+            ("client_id", &rules.client_id),
+            ("redirect_uri", redirect_uri),
+            ("scope", &scopes.join(" ")),
+            ("state", &sign_in.state()),
+            ("nonce", &sign_in.nonce()),
+            ("code_challenge", &sign_in.verifier().digest()),
+            ("code_challenge_method", "S256"),
+        ]);
+        // A strict provider otherwise offers these claims only at its user info endpoint.
+        if metadata.claims_parameter_supported && rules.user_claim != "sub" {
+            let claims = json!({"id_token": {&rules.user_claim: null, "email_verified": null}});
+            query.append_pair("claims", &claims.to_string());
+        }
+        let endpoint = &metadata.authorization_endpoint;
+        let separator = if endpoint.contains('?') { '&' } else { '?' };
+        Ok(format!("{endpoint}{separator}{}", query.finish()))
+    }
+
+    /// Whether `issuer` is the configured one, which is often copied without its last slash.
+    pub(super) fn is_issuer(&self, issuer: &str) -> bool {
+        issuer.trim_end_matches('/') == self.options.rules.issuer.trim_end_matches('/')
+    }
+
+    /// Exchanges an authorization code for an ID token.
+    pub(super) async fn redeem(
+        &self,
+        sign_in: &SignIn<'_>,
+        code: &str,
+        redirect_uri: &str,
+    ) -> ApiResult<Secret> {
+        let _turn = self.exchanges.take(1)?;
+        let Discovered { metadata, rules, .. } = &*self.discover().await?;
+        let verifier = sign_in.verifier();
+        let mut fields = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", redirect_uri),
+            ("code_verifier", verifier.expose()),
+        ];
+        let methods = &metadata.token_endpoint_auth_methods_supported;
+        let has_basic = methods.is_empty() || methods.iter().any(|it| it == "client_secret_basic");
+        let secret = self.options.client_secret.as_ref().map(Secret::expose);
+        let basic = secret.filter(|_| has_basic).map(|secret| basic(&rules.client_id, secret));
+        let mut headers = vec![("Content-Type", "application/x-www-form-urlencoded")];
+        if let Some(basic) = &basic {
+            headers.push(("Authorization", basic));
+        } else {
+            fields.push(("client_id", &rules.client_id));
+            fields.extend(secret.map(|secret| ("client_secret", secret)));
+        }
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        let url = &metadata.token_endpoint;
+        let endpoint = self.endpoint(url).await?;
+        let response = endpoint.request("POST", "", &headers, form, MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|reason| unusable(url, reason))?;
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let text = |name| body.get(name).and_then(Value::as_str);
+        match (text("id_token"), text("error")) {
+            (_, Some(error)) => {
+                let description = text("error_description").unwrap_or("no description");
+                Err(refusal(format!("the provider refuses with {error:?}: {description:?}")))
+            }
+            (Some(token), None) => Ok(Secret::new(token)),
+            (None, None) => Err(unusable(url, format!("no ID token, status {}", response.status))),
+        }
+    }
+
+    /// Validates an ID token, with new keys if the known ones have not signed it.
+    pub(crate) async fn validate(
+        self: &Arc<Self>,
+        token: &str,
+        purpose: IdTokenUse,
+        sign_in: &SignIn<'_>,
+    ) -> ApiResult<Verified> {
+        let check = |it: Arc<Discovered>| {
+            it.rules.validate(token, purpose, sign_in, &it.keys, ottla_runtime::now().wall_ms)
+        };
+        let known = self.known.lock().clone();
+        let result = match known.map(check) {
+            None | Some(Err(IdTokenError::Signature)) => {
+                check(self.discover().await.map_err(refusal)?)
+            }
+            Some(result) => result,
+        };
+        let is_due = self.attempt.try_lock().is_ok_and(|attempt| {
+            attempt.as_ref().is_some_and(|(end, _)| end.elapsed() > REFRESH_INTERVAL)
+        });
+        if is_due {
+            let provider = Arc::clone(self);
+            rt::spawn(async move { drop(provider.discover().await) });
+        }
+        result.map_err(refusal)
+    }
+
+    /// Loads the discovery document and the keys, unless that was just tried.
+    async fn discover(&self) -> Discovery {
+        let mut attempt = self.attempt.lock().await;
+        if let Some((end, result)) = &*attempt
+            && end.elapsed() < MIN_INTERVAL
+        {
+            return result.clone();
+        }
+        let result = self.load().await.map(Arc::new);
+        match &result {
+            Ok(discovered) => *self.known.lock() = Some(Arc::clone(discovered)),
+            Err(error) => tracing::warn!(%error, "single sign-on is unavailable"),
+        }
+        *attempt = Some((Instant::now(), result.clone()));
+        result
+    }
+
+    async fn load(&self) -> ApiResult<Discovered> {
+        let issuer = self.options.rules.issuer.trim_end_matches('/');
+        let url = format!("{issuer}/.well-known/openid-configuration");
+        let metadata: Metadata = serde_json::from_slice(&self.get(&url).await?)
+            .map_err(|error| unusable(&url, format!("not a discovery document: {error}")))?;
+        if !self.is_issuer(&metadata.issuer) {
+            let reason = format!("its issuer {:?} is not ottla.http.oidc.issuer", metadata.issuer);
+            return Err(unusable(&url, reason));
+        }
+        let Metadata { authorization_endpoint, token_endpoint, jwks_uri, .. } = &metadata;
+        for endpoint in [authorization_endpoint, token_endpoint, jwks_uri] {
+            let is_plain = issuer.starts_with("http://") && endpoint.starts_with("http://");
+            if !is_plain && !endpoint.starts_with("https://") {
+                return Err(unusable(&url, format!("{endpoint:?} does not use HTTPS")));
+            }
+        }
+        let keys =
+            KeySet::parse(&self.get(jwks_uri).await?).map_err(|it| unusable(jwks_uri, it))?;
+        let rules = IdTokenRules { issuer: metadata.issuer.clone(), ..self.options.rules.clone() };
+        Ok(Discovered { metadata, keys, rules })
+    }
+
+    async fn get(&self, url: &str) -> ApiResult<Vec<u8>> {
+        self.endpoint(url).await?.get().await.map_err(|reason| unusable(url, reason))
+    }
+
+    /// Reads the trust store on a worker thread.
+    async fn endpoint(&self, url: &str) -> ApiResult<HttpEndpoint> {
+        let store = self.options.truststore.as_deref().map(Secret::new);
+        let tls = Vec::from_iter(store.map(|path| ("ssl.truststore.location".to_owned(), path)));
+        let target = url.to_owned();
+        let endpoint = web::block(move || HttpEndpoint::new("the URL", &target, &tls)).await?;
+        endpoint.map_err(|error| unusable(url, error))
+    }
+}
+
+/// A client's `Authorization` header, in which both parts are form-encoded (RFC 6749, 2.3.1).
+fn basic(id: &str, secret: &str) -> String {
+    let encode = |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
+    format!("Basic {}", BASE64_STANDARD.encode([id, secret].map(encode).join(":")))
+}
+
+fn unusable(url: &str, reason: impl ToString) -> ApiError {
+    // The errors of TLS name the setting as a Kafka client has it.
+    let reason = reason.to_string().replace("ssl.truststore.location", super::TRUSTSTORE);
+    ApiError::unavailable(format!("cannot use the identity provider at {url}: {reason}"))
+}
