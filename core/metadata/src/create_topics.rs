@@ -42,11 +42,18 @@ pub fn create_topics(
     let excessive = total_partitions(context, request) > MAX_PARTITIONS_PER_REQUEST;
     let mut records = Vec::new();
     let mut results = Vec::new();
+    let mut created = Vec::new();
     for topic in request.topics.iter().filter(|t| !duplicated.contains(&*t.name)) {
-        let planned = if excessive { Err(too_many_partitions()) } else { plan(context, topic) };
+        let planned = if excessive {
+            Err(too_many_partitions())
+        } else {
+            check_case(context, &topic.name, created.iter().copied())
+                .and_then(|()| plan(context, topic))
+        };
         results.push(match planned {
             Ok(planned) => {
                 let result = success_result(context, topic, &planned);
+                created.push(topic.name.as_str());
                 push_records(topic, planned, &mut records);
                 result
             }
@@ -79,7 +86,8 @@ fn total_partitions(context: &DecisionContext<'_>, request: &CreateTopicsRequest
 }
 
 /// Checks that a topic named `name` can be created.
-pub(super) fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), ApiError> {
+pub(super) fn check_new_name(context: &DecisionContext<'_>, name: &str) -> Result<(), ApiError> {
+    let image = context.image;
     if name == CLUSTER_METADATA {
         let text = format!("{name} is reserved for internal use");
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
@@ -93,6 +101,23 @@ pub(super) fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), Ap
         let text = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(ApiError::new(ResponseError::InvalidTopicException, text));
     }
+    let existing = image.topics().map(|topic| &*topic.name);
+    check_case(context, name, existing.chain([CLUSTER_METADATA]))
+}
+
+/// Checks that the disk can tell `name` from the `others`.
+fn check_case<'a>(
+    context: &DecisionContext<'_>,
+    name: &str,
+    mut others: impl Iterator<Item = &'a str>,
+) -> Result<(), ApiError> {
+    if context.rules.ignores_case() && others.any(|other| other.eq_ignore_ascii_case(name)) {
+        // The caller may have no right to know the other topic.
+        let text = format!(
+            "Topic '{name}' differs from another topic only in case, which this disk ignores."
+        );
+        return Err(ApiError::new(ResponseError::InvalidTopicException, text));
+    }
     Ok(())
 }
 
@@ -100,7 +125,7 @@ fn plan(
     context: &mut DecisionContext<'_>,
     topic: &CreatableTopic,
 ) -> Result<PlannedTopic, ApiError> {
-    check_new_name(context.image, &topic.name)?;
+    check_new_name(context, &topic.name)?;
     let settings = settings(context, topic)?;
     let id = context.rng.topic_id();
     let partitions = if topic.assignments.is_empty() {

@@ -26,6 +26,11 @@ pub trait ConfigRules {
         Ok(())
     }
 
+    /// Whether a log directory cannot tell apart topic names that differ only in case.
+    fn ignores_case(&self) -> bool {
+        false
+    }
+
     /// Whether values can be appended to and subtracted from `key`.
     fn is_list(&self, kind: ResourceType, key: &str) -> bool;
 

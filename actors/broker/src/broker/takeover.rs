@@ -69,6 +69,7 @@ pub(super) async fn kafka_broker(
             settings: Arc::clone(settings),
             dynamic,
             validation: None,
+            ignores_case: false,
         }),
         new_id: fresh_id,
     }))

@@ -50,8 +50,12 @@ pub(super) fn context(
     image: &Arc<ArcSwap<MetadataImage>>,
 ) -> ControllerContext {
     let published = Arc::clone(image);
-    let rules =
-        SettingsRules { settings: Arc::default(), dynamic: Arc::default(), validation: None };
+    let rules = SettingsRules {
+        settings: Arc::default(),
+        dynamic: Arc::default(),
+        validation: None,
+        ignores_case: false,
+    };
     ControllerContext {
         bootstrap_users: Arc::default(),
         broker: BrokerId(1),

@@ -30,6 +30,8 @@ pub(crate) struct SettingsRules {
     pub dynamic: Arc<ArcSwap<Settings>>,
     /// The schema validation; `None` before the node exists.
     pub validation: Option<Arc<Validation>>,
+    /// Whether one of this node's log directories ignores case.
+    pub ignores_case: bool,
 }
 
 /// The effective settings of `broker` under `image`. A dynamic setting that conflicts with the
@@ -138,6 +140,10 @@ impl ConfigRules for SettingsRules {
             _ => return Ok(()),
         };
         Err(ApiError::new(ResponseError::InvalidConfig, reason))
+    }
+
+    fn ignores_case(&self) -> bool {
+        self.ignores_case
     }
 
     fn is_list(&self, kind: ResourceType, key: &str) -> bool {

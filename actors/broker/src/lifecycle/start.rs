@@ -71,6 +71,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
             settings: Arc::clone(&node.settings),
             dynamic: Arc::clone(&node.dynamic),
             validation: Some(Arc::clone(node.partitions.validation())),
+            ignores_case: node.storage.dirs().iter().any(|dir| dir.log_dir().ignores_case()),
         }),
         bootstrap_users: node.logins.bootstrap_users(),
         publish: {

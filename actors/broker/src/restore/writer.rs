@@ -182,6 +182,7 @@ impl LogWriter {
         let base = self.planned.base_offset();
         let first = BatchIter::new(batches).next().and_then(Result::ok);
         let log_start = first.map_or(base, |batch| batch.header.base_offset.min(base));
+        self.dir.claim_name(&spec.partition)?;
         let path = self.dir.partition_dir(&spec.partition);
         let open = OpenLog {
             env: self.dir.env().clone(),

@@ -222,6 +222,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         return Err(StorageError::Io { action: "open", path, source: ErrorKind::NotFound.into() });
     }
     let log_dir = dir.log_dir();
+    log_dir.claim_name(&spec.partition)?;
     let path = log_dir.partition_dir(&spec.partition);
     let disk = &*log_dir.env().disk;
     let mut exists = log_dir.has_partition_dir(&spec.partition)?;

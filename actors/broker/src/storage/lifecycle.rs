@@ -60,7 +60,8 @@ impl StorageActor {
                 self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds, unstable }));
             }
             Ok(_) => self.send_attached(&*attach.partition, None),
-            Err(error) if error.may_pass() => {
+            // The topic that has the name may be about to be deleted.
+            Err(error) if error.may_pass() || matches!(error, StorageError::NameTaken { .. }) => {
                 tracing::warn!(partition = %name, %error, "cannot open the log yet, will retry");
                 self.dir.log_dir().health().handle_error(error);
                 if let Some(storage) = self.me.clone() {

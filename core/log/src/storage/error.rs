@@ -78,6 +78,11 @@ pub enum StorageError {
         /// The log directory.
         dir: PathBuf,
     },
+    /// The file system ignores case, and another topic's log has the name of this one.
+    NameTaken {
+        /// The directory of that log.
+        by: PathBuf,
+    },
     /// A checkpoint or properties file could not be parsed.
     Malformed {
         /// The malformed file.
@@ -226,6 +231,12 @@ impl fmt::Display for StorageError {
             Self::Locked { dir } => {
                 write!(f, "{} is in use by another process (.lock)", dir.display())
             }
+            Self::NameTaken { by } => write!(
+                f,
+                "this disk ignores case, and {} is the log of another topic: delete one of the \
+                 two topics, or use another disk",
+                by.display()
+            ),
             Self::Malformed { path, line, expected } => {
                 write!(f, "{} line {line}: expected {expected}", path.display())
             }

@@ -101,6 +101,7 @@ pub(super) fn begin(
         return Ok(Decision { records: Vec::new(), response: MirrorOutcome::default() });
     }
     check(image, saved)?;
+    check_new_name(context, &saved.name)?;
     // An absent broker or the bucket may still have logs under the former id.
     let topic_id = context.rng.topic_id();
     let end_offsets = saved.partitions.iter().map(|it| it.end.0).collect();
@@ -140,7 +141,7 @@ fn check(image: &MetadataImage, saved: &SavedTopic) -> Result<(), ApiError> {
     if image.topics_being_recovered().count() >= MAX_RECOVERIES {
         return Err(invalid(format!("at most {MAX_RECOVERIES} topics can be recovered at once")));
     }
-    check_new_name(image, &saved.name)
+    Ok(())
 }
 
 /// Puts each partition on its former brokers or, if those cannot take it, on as many others.

@@ -99,7 +99,7 @@ fn sync_topic(
         Some(entry) if entry.state == TopicState::Mirroring => MirroredTopic::clone(entry),
         Some(_) => return Err(invalid("it is no longer copied")),
         None => {
-            check_new_name(image, &source.name)?;
+            check_new_name(context, &source.name)?;
             let keeps_id = !source.id.is_nil() && !image.has_used_topic_id(source.id);
             let id = if keeps_id { source.id } else { context.rng.topic_id() };
             let name = source.name.clone();

@@ -1,6 +1,7 @@
 //! One entry of `log.dirs`: its owner, its clean shutdown marker and its checkpoints.
 
 mod boot;
+mod case;
 mod checkpoint;
 mod cleaner;
 mod epochs;
@@ -22,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 pub(super) use boot::BootRecord;
+use case::NameOwners;
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;
@@ -78,6 +80,7 @@ pub struct LogDir {
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
+    name_owners: NameOwners,
     /// The logs that Kafka left, if this process takes the directory over.
     kafka_logs: BTreeSet<TopicPartition>,
     checkpoints: Mutex<Checkpoints>,
@@ -197,6 +200,7 @@ impl LogDir {
             trust,
             unrecorded_boot_id: Mutex::new(disk.boot_id().filter(|_| !is_boot_recorded)),
             incarnation: OnceLock::new(),
+            name_owners: NameOwners::probe(&*disk, path, &partitions)?,
             env: LogEnv { disk, health },
             path: path.to_owned(),
             meta,
@@ -310,7 +314,7 @@ impl LogDir {
     /// Fails if the `stat` call fails.
     pub fn has_partition_dir(&self, partition: &TopicPartition) -> Result<bool, StorageError> {
         let path = self.partition_dir(partition);
-        exists(&*self.env.disk, &path)
+        Ok(exists(&*self.env.disk, &path)? && !self.name_owners.is_taken(partition))
     }
 
     /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk
@@ -572,6 +576,7 @@ impl LogDir {
 
     fn rename_log(&self, partition: &TopicPartition, name: &str) -> Result<PathBuf, StorageError> {
         self.env.health.check()?;
+        self.claim_name(partition)?;
         self.unopened.lock().remove(partition);
         self.confirmed.lock().remove(partition);
         for which in Checkpoint::ALL {
@@ -583,6 +588,7 @@ impl LogDir {
         let renamed = self.env.disk.rename(&from, &to);
         renamed.map_err(|e| self.env.health.handle_error(StorageError::io("rename", &from, e)))?;
         self.record_removal(partition);
+        self.name_owners.release(partition);
         Ok(to)
     }
 

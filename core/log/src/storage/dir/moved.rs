@@ -92,6 +92,7 @@ impl LogDir {
 
     /// Durably renames a future replica to its partition's name.
     fn rename_future(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
+        self.claim_name(partition)?;
         let target = self.partition_dir(partition);
         let renamed = self.env.disk.rename(path, &target);
         renamed.map_err(|error| {

@@ -57,6 +57,7 @@ impl LogDir {
         }
         let segments = segments_in(disk, &path);
         let segments = segments.map_err(|error| StorageError::io("list", &path, error))?;
+        self.claim_name(partition)?;
         let destination = self.partition_dir(partition);
         Ok(Some(UncheckedLog { disk, path, destination, segments, accepted: 0 }))
     }
