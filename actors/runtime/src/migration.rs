@@ -20,7 +20,8 @@ struct Migrating {
 
 // SAFETY: `Named` has two parts that are not `Send`. Its name is in an `Rc`, whose only other
 // owner is a thread-local during a poll, and the task moves between polls. Its context boxes the
-// futures that were spawned into it, which the caller of `Child::migrating` promises to be `Send`.
+// futures that were spawned into it, which `poll` checks before each move, and those that it waits
+// for, which the caller of `Child::migrating` promises to be `Send`.
 // Its mailbox and all messages are `Send`, and the caller of `spawn` promises that the actor is.
 unsafe impl Send for Migrating {}
 
@@ -39,6 +40,12 @@ impl Future for Migrating {
         let Self { actor, core, scheduler } = self.get_mut();
         let thread = scheduler.thread_of(*core);
         if Cores::here() != Some(thread) {
+            if actor.as_mut().is_some_and(|it| !it.has_only_send_futures()) {
+                // The actor ends on this thread, and its supervisor restarts it on the new one.
+                let _turn = scheduler.turn(*core);
+                let _ending = actor.take();
+                panic!("a migrating actor has spawned a future that may not be Send");
+            }
             // The first poll of the new task registers its waker with the mailbox and the timers.
             let moved = Self { actor: actor.take(), core: *core, scheduler: Arc::clone(scheduler) };
             scheduler.run_on(thread, move || drop(actix_rt::spawn(moved)));

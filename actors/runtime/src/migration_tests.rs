@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use actix::{Actor, Addr, Context, Handler, Message};
+use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -50,6 +50,26 @@ impl Handler<Later> for Counter {
     }
 }
 
+/// Spawns a future that is not `Send`, and reports the thread on which that is dropped.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct SpawnLocal(Option<oneshot::Sender<Option<usize>>>);
+
+impl Drop for SpawnLocal {
+    fn drop(&mut self) {
+        _ = self.0.take().unwrap().send(Cores::here());
+    }
+}
+
+impl Handler<SpawnLocal> for Counter {
+    type Result = ();
+
+    fn handle(&mut self, message: SpawnLocal, ctx: &mut Context<Self>) {
+        let local = std::rc::Rc::new(message);
+        ctx.run_later(Duration::from_secs(3_600), |_, _| drop(local));
+    }
+}
+
 /// Runs `test` with two counters on the second of two cores.
 fn with_counters(test: impl AsyncFnOnce(&Cores, [Arc<Addr<Counter>>; 2])) {
     actix_rt::System::new().block_on(async {
@@ -85,6 +105,22 @@ fn an_actor_follows_its_core_with_its_state_and_timer() {
         assert_eq!(ask_for_thread(1).await, Some(0));
         assert!(fired.await.unwrap().is_some());
         assert_eq!(ask_for_thread(2).await, Some(1));
+    });
+}
+
+#[test]
+fn an_actor_with_a_thread_bound_future_ends_instead_of_moving() {
+    with_counters(async |cores, [counter, _]| {
+        let pack = async |threads| {
+            cores.pack_down_to(threads);
+            cores.call_on(0, || ()).await.and(cores.call_on(1, || ()).await).unwrap();
+        };
+        let (reply, dropped) = oneshot::channel();
+        pack(2).await;
+        ask(&counter, SpawnLocal(Some(reply))).await.unwrap();
+        pack(1).await;
+        tell(&counter, Count(0));
+        assert_eq!(dropped.await.unwrap(), Some(1));
     });
 }
 

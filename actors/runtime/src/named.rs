@@ -8,8 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, Waker};
 
+use actix::dev::ContextFut;
 use actix::dev::channel::{AddressReceiver, channel};
-use actix::{Actor, Addr, Context};
+use actix::{Actor, Addr, AsyncContext, Context};
 
 /// The mailbox capacity of an actor started with `start_here`.
 pub(super) const HERE_MAILBOX: usize = 16;
@@ -21,17 +22,32 @@ use super::fault::{self, Moment};
 /// An actor's name in log lines.
 pub type ActorName = Arc<str>;
 
+/// What code can find out about the actor in which it runs.
+struct Identity {
+    name: ActorName,
+    /// How many of the futures ever spawned into the actor's context are known to be `Send`.
+    send_futures: Cell<usize>,
+}
+
 thread_local! {
     /// In an `Rc`, so that setting it for each poll takes no atomic operation.
-    static CURRENT: Cell<Option<Rc<ActorName>>> = const { Cell::new(None) };
+    static CURRENT: Cell<Option<Rc<Identity>>> = const { Cell::new(None) };
 }
 
 /// Returns the actor that is currently running on this thread.
 #[must_use]
 pub(crate) fn current_actor() -> Option<ActorName> {
-    let name = CURRENT.try_with(Cell::take).ok().flatten()?;
-    CURRENT.set(Some(Rc::clone(&name)));
-    Some(Arc::clone(&*name))
+    let identity = CURRENT.try_with(Cell::take).ok().flatten()?;
+    CURRENT.set(Some(Rc::clone(&identity)));
+    Some(Arc::clone(&identity.name))
+}
+
+/// Records that the current actor spawns a future that is `Send` into its context.
+pub(super) fn count_send_future() {
+    if let Some(identity) = CURRENT.try_with(Cell::take).ok().flatten() {
+        identity.send_futures.update(|count| count + 1);
+        CURRENT.set(Some(identity));
+    }
 }
 
 /// Creates a mailbox and its address before the actor exists.
@@ -48,14 +64,14 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
     receiver: AddressReceiver<A>,
     factory: impl FnOnce(&mut Context<A>) -> A,
 ) -> Named {
-    let name = Rc::new(name);
+    let identity = Rc::new(Identity { name, send_futures: Cell::new(0) });
     let mut context = Context::with_receiver(receiver);
     let actor = {
-        let _turn = CurrentActorGuard::of(&name);
+        let _turn = CurrentActorGuard::of(&identity);
         factory(&mut context)
     };
     Named {
-        name,
+        identity,
         stopwatch,
         activity: None,
         waker: None,
@@ -70,21 +86,41 @@ pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, ac
     addr
 }
 
+/// An actor with its context.
+trait ActorTask: Future<Output = ()> {
+    /// Spawns a future that does nothing, and returns how many the context has had, with this one.
+    fn spawn_probe(self: Pin<&mut Self>) -> usize;
+}
+
+impl<A: Actor<Context = Context<A>>> ActorTask for ContextFut<A, Context<A>> {
+    fn spawn_probe(self: Pin<&mut Self>) -> usize {
+        // actix numbers the futures of a context from 1.
+        self.get_mut().ctx().spawn(actix::fut::ready(())).into_usize()
+    }
+}
+
 /// An actor's future, which sets the current actor while it is polled.
 pub(super) struct Named {
-    name: Rc<ActorName>,
+    identity: Rc<Identity>,
     stopwatch: Option<Stopwatch>,
     /// Set for a supervised actor.
     pub(super) activity: Option<Arc<Activity>>,
     /// The waker that `activity` has, so that only a migration takes its lock.
     waker: Option<Waker>,
-    future: Pin<Box<dyn Future<Output = ()>>>,
+    future: Pin<Box<dyn ActorTask>>,
 }
 
 impl Named {
     /// Runs the actor on this thread.
     pub(super) fn spawn(self) {
         actix_rt::spawn(self);
+    }
+
+    /// Whether the actor has spawned nothing into its context but this crate's timers.
+    pub(super) fn has_only_send_futures(&mut self) -> bool {
+        let known = &self.identity.send_futures;
+        known.update(|count| count + 1);
+        self.future.as_mut().spawn_probe() == known.get()
     }
 }
 
@@ -93,8 +129,8 @@ impl Future for Named {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
         let this = &mut *self;
-        let _turn = CurrentActorGuard::of(&this.name);
-        if fault::trigger(&this.name, Moment::Before) {
+        let _turn = CurrentActorGuard::of(&this.identity);
+        if fault::trigger(&this.identity.name, Moment::Before) {
             return Poll::Ready(());
         }
         if let Some(activity) = &this.activity
@@ -112,19 +148,19 @@ impl Future for Named {
             activity.polled();
         }
         if polled.is_pending() {
-            fault::trigger(&this.name, Moment::After);
+            fault::trigger(&this.identity.name, Moment::After);
         }
         polled
     }
 }
 
 /// Marks the current actor until dropped.
-struct CurrentActorGuard(Option<Rc<ActorName>>);
+struct CurrentActorGuard(Option<Rc<Identity>>);
 
 impl CurrentActorGuard {
     #[inline]
-    fn of(name: &Rc<ActorName>) -> Self {
-        Self(CURRENT.with(|current| current.replace(Some(Rc::clone(name)))))
+    fn of(identity: &Rc<Identity>) -> Self {
+        Self(CURRENT.with(|current| current.replace(Some(Rc::clone(identity)))))
     }
 }
 

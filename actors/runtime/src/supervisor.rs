@@ -97,9 +97,12 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
     /// Lets the actor run on whichever thread [runs its core](Cores::thread_of). Migrating actors
     /// of one core never run at the same time.
     ///
+    /// The actor may spawn only this crate's timers into its context. Otherwise it is restarted
+    /// instead of moved.
+    ///
     /// # Safety
-    /// Every future that the actor spawns into its context must be `Send`, which actix cannot
-    /// check. This crate's timers are. A tidy test checks that such actors spawn no others.
+    /// The actor must suspend itself only through [`pause_until`](super::pause_until), whose future
+    /// is `Send`. Clippy rejects the other ways.
     #[must_use]
     #[expect(unsafe_code, reason = "passes the caller's promise on")]
     pub unsafe fn migrating(mut self) -> Self

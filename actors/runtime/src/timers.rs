@@ -14,6 +14,7 @@ use actix::{Actor, AsyncContext, Context, SpawnHandle};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::clock::Clock;
+use super::named::count_send_future;
 
 /// Waits until `duration` has passed on this thread's clock.
 pub async fn sleep(duration: Duration) {
@@ -31,6 +32,7 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
     delay: Duration,
     f: impl FnOnce(&mut A, &mut Context<A>) + Send + 'static,
 ) -> SpawnHandle {
+    count_send_future();
     let clock = Clock::here();
     if !clock.can_advance() {
         return ctx.run_later(delay, f);
@@ -40,6 +42,7 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
 }
 
 /// Suspends the actor's messages and timers until `event`, and then calls `f` before any of them.
+#[expect(clippy::disallowed_methods, reason = "the future is Send")]
 pub fn pause_until<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     event: impl Future<Output = ()> + Send + 'static,
@@ -57,6 +60,7 @@ pub fn run_interval<A: Actor<Context = Context<A>>>(
     every: Duration,
     mut f: impl FnMut(&mut A, &mut Context<A>) + Send + 'static,
 ) -> SpawnHandle {
+    count_send_future();
     let clock = Clock::here();
     if let Some(delay) = clock.until_multiple_of(every) {
         let mut timer = interval_at(Instant::now() + delay, every);

@@ -69,7 +69,7 @@ fn no_unfinished_work_is_committed() {
     fail_on(problems);
 }
 
-/// The condition of `Child::migrating`, which the compiler cannot check.
+/// The condition of `Child::migrating`, which the runtime checks only when an actor moves.
 #[test]
 fn migrating_actors_spawn_no_futures_into_their_contexts() {
     const MODULES: [&str; 5] =

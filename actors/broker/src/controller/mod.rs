@@ -211,6 +211,7 @@ impl Actor for ControllerActor {
                 controller.give_up(reason, ctx);
             }
         });
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(start);
     }
 

@@ -222,6 +222,7 @@ impl ControllerActor {
                 consensus.shutdown().await;
             }
         };
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(closed.into_actor(self).map(move |(), _, ctx| {
             // The caller may have stopped waiting.
             _ = reply.send(Ok(()));

@@ -140,6 +140,7 @@ impl Actor for KeyRefresher {
             actor.due_ms = now_ms.saturating_add(keys.loader.source.refresh_ms);
             actor.earliest_ms = now_ms + MIN_INTERVAL_MS;
             // `wait` also suspends the timer, so refreshes do not overlap.
+            #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
             ctx.wait(async move { keys.refresh().await }.into_actor(actor));
         });
     }

@@ -194,6 +194,7 @@ impl ReplicaManager {
             }
             done.send(Some(ImageApplied { directories }));
         };
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(applied.into_actor(self));
         if let Some(reports) = reports {
             ctx.spawn(reports.into_actor(self));

@@ -170,6 +170,7 @@ impl Actor for ServerActor {
         }
         let store = Arc::clone(&self.shared.store);
         let loading = async { on_worker(store.lock_owned().await, Store::load).await };
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(loading.into_actor(self).map(|loaded, actor, ctx| match loaded {
             Ok(state) => {
                 actor.machine = Some(Machine::new(now(), Arc::clone(&actor.shared.config), state));

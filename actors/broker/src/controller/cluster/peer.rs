@@ -114,6 +114,7 @@ impl PeerActor {
         }
         let Some(address) = self.handles.directory.address_of(self.node) else { return };
         let opening = open(self.handles.clone(), self.node, address.clone());
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(opening.into_actor(self).map(move |opened, actor, ctx| match opened {
             Ok(connection) => {
                 let connection = actor.on_connected(address, connection, ctx);
@@ -141,6 +142,7 @@ impl PeerActor {
             handles.directory.discover(&*handles.transport, cluster_id, node).await;
         };
         // A spawned future would not be polled while further connection attempts time out.
+        #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(search.into_actor(self).map(|(), actor, _| {
             actor.next_search_ms = monotonic_ms() + SEARCH_BACKOFF_MS;
         }));
