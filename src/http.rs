@@ -110,6 +110,7 @@ impl Engine {
         let tls =
             tls.map(|it| handshakes(async move |stream, peer| it.handshake(stream, peer).await));
         let server = Server::start(self.http().0, socket, tls).map_err(StartError::Cores)?;
+        server.list_under(&self.broker_node().supervisor);
         self.warn_of_exposure(server.address());
         self.http.gateway.advertise(server.address());
         self.http.server = Some(server);

@@ -8,6 +8,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use actix_web::middleware::NormalizePath;
 use actix_web::{App, rt};
 use futures_util::future::LocalBoxFuture;
 use ottla_client::ByteStream;
-use ottla_runtime::{Clock, SideThread};
+use ottla_runtime::{Clock, SideTask, SideThread, Supervisor};
 use ottla_wire::base::Principal;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -40,13 +41,17 @@ type Accepted = (Box<dyn ByteStream + Send>, Option<Principal>);
 
 /// Performs a TLS handshake with a peer; `None` if it fails.
 pub type Tls =
-    Box<dyn Fn(TcpStream, SocketAddr) -> LocalBoxFuture<'static, Option<Accepted>> + Send>;
+    Arc<dyn Fn(TcpStream, SocketAddr) -> LocalBoxFuture<'static, Option<Accepted>> + Send + Sync>;
 
 /// Makes a [`Tls`] of a function.
 pub fn handshakes(
-    handshake: impl AsyncFnOnce(TcpStream, SocketAddr) -> Option<Accepted> + Clone + Send + 'static,
+    handshake: impl AsyncFnOnce(TcpStream, SocketAddr) -> Option<Accepted>
+    + Clone
+    + Send
+    + Sync
+    + 'static,
 ) -> Tls {
-    Box::new(move |stream, peer| Box::pin(handshake.clone()(stream, peer)))
+    Arc::new(move |stream, peer| Box::pin(handshake.clone()(stream, peer)))
 }
 
 /// A connection that is ready for HTTP.
@@ -59,6 +64,7 @@ struct Connection {
 /// A running listener. It stops when dropped.
 pub struct Server {
     thread: SideThread,
+    listener: Arc<SideTask>,
     address: SocketAddr,
 }
 
@@ -71,14 +77,15 @@ impl Server {
         socket.set_nonblocking(true)?;
         let address = socket.local_addr()?;
         let thread = SideThread::start("ottla-http", Clock::system())?;
-        thread.run(move || {
-            rt::spawn(async move {
-                if let Err(error) = serve(api, socket, tls).await {
-                    tracing::error!(%error, "cannot serve HTTP");
-                }
-            });
+        let listener = SideTask::start(&thread, "http listener", async move || {
+            serve(&api, socket.try_clone()?, tls.clone()).await
         });
-        Ok(Self { thread, address })
+        Ok(Self { thread, listener, address })
+    }
+
+    /// Shows the listener in the actor tree of `supervisor`.
+    pub fn list_under(&self, supervisor: &Supervisor) {
+        self.listener.list_under(supervisor);
     }
 
     /// The bound address.
@@ -93,7 +100,7 @@ impl Server {
     }
 }
 
-async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()> {
+async fn serve(api: &Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()> {
     let socket = tokio::net::TcpListener::from_std(socket)?;
     // The router is built for the first client, so that an unused listener costs no time or memory.
     let mut next = accept(&socket).await;
@@ -114,15 +121,14 @@ async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()
         .h1(map_config(app, move |()| config.clone()));
     let service = factory.new_service(()).await;
     let service = Rc::new(service.map_err(|()| io::Error::other("cannot build the routes"))?);
-    let tls = Rc::new(tls);
     let mut connections = Connections::default();
     loop {
         connections.make_room().await;
         let idle_since = IdleSince::now();
         let observed = idle_since.clone();
-        let ((stream, peer), service, tls) = (next, Rc::clone(&service), Rc::clone(&tls));
+        let ((stream, peer), service, tls) = (next, Rc::clone(&service), tls.clone());
         let task = rt::spawn(async move {
-            let connection = match &*tls {
+            let connection = match &tls {
                 Some(handshake) => handshake(stream, peer).await,
                 None => Some((Box::new(stream) as _, None)),
             };

@@ -45,15 +45,12 @@ pub(super) async fn serve(
     socket: TcpListener,
     tls: Option<Arc<ListenerTls>>,
     monitored: Arc<Monitored>,
-) {
-    let socket = match tokio::net::TcpListener::from_std(socket) {
-        Ok(socket) => socket,
-        Err(error) => return tracing::error!(%error, "cannot serve metrics"),
-    };
+) -> std::io::Result<()> {
+    let socket = tokio::net::TcpListener::from_std(socket)?;
     let shared = Rc::new(Shared { tls, watched: monitored, state: Mutex::new(ScrapeState::new()) });
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+        let permit = Arc::clone(&permits).acquire_owned().await.map_err(std::io::Error::other)?;
         match socket.accept().await {
             Ok((stream, peer)) => {
                 let shared = Rc::clone(&shared);

@@ -32,7 +32,7 @@ mod replication;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};
 
-use ottla_runtime::{Clock, SideThread};
+use ottla_runtime::{Clock, SideTask, SideThread};
 use parking_lot::Mutex;
 
 use crate::controller::cluster::StartupProgress;
@@ -61,6 +61,7 @@ pub(crate) struct Monitored {
 /// Serves metrics and health checks of one broker.
 pub(crate) struct Metrics {
     thread: SideThread,
+    listener: Arc<SideTask>,
     address: SocketAddr,
     watched: Arc<Monitored>,
 }
@@ -83,9 +84,11 @@ impl Metrics {
         let thread = SideThread::start("ottla-metrics", clock)?;
         let seen = Arc::clone(&monitored);
         let scheme = if tls.is_some() { "https" } else { "http" };
-        thread.run(move || drop(ottla_runtime::spawn(http::serve(socket, tls, seen))));
+        let listener = SideTask::start(&thread, "metrics listener", async move || {
+            http::serve(socket.try_clone()?, tls.clone(), Arc::clone(&seen)).await
+        });
         tracing::info!("metrics at {scheme}://{address}/metrics");
-        Ok(Self { thread, address, watched: monitored })
+        Ok(Self { thread, listener, address, watched: monitored })
     }
 
     /// The bound address, with the actual port if port 0 was configured.
@@ -102,6 +105,7 @@ impl Metrics {
     pub(crate) fn watch(&self, node: &Arc<Node>) {
         // This is called once per broker, so it cannot fail.
         drop(self.watched.node.set(Arc::clone(node)));
+        self.listener.list_under(&node.supervisor);
     }
 
     /// Marks the broker as serving; `server` is `None` if all clients are in-process.
