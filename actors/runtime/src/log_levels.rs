@@ -10,11 +10,13 @@ pub const ROOT_LOGGER: &str = "root";
 
 /// The loggers that can have their own level, one per part. They are written with dots because
 /// Kafka's tools do not accept colons in names.
-pub const LOGGERS: [&str; 37] = [
+pub const LOGGERS: [&str; 43] = [
     "openraft",
     "ottla",
     "ottla.audit",
     "ottla.authorizer",
+    "ottla.backup",
+    "ottla.balancer",
     "ottla.broker",
     "ottla.cleaner",
     "ottla.cli",
@@ -23,16 +25,20 @@ pub const LOGGERS: [&str; 37] = [
     "ottla.controller",
     "ottla.coordinator",
     "ottla.group",
+    "ottla.http",
     "ottla.metrics",
+    "ottla.mirror",
     "ottla.network",
     "ottla.partition",
     "ottla.quorum",
+    "ottla.registry",
     "ottla.repair",
     "ottla.replication",
     "ottla.requests",
     "ottla.runtime",
     "ottla.sasl",
     "ottla.storage",
+    "ottla.tiering",
     "ottla.tls",
     "ottla.transaction",
     "ottla.zookeeper",
