@@ -14,7 +14,7 @@ use ottla_wire::base::{BrokerId, TopicId};
 use super::alter_configs::check_values;
 use super::assignment::{new_partition, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
-use super::image::{ConfigResource, MetadataImage};
+use super::image::ConfigResource;
 use super::names::{CLUSTER_METADATA, validate_topic_name};
 use super::placement::Placer;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};

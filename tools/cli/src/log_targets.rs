@@ -28,7 +28,17 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::controller", &["ottla_broker::controller", "ottla_metadata", "ottla_cluster"]),
     ("ottla::coordinator", &["ottla_broker::coordinator", "ottla_coordinator::runtime"]),
     ("ottla::group", &["ottla_coordinator::group", "ottla_broker::group"]),
-    ("ottla::http", &["ottla::http", "ottla_http"]),
+    // Not the whole crate, whose guard writes the audit log.
+    (
+        "ottla::http",
+        &[
+            "ottla::http",
+            "ottla_http::cluster",
+            "ottla_http::oidc",
+            "ottla_http::records",
+            "ottla_http::server",
+        ],
+    ),
     ("ottla::metrics", &["ottla_broker::metrics"]),
     ("ottla::mirror", &["ottla_mirror", "ottla_broker::mirror"]),
     ("ottla::network", &["ottla_broker::protocol", "ottla_broker::interbroker"]),

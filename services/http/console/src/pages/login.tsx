@@ -9,7 +9,7 @@ import { Field } from "../ui/fields";
 import { Notice } from "../ui/layout";
 
 export function Login({ methods }: { methods: string[] }) {
-  const typed = methods.filter((it) => it === "password" || it === "token");
+  const typed: string[] = methods.filter((it) => it === "password" || it === "token");
   const hasSignOn = methods.includes("oidc");
   const [method, setMethod] = useState(typed[0]);
   const error = useStore(loginError);
