@@ -41,6 +41,7 @@ use ottla_log::storage::Disk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
 use ottla_wire::base::{BrokerId, TopicPartition};
 pub use security::read_tls;
+pub(crate) use transports::controller_transport;
 
 use self::startup::Startup;
 use crate::backup::{BackupHandle, BackupHost};

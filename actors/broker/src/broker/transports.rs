@@ -6,11 +6,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use ottla_client::{ByteStream, Security, Transport};
+use ottla_client::{ByteStream, Security, Tcp, Transport};
 use ottla_config::{SecurityProtocol, SettingError, Settings};
+use ottla_log::storage::Disk;
 use ottla_tls::HandshakeError;
 
 use super::StartError;
+use super::security::{load_logins, load_tls};
 use crate::login::Logins;
 use crate::tls::{FALLBACK, Tls, falls_back};
 
@@ -50,6 +52,20 @@ impl Transports {
             node_security(&settings.inter_broker_listener_name, tls, logins)?.over(brokers);
         Ok(Self { controllers, brokers })
     }
+}
+
+/// The transport to the controllers, for a node that is not running.
+///
+/// # Errors
+/// The settings of TLS or SASL cannot be used.
+pub(crate) async fn controller_transport(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<Arc<dyn Transport>, StartError> {
+    let tls = load_tls(settings, disk).await?;
+    let logins = load_logins(settings, disk).await?;
+    let network: Arc<dyn Transport> = Arc::new(Tcp);
+    Ok(Transports::new(settings, &tls, &logins, &network)?.controllers)
 }
 
 fn node_security(listener: &str, tls: &Tls, logins: &Logins) -> Result<Security, StartError> {

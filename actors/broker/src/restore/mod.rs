@@ -6,6 +6,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `need` | Before a restore: asks the voters and the bucket whether the node needs one |
 //! | `plan` | Chooses the point, and decides the metadata and this node's logs |
 //! | `nodes` | Fits the saved cluster to the nodes that the settings name |
 //! | `access` | Compares the users and ACLs with those of the newest point |
@@ -19,6 +20,7 @@ mod access;
 mod connectors;
 mod damage;
 mod download;
+mod need;
 mod nodes;
 mod plan;
 mod resume;
@@ -34,14 +36,16 @@ use ottla_config::Settings;
 use ottla_log::storage::names::METADATA_LOG_DIR;
 use ottla_log::storage::{Disk, DiskSpace, Owner, RestoreTarget, StartupConflict, StorageError};
 use ottla_quorum::write_first_snapshot;
-use ottla_remote::{Bucket, BucketError, RetryPolicy};
+use ottla_remote::{Bucket, BucketError, RetryPolicy, rfc3339};
 use ottla_runtime::{BlockingError, blocking, now};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 pub use self::access::{AccessChange, RestoredAccess};
 pub use self::damage::Gap;
+pub use self::need::{RestoreNeed, restore_need};
 use self::plan::Plan;
 use crate::broker::{fresh_id, raise_file_limit};
+pub use crate::controller::cluster::RestoreSource;
 
 /// Why a node was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +86,25 @@ pub enum RestoreError {
         /// The space of its file system.
         space: DiskSpace,
     },
+    /// The cluster seems lost, but the operator has not asked for a restore since its last commit.
+    #[error(
+        "this node has no data and finds no running cluster, but the bucket has a backup up to {}. \
+         If other nodes have their data, start them. If the cluster is lost, restore it with \
+         `--confirm {commit}`. A new cluster needs another URL.{}",
+        rfc3339(*newest_ms),
+        voters.iter().flat_map(|reason| ["\n  ", reason.as_str()]).collect::<String>()
+    )]
+    Unconfirmed {
+        /// The sequence number of the bucket's last commit.
+        commit: u64,
+        /// The time of the newest point, in milliseconds since the Unix epoch.
+        newest_ms: i64,
+        /// Why each other voter has named no cluster.
+        voters: Vec<String>,
+    },
+    /// The running voters belong to different histories of the cluster.
+    #[error("the running voters are not from the same restore: stop and empty those that differ")]
+    VotersDiffer,
     /// A task has panicked.
     #[error(transparent)]
     Interrupted(#[from] BlockingError),
@@ -125,6 +148,8 @@ pub struct RestoreOptions {
     pub not_after_ms: Option<i64>,
     /// Whether damaged records are left out, and an earlier point replaces an unreadable one.
     pub skips_damage: bool,
+    /// The restore that [`restore_need`] has chosen, which overrides the time.
+    pub source: Option<RestoreSource>,
 }
 
 /// A restore that is planned, and has changed nothing yet.
@@ -150,12 +175,7 @@ impl Restore {
     ) -> LocalBoxFuture<'static, Result<Self, RestoreError>> {
         let bucket = bucket.clone();
         Box::pin(async move {
-            let target = RestoreTarget {
-                disk,
-                log_dirs: settings.log_dirs.clone(),
-                metadata_dir: settings.metadata_log_dir.clone(),
-            };
-            let target = blocking(move || target.check().map(|()| target)).await??;
+            let target = checked_target(&settings, disk).await?;
             let plan = readable_plan(&bucket, &settings, options).await?;
             let cluster_id = plan.summary.cluster_id.clone();
             let owner = Owner { node_id: settings.node_id, cluster_id };
@@ -222,6 +242,19 @@ impl Restore {
     }
 }
 
+/// The node's directories, if a restore may fill them.
+async fn checked_target(
+    settings: &Settings,
+    disk: Arc<dyn Disk>,
+) -> Result<RestoreTarget, RestoreError> {
+    let target = RestoreTarget {
+        disk,
+        log_dirs: settings.log_dirs.clone(),
+        metadata_dir: settings.metadata_log_dir.clone(),
+    };
+    Ok(blocking(move || target.check().map(|()| target)).await??)
+}
+
 /// Plans the wanted point or, if damage is to be skipped, the last readable one before it.
 async fn readable_plan(
     bucket: &Bucket,
@@ -231,7 +264,7 @@ async fn readable_plan(
     let mut not_after_ms = options.not_after_ms;
     let mut later_damage = None;
     loop {
-        match Plan::new(bucket, settings, not_after_ms).await {
+        match Plan::new(bucket, settings, not_after_ms, options.source).await {
             Err(RestoreError::Bucket(BucketError::BrokenChain { cause, intact_ms }))
                 if options.skips_damage && not_after_ms.is_none_or(|it| intact_ms < it) =>
             {
@@ -257,7 +290,7 @@ pub fn restore(
     disk: Arc<dyn Disk>,
     not_after_ms: Option<i64>,
 ) -> LocalBoxFuture<'static, Result<RestoreSummary, RestoreError>> {
-    let options = RestoreOptions { not_after_ms, skips_damage: false };
+    let options = RestoreOptions { not_after_ms, ..RestoreOptions::default() };
     let planning = Restore::plan(bucket, settings, disk, options);
     Box::pin(async move {
         let restore = planning.await?;

@@ -13,7 +13,7 @@ use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
 use super::access::RestoredAccess;
 use super::nodes::Nodes;
-use super::{RestoreError, RestoreSummary};
+use super::{RestoreError, RestoreSource, RestoreSummary};
 use crate::controller::{overrides_on, settings_under};
 use crate::partition::TopicSpec;
 use crate::storage::LogSpec;
@@ -87,24 +87,28 @@ impl Plan {
         bucket: &Bucket,
         settings: &Settings,
         not_after_ms: Option<i64>,
+        source: Option<RestoreSource>,
     ) -> Result<Self, RestoreError> {
         check_settings(settings, bucket.url()).map_err(RestoreError::Settings)?;
         let me = BrokerId(settings.node_id);
-        let head = settled_head(bucket, settings, not_after_ms).await?;
-        let mut timeline = Timeline {
-            restored_point: bucket.find_point(&head, not_after_ms).await?.sequence,
-            supersedes: head.timeline(),
+        let (head, source) = match source {
+            Some(source) => (bucket.head_for(not_after_ms).await?, source),
+            None => {
+                let head = settled_head(bucket, settings, not_after_ms).await?;
+                let source = choose_source(bucket, &head, settings, not_after_ms).await?;
+                (head, source)
+            }
+        };
+        let timeline = Timeline {
+            restored_point: source.point,
+            supersedes: source.supersedes,
             began_as_drill: !settings.is_backup_enabled(),
             ..Timeline::default()
         };
-        let mut timelines = head.timelines.len();
-        if let Some(begun) = restore_to_join(bucket, &head, settings).await?
-            && (not_after_ms.is_none() || begun.restored_point == timeline.restored_point)
-        {
-            timeline.restored_point = begun.restored_point;
-            timeline.supersedes = begun.supersedes;
-            timelines -= 1;
-        }
+        // A late node must not count the timeline that the other nodes have begun.
+        let superseded = head.timelines.iter().rposition(|claim| claim.id == source.supersedes);
+        let timelines =
+            superseded.ok_or_else(|| unusable("its timeline is not in this bucket"))? + 1;
         let catalog = match head.sequence == timeline.restored_point {
             true => head.clone(),
             false => bucket.catalog_at(timeline.restored_point).await?,
@@ -194,6 +198,22 @@ async fn settled_head(
         }
     }
     Ok(head)
+}
+
+/// Chooses between a new restore and one that other nodes have begun.
+async fn choose_source(
+    bucket: &Bucket,
+    head: &Catalog,
+    settings: &Settings,
+    not_after_ms: Option<i64>,
+) -> Result<RestoreSource, RestoreError> {
+    let point = bucket.find_point(head, not_after_ms).await?.sequence;
+    Ok(match restore_to_join(bucket, head, settings).await? {
+        Some(begun) if not_after_ms.is_none() || begun.restored_point == point => {
+            RestoreSource { point: begun.restored_point, supersedes: begun.supersedes }
+        }
+        _ => RestoreSource { point, supersedes: head.timeline() },
+    })
 }
 
 /// The timeline of a restored cluster that has started without this node. Its newer points would

@@ -118,3 +118,29 @@ fn a_restore_names_its_directory_and_the_access_that_it_brings_back() {
         assert!(said.contains(expected), "{expected}: {said}");
     }
 }
+
+#[test]
+#[ignore = "gate"]
+fn a_restore_before_every_start_needs_a_new_confirmation_for_each_loss() {
+    let site = Site::new();
+    let data = site.path("data");
+    let options = site.options(true).data_dir(data.clone());
+    let restore = |more: &str| site.restore(&options, &data, &format!("--if-needed {more}"));
+    assert!(succeeds(restore("")).contains("the bucket has no backup"));
+    fails(&restore("--confirm 1"), "there is no backup");
+    let mut confirmation = String::new();
+    for lines in ["a\n", "b\n"] {
+        let mut broker = options.clone().start();
+        site.produce(&broker, lines);
+        site.take_point(&broker);
+        broker.stop();
+        assert!(succeeds(restore(&confirmation)).contains("it has its data"));
+        fs::remove_dir_all(&data).unwrap();
+        let refusal = restore(&confirmation);
+        fails(&refusal, "If the cluster is lost");
+        let message = String::from_utf8(refusal.stderr).unwrap();
+        confirmation = message.split('`').find(|it| it.starts_with("--confirm")).unwrap().into();
+        succeeds(restore(&confirmation));
+    }
+    assert_records(&options.start(), "0=a 1=b");
+}

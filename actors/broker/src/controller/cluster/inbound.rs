@@ -11,6 +11,7 @@ use ottla_quorum::{BoxFuture, Consensus, RaftConsensus};
 
 use super::HOW_TO_JOIN;
 use super::directory::Directory;
+use super::origin::Origin;
 use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
 use super::wire::{
@@ -101,7 +102,10 @@ impl Inbound {
         let is_joining = !is_formed && is_unlisted && self.directory.remembered.is_none();
         let (cluster_id, candidacy) =
             (self.identity.cluster_id.to_string(), is_joining.then_some(Candidacy::Joins));
-        Introduction { cluster_id, is_formed, candidacy }.response()
+        let applied = consensus.newest();
+        let origin =
+            Origin::of(self.directory.remembered.as_deref().into_iter().chain([&*applied]));
+        Introduction { cluster_id, is_formed, candidacy }.response_with(origin.tagged_field())
     }
 
     fn log_foreign(&self, cluster_id: &[u8]) {

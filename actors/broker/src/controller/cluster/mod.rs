@@ -10,6 +10,7 @@
 //! | `connection` | A connection to a controller listener, with timeouts for slow links |
 //! | `directory` | The addresses of the controllers |
 //! | `discovery` | Finds the cluster to join, or the voters to form one with |
+//! | `origin` | Which restore the cluster comes from, and which nodes it awaits |
 //! | `status` | This process's lifecycle and lease |
 //! | `contacts` | The liveness of the other nodes |
 //! | `peers`, `peer` | Outgoing requests; one `PeerActor` for each voter |
@@ -24,6 +25,7 @@ mod directory;
 mod discovery;
 mod inbound;
 mod observer;
+mod origin;
 mod peer;
 mod peers;
 mod sessions;
@@ -44,6 +46,8 @@ pub(crate) use discovery::{
 };
 use futures_util::future::{LocalBoxFuture, join_all};
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+pub use origin::RestoreSource;
+pub(crate) use origin::{Origin, ask_origins};
 use ottla_client::{Connection, Transport};
 use ottla_cluster::bootstrap::waiting_for;
 use ottla_cluster::lifecycle::Duplicate;

@@ -9,6 +9,7 @@
 //!   other data     a quorum request
 //! sender           node id i32 · incarnation id · restore id, if it has metadata
 //! introduction     cluster id · formed bool · tag 0: the candidacy i8 of a node without metadata
+//!                  · tag 1, after a restore: point i64 · superseded timeline · awaited node ids
 //! leader hint      host · port u16; comes with NOT_CONTROLLER
 //! identity         node id i32 · incarnation id · cluster id; a tagged field of ApiVersions
 //! ```
@@ -35,6 +36,7 @@ pub(super) const DUPLICATE: ResponseError = ResponseError::DuplicateBrokerRegist
 const POLL: u8 = 0x40;
 
 const CANDIDACY_TAG: u32 = 0;
+pub(super) const ORIGIN_TAG: u32 = 1;
 
 /// What is wrong with a node that has another cluster id.
 pub(super) const OTHER_CLUSTER: &str = "it belongs to another cluster: cluster.id in \
@@ -191,6 +193,11 @@ pub(super) struct Introduction {
 
 impl Introduction {
     pub(super) fn response(&self) -> EnvelopeResponse {
+        self.response_with(None)
+    }
+
+    /// The response with the tagged field of a restored cluster.
+    pub(super) fn response_with(&self, origin: Option<(u32, Writer)>) -> EnvelopeResponse {
         let mut out = Writer::default();
         out.string(&self.cluster_id);
         out.bool(self.is_formed);
@@ -203,7 +210,7 @@ impl Introduction {
             });
             (CANDIDACY_TAG, field)
         });
-        out.tagged(candidacy.into_iter().collect());
+        out.tagged(candidacy.into_iter().chain(origin).collect());
         EnvelopeResponse::default().with_response_data(Some(out.into()))
     }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use indicatif::DecimalBytes;
 use ottla_broker::restore::{
-    Gap, Restore, RestoreError, RestoreOptions, RestoreSummary, RestoredAccess,
+    Gap, Restore, RestoreError, RestoreNeed, RestoreOptions, RestoreSummary, RestoredAccess,
+    restore_need,
 };
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
@@ -39,9 +40,21 @@ pub(crate) struct Arguments {
     /// Leave out the records in damaged or missing objects, and list the gaps
     #[arg(long)]
     skip_damaged: bool,
+    /// Do nothing if the node has data, a running cluster or no backup
+    #[arg(long)]
+    if_needed: bool,
+    /// Let --if-needed begin a restore; its refusal names the number
+    #[arg(long, value_name = "COMMIT", requires = "if_needed")]
+    confirm: Option<u64>,
     /// The output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
     output: Output,
+}
+
+enum Outcome {
+    Restored(Box<RestoreSummary>),
+    /// `--if-needed` has found this reason to do nothing.
+    Skipped(&'static str),
 }
 
 /// Restores the node, and says what to do next.
@@ -56,18 +69,23 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let node_id = settings.node_id;
     let directories = directories(&settings);
     let warnings = start_warnings(&sources, &settings);
-    let options = RestoreOptions {
-        not_after_ms: arguments.choice.time,
-        skips_damage: arguments.skip_damaged,
-    };
-    let summary = block_on(async {
+    let outcome = block_on(async {
         let bucket = Bucket::open(&arguments.url, Some(&settings)).map_err(failed)?;
         bucket.set_retry_policy(RetryPolicy::Patient);
         tokio::select! {
-            result = restore(&bucket, settings, options) => result,
+            result = restore_or_skip(&bucket, settings, arguments) => result,
             never = report_retries(&bucket) => match never {},
         }
     })?;
+    let summary = match outcome {
+        Outcome::Restored(summary) => *summary,
+        Outcome::Skipped(reason) => {
+            let text = format!("Node {node_id} needs no restore: {reason}.\n");
+            return arguments
+                .output
+                .print(&text, &json!({ "node_id": node_id, "skipped": reason }));
+        }
+    };
     let RestoredAccess { users, acls, changes } = &summary.access;
     let document = json!({
         "point": point_json(reported(&summary.point)),
@@ -120,6 +138,27 @@ fn start_warnings(sources: &crate::settings::Arguments, settings: &Settings) -> 
         ));
     }
     warnings
+}
+
+async fn restore_or_skip(
+    bucket: &Bucket,
+    settings: Arc<Settings>,
+    arguments: &Arguments,
+) -> Result<Outcome, Failure> {
+    let not_after_ms = arguments.choice.time;
+    let mut options =
+        RestoreOptions { not_after_ms, skips_damage: arguments.skip_damaged, source: None };
+    if arguments.if_needed {
+        let need =
+            restore_need(bucket, &settings, Arc::new(RealDisk), arguments.confirm, not_after_ms);
+        match need.await.map_err(failed)? {
+            RestoreNeed::HasData => return Ok(Outcome::Skipped("it has its data")),
+            RestoreNeed::ClusterRuns => return Ok(Outcome::Skipped("its cluster is running")),
+            RestoreNeed::NoBackup => return Ok(Outcome::Skipped("the bucket has no backup")),
+            RestoreNeed::Restore(source) => options.source = Some(source),
+        }
+    }
+    Ok(Outcome::Restored(Box::new(restore(bucket, settings, options).await?)))
 }
 
 async fn restore(
