@@ -3,19 +3,35 @@
 import base64
 import copy
 import json
+import socket
 import ssl
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import yaml
 from confluent_kafka import Consumer, Producer, TopicPartition
-from pods import DNS_CACHE_SECONDS, RELEASE, Manifest, Pod, isolate, run, wait_for
+from pods import (
+    DNS_CACHE_SECONDS,
+    MACHINE,
+    RELEASE,
+    Manifest,
+    Pod,
+    isolate,
+    relay,
+    run,
+    secret,
+    wait_for,
+)
 
 BINARY = Path(sys.argv[1]).resolve()
 BOOTSTRAP = "ottla-nodes.default.svc.cluster.local"
 PARTITIONS = 3
+ZONE = "topology.kubernetes.io/zone"
+# The names that the manual lists.
+INTERNAL_NAMES = f"DNS:ottla.default.svc.cluster.local,DNS:{BOOTSTRAP},DNS:*.{BOOTSTRAP}"
 
 
 def helm(command: str, **values: object) -> str:
@@ -24,30 +40,33 @@ def helm(command: str, **values: object) -> str:
     return run("helm", *command.split(), "ottla", RELEASE / "helm", "-f", "values.json")
 
 
-def assert_refused(reason: str, command: str, **values: object) -> None:
+def failure(action: Callable[[], object]) -> str:
     try:
-        helm(command, **values)
+        action()
     except RuntimeError as error:
-        assert reason in str(error), error
-    else:
-        raise AssertionError(f"accepted {values}")
+        return str(error)
+    raise AssertionError("it has succeeded")
 
 
-def login(secret: Manifest) -> dict[str, str]:
+def assert_refused(reason: str, command: str, **values: object) -> None:
+    error = failure(lambda: helm(command, **values))
+    assert reason in error, error
+
+
+def login(passwords: Manifest) -> dict[str, str]:
     return {
         "security.protocol": "SASL_PLAINTEXT",
         "sasl.mechanism": "SCRAM-SHA-512",
         "sasl.username": "admin",
-        "sasl.password": base64.b64decode(secret["data"]["admin-password"]).decode(),
+        "sasl.password": base64.b64decode(passwords["data"]["admin-password"]).decode(),
     }
 
 
-def issue_certificate() -> Manifest:
-    """Returns a Secret with a new certificate, for the names that the manual lists."""
+def issue_certificate(names: str = INTERNAL_NAMES) -> Manifest:
+    """Returns a Secret with a new certificate."""
     request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -days 90"
     if not Path("ca.crt").exists():
         run(*f"{request} -subj /CN=ca -keyout ca.key -out ca.crt".split())
-    names = f"DNS:ottla.default.svc.cluster.local,DNS:{BOOTSTRAP},DNS:*.{BOOTSTRAP}"
     request += " -subj /CN=ottla -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key"
     run(*f"{request} -addext basicConstraints=CA:FALSE -addext subjectAltName={names}".split())
     files = ["ca.crt", "tls.crt", "tls.key"]
@@ -100,6 +119,9 @@ class Load:
         self.stopping.set()
         self.thread.join()
         assert self.producer.flush(120) == 0 and not self.errors, self.errors
+        self.read_back()
+
+    def read_back(self) -> None:
         consumer = Consumer(self.config | {"group.id": "verify", "enable.auto.commit": False})
         consumer.assign([TopicPartition("load", index, 0) for index in range(PARTITIONS)])
         records: list[Any] = []
@@ -117,13 +139,16 @@ class Release:
     """Creates the pods of the rendered StatefulSet as its controller would."""
 
     def __init__(self) -> None:
-        self.secrets: dict[str, Manifest] = {}
+        self.sources: dict[str, Manifest] = {}
         self.pods: dict[int, Pod] = {}
 
     def render(self, **values: object) -> None:
         manifests = filter(None, yaml.safe_load_all(helm("template", **values)))
         objects = {(it["kind"], it["metadata"]["name"]): it for it in manifests}
-        self.secrets |= {name: it for (kind, name), it in objects.items() if kind == "Secret"}
+        self.objects = objects
+        for (kind, name), manifest in objects.items():
+            if kind in ["Secret", "ConfigMap"]:
+                self.sources[name] = manifest
         self.spec = objects["StatefulSet", "ottla"]["spec"]
         # Pods start and resolve here without being ready, which Kubernetes allows only with these.
         assert self.spec["podManagementPolicy"] == "Parallel"
@@ -133,18 +158,39 @@ class Release:
         manifest = copy.deepcopy(self.spec["template"])
         manifest["metadata"] |= {"name": f"ottla-{index}", "namespace": "default"}
         manifest["metadata"]["labels"]["apps.kubernetes.io/pod-index"] = str(index)
+        manifest["metadata"]["labels"]["statefulset.kubernetes.io/pod-name"] = f"ottla-{index}"
+        manifest["metadata"]["labels"][ZONE] = f"zone-{index % 3}"
         manifest["spec"]["subdomain"] = self.spec["serviceName"]
         for template in self.spec["volumeClaimTemplates"]:
             name = template["metadata"]["name"]
             claim = {"claimName": f"{name}-ottla-{index}"}
             manifest["spec"]["volumes"].append({"name": name, "persistentVolumeClaim": claim})
-        self.pods[index] = Pod(BINARY, manifest, self.secrets)
+        self.pods[index] = Pod(BINARY, manifest, self.sources)
         return self.pods[index]
 
     def start(self, *indexes: int) -> None:
         for index in indexes:
             self.create(index).start()
         self.wait_until_ready()
+
+    def expose(self, service: str, address: str) -> None:
+        """Routes a Service's node port, or else its port, to the first pod that it selects."""
+        spec = self.objects["Service", service]["spec"]
+        assert spec["publishNotReadyAddresses"]
+        [port] = spec["ports"]
+
+        def target() -> tuple[str, int]:
+            wanted = spec["selector"].items()
+            pod = next(it for it in self.pods.values() if wanted <= it.metadata["labels"].items())
+            return pod.address, port["port"]
+
+        relay(socket.create_server((address, port.get("nodePort", port["port"]))), target)
+
+    def run_job(self, name: str) -> None:
+        manifest = self.objects["Job", name]["spec"]["template"]
+        manifest["metadata"] |= {"name": name, "namespace": "default"}
+        pod = Pod(BINARY, manifest, self.sources)
+        pod.complete(pod.container)
 
     def wait_until_ready(self) -> None:
         for pod in self.pods.values():
@@ -153,7 +199,7 @@ class Release:
 
 def three_nodes() -> None:
     release = Release()
-    release.secrets["tls"] = issue_certificate()
+    release.sources["tls"] = issue_certificate()
     tls = {"existingSecret": "tls"}
     settings = {"offsets.topic.num.partitions": 1}
     release.render(tls=tls, settings=settings)
@@ -163,11 +209,11 @@ def three_nodes() -> None:
     assert not first.is_ready()
     release.start(1, 2)
     encryption = {"security.protocol": "SASL_SSL", "ssl.ca.location": "ca.crt"}
-    load = Load(first, login(release.secrets["ottla-auth"]) | encryption)
+    load = Load(first, login(release.sources["ottla-auth"]) | encryption)
 
     print("A renewed certificate needs no restart.")
-    release.secrets["tls"] = issue_certificate()
-    first.volume("tls", release.secrets)
+    release.sources["tls"] = issue_certificate()
+    first.volume("tls")
     renewed = Path("tls.crt").read_text()
     wait_for("renewal", lambda: ssl.get_server_certificate((first.address, 8081)) == renewed)
 
@@ -226,14 +272,137 @@ def one_node() -> None:
     load.verify()
 
 
+def five_nodes() -> None:
+    release = Release()
+    release.sources["public"] = issue_certificate("DNS:*.outside.test")
+    plain = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret";'
+    release.sources["users"] = secret({"jaas": plain})
+    release.sources["auth"] = secret({"admin-password": "first", "node-password": "second"})
+    public = {"type": "LoadBalancer", "port": 9095, "host": "kafka-{id}.outside.test"}
+    values = {
+        "auth": {"existingSecret": "auth", "mechanisms": ["SCRAM-SHA-256"]},
+        "racks": {"enabled": True},
+        "externalListeners": {
+            "public": public | {"tlsSecret": "public", "mechanisms": ["PLAIN"]},
+            "office": {"type": "NodePort", "port": 9096, "nodePort": 30090},
+        },
+        "settings": {"offsets.topic.num.partitions": 1, "super.users": "User:ops"},
+        "secretSettings": {
+            "listener.name.public.plain.sasl.jaas.config": {"name": "users", "key": "jaas"}
+        },
+    }
+    release.render(nodes=5, **values)
+    unlabelled = release.create(0)
+    del unlabelled.metadata["labels"][ZONE]
+    assert "set racks.kubectlImage" in failure(lambda: unlabelled.complete(unlabelled.container))
+    for number, name in enumerate(["bootstrap", *"01234"], 1):
+        release.expose(f"ottla-office-{name}", MACHINE)
+        release.expose(f"ottla-public-{name}", f"127.0.1.{number}")
+        Pod.dns.publish(f"kafka-{name}.outside.test", f"127.0.1.{number}")
+    release.start(*range(5))
+    first = release.pods[0]
+
+    print("Outside clients get outside addresses, and each partition is in three zones.")
+    first.admin("topics --create --topic wide --partitions 6")
+    outside = {
+        "bootstrap.servers": "kafka-bootstrap.outside.test:9095",
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": "ca.crt",
+        "sasl.mechanism": "PLAIN",
+        "sasl.username": "ops",
+        "sasl.password": "secret",
+    }
+    load = Load(first, outside)
+    metadata = load.producer.list_topics(timeout=60)
+    hosts = {it.id: it.host for it in metadata.brokers.values()}
+    assert hosts == {index: f"kafka-{index}.outside.test" for index in range(5)}, hosts
+    placement = [it.replicas for it in metadata.topics["wide"].partitions.values()]
+    assert all({node % 3 for node in it} == {0, 1, 2} for it in placement), placement
+    assert any(4 in it for it in placement), placement
+    office = {"bootstrap.servers": f"{MACHINE}:30090", "sasl.mechanism": "SCRAM-SHA-256"}
+    brokers = Producer(login(release.sources["auth"]) | office).list_topics(timeout=60).brokers
+    assert all((it.host, it.port) == (MACHINE, 30091 + it.id) for it in brokers.values())
+    assert first.admin("cluster status").count("broker,controller") == 3
+
+    print("It shrinks to three nodes, without a restart of those.")
+    template = release.spec["template"]
+    release.render(nodes=3, shrinkFrom=5, **values)
+    assert release.spec["template"] == template
+    release.run_job("ottla-drain")
+    for index in [4, 3]:
+        assert release.pods[index].stop() == 0
+    release.run_job("ottla-unregister")
+    assert "Status: healthy" in first.admin("cluster status")
+
+    print("It grows again, onto a volume that was left.")
+    release.render(nodes=4, **values)
+    returned = release.create(3)
+    returned.start()
+    wait_for("ottla-3 is ready", returned.is_ready)
+    first.admin("cluster balance --execute")
+    load.config |= login(release.sources["auth"]) | office
+    load.verify()
+
+
+def pod_settings() -> None:
+    release = Release()
+    other = {"topologyKey": "shelf", "labelSelector": {"matchLabels": {"app": "database"}}}
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    release.render(
+        affinity={"podAntiAffinity": {required: [other]}},
+        podLabels={"team": "data"},
+        priorityClassName="high",
+        initContainers=[{"name": "prepare"}],
+        extraContainers=[{"name": "agent"}],
+        serviceAccount={"create": True, "annotations": {"role": "backup"}},
+        serviceMonitor={"enabled": True, "endpoint": {"interval": "15s"}},
+        settings={"super.users": "User:ops"},
+        backup={"url": "s3://bucket/shop"},
+    )
+    metadata = release.spec["template"]["metadata"]
+    assert "super.users=User:ops;User:admin" in metadata["annotations"]["ottla/server.properties"]
+    pod = release.spec["template"]["spec"]
+    terms = pod["affinity"]["podAntiAffinity"][required]
+    assert [it["topologyKey"] for it in terms] == ["shelf", "kubernetes.io/hostname"]
+    containers = pod["initContainers"] + pod["containers"]
+    assert [it["name"] for it in containers] == ["prepare", "restore", "ottla", "agent"]
+    assert pod["priorityClassName"] == "high"
+    assert release.objects["ServiceAccount", pod["serviceAccountName"]]["metadata"]["annotations"]
+    [endpoint] = release.objects["ServiceMonitor", "ottla"]["spec"]["endpoints"]
+    assert (endpoint["port"], endpoint["interval"]) == ("metrics", "15s")
+
+    print("The fields that Kubernetes cannot change are as in the first release.")
+    labels = {"app.kubernetes.io/name": "ottla", "app.kubernetes.io/instance": "ottla"}
+    assert metadata["labels"] == labels | {"team": "data"}
+    assert release.spec["selector"] == {"matchLabels": labels}
+    assert release.spec["serviceName"] == "ottla-nodes"
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}}
+    assert release.spec["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+
+
 def bad_values() -> None:
     assert_refused("set image", "template", image="")
     assert_refused("nodes", "template", nodes=2)
     assert_refused("enabled", "template", tls={"enabled": True})
     assert_refused("needs auth.enabled", "template", auth={"enabled": False, "existingSecret": "a"})
     assert_refused("the chart sets it", "template", settings={"log.dirs": "/data"})
+    assert_refused("below its three voters", "template", nodes=1, shrinkFrom=3)
+    assert_refused("need backup.url", "template", backup={"restore": "--confirm 1"})
+    relative = {"url": "s3://bucket/shop", "restore": "--confirm 1 --time 10m"}
+    assert_refused("write backup.restore", "template", backup=relative)
+    listener = {"type": "LoadBalancer", "port": 9095, "host": "kafka-{id}.outside.test"}
+    changes: dict[str, Manifest] = {
+        "port is taken": {"port": 9094},
+        "its own address": {"host": "kafka.outside.test"},
+        "set nodePort": {"type": "NodePort"},
+        "full access": {},
+    }
+    for reason, change in changes.items():
+        listeners = {"public": listener | change}
+        assert_refused(reason, "template", externalListeners=listeners, auth={"enabled": False})
 
 
 if __name__ == "__main__":
     isolate()
-    {it.__name__: it for it in [three_nodes, one_node, bad_values]}[sys.argv[2]]()
+    scenarios = [three_nodes, one_node, five_nodes, pod_settings, bad_values]
+    {it.__name__: it for it in scenarios}[sys.argv[2]]()

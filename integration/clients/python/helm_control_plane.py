@@ -1,6 +1,6 @@
 """Installs and upgrades the chart against Kubernetes' own API server and controllers.
 
-    helm_control_plane.py OTTLA
+    helm_control_plane.py OTTLA SCENARIO
 
 This covers what `helm template` cannot: lookups, validation, the order of updates and evictions.
 It is part of the full tier, and needs `.ci/setup --full`.
@@ -11,13 +11,14 @@ import json
 import secrets
 import ssl
 import subprocess
+import sys
 import threading
 import time
 from pathlib import Path
 from typing import Any
 
-from helm_chart import BINARY, Load, assert_refused, helm, login
-from pods import SUBNET, Manifest, Pod, isolate, run, wait_for
+from helm_chart import BINARY, ZONE, Load, assert_refused, helm, login
+from pods import KUBECTL_IMAGE, SUBNET, Manifest, Pod, isolate, run, secret, wait_for
 
 TOKEN = secrets.token_hex()
 NAMESPACE = "/api/v1/namespaces/default"
@@ -52,7 +53,7 @@ def start_control_plane() -> None:
         "kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=certs"
         f" --bind-address=127.0.0.1 --advertise-address={SUBNET}.1 --token-auth-file=tokens"
         " --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key"
-        " --service-account-issuer=https://localhost"
+        " --service-account-issuer=https://localhost --authorization-mode=RBAC"
     )
     server = f"--server=https://127.0.0.1:6443 --certificate-authority={CERTIFICATE}"
     assert kubectl(f"config set-cluster test {server}")
@@ -63,7 +64,8 @@ def start_control_plane() -> None:
     wait_for("the API server", lambda: kubectl(label))
     spawn(
         "kube-controller-manager --kubeconfig=.kube/config --leader-elect=false --secure-port=0"
-        " --controllers=statefulset,disruption,serviceaccount,garbagecollector"
+        " --controllers=statefulset,disruption,serviceaccount,garbagecollector,job"
+        f",root-ca-cert-publisher --root-ca-file={CERTIFICATE}"
     )
 
 
@@ -85,20 +87,36 @@ class Kubelet:
 
     def reconcile(self, name: str, manifest: Manifest) -> None:
         if name not in self.pods:
-            binding = {"metadata": {"name": name}, "target": {"name": "machine"}}
-            api("POST", f"/pods/{name}/binding", binding)
-            known = {it["metadata"]["name"]: it for it in api("GET", "/secrets")["items"]}
-            self.pods[name] = Pod(BINARY, manifest, known)
-            self.pods[name].start()
+            if "deletionTimestamp" not in manifest["metadata"]:
+                self.start(name, manifest)
         elif "deletionTimestamp" in manifest["metadata"]:
             self.ready.discard(name)
             self.pods.pop(name).stop()
             api("DELETE", f"/pods/{name}?gracePeriodSeconds=0")
+        elif manifest["spec"]["restartPolicy"] == "Never":
+            if (code := self.pods[name].process.poll()) is not None:
+                phase = "Succeeded" if code == 0 else "Failed"
+                api("PATCH", f"/pods/{name}/status", {"status": {"phase": phase}})
         elif self.pods[name].passes("readinessProbe") != (name in self.ready):
             conditions = [{"type": "Ready", "status": str(name not in self.ready)}]
             status = {"phase": "Running", "conditions": conditions}
             api("PATCH", f"/pods/{name}/status", {"status": status})
             self.ready ^= {name}
+
+    def start(self, name: str, manifest: Manifest) -> None:
+        index = manifest["metadata"]["labels"].get("apps.kubernetes.io/pod-index", "0")
+        machine = manifest["spec"]["nodeName"] = f"machine-{index}"
+        binding = {"metadata": {"name": name}, "target": {"name": machine}}
+        api("POST", f"/pods/{name}/binding", binding)
+        sources = api("GET", "/secrets")["items"]
+        sources += [it | {"kind": "ConfigMap"} for it in api("GET", "/configmaps")["items"]]
+        known = {it["metadata"]["name"]: it for it in sources}
+        account = manifest["spec"]["serviceAccountName"]
+        issued = api("POST", f"/serviceaccounts/{account}/token", {"spec": {}})
+        known["token"] = secret({"token": issued["status"]["token"]})
+        self.pods[name] = Pod(BINARY, manifest, known)
+        self.pods[name].share_port(6443)
+        self.pods[name].start()
 
     def wait_for_ready(self, count: int) -> None:
         wait_for(f"{count} pods are ready", lambda: len(self.ready) == count)
@@ -111,16 +129,16 @@ def may_evict(name: str) -> bool:
     return bool(response["code"] == 201)
 
 
-def main() -> None:
+def updates() -> None:
     start_control_plane()
     kubelet = Kubelet()
     helm(UPGRADE, nodes=1)
-    secret = api("GET", "/secrets/ottla-auth")
+    passwords = api("GET", "/secrets/ottla-auth")
     assert "cluster balance" in helm(UPGRADE)
     kubelet.wait_for_ready(3)
     first = kubelet.pods["ottla-0"]
     first.admin("configs --alter --broker-defaults --add-config min.insync.replicas=2")
-    load = Load(first, login(secret))
+    load = Load(first, login(passwords))
 
     print("A bad setting stops at one pod, and its correction replaces one pod at a time.")
     kubelet.fewest_ready = 3
@@ -153,10 +171,45 @@ def main() -> None:
     run("helm", "uninstall", "ottla")
     wait_for("all pods are gone", lambda: not api("GET", "/pods")["items"])
     helm(UPGRADE)
-    assert api("GET", "/secrets/ottla-auth")["data"] == secret["data"]
+    assert api("GET", "/secrets/ottla-auth")["data"] == passwords["data"]
+    load.verify()
+
+
+def scaling() -> None:
+    start_control_plane()
+    for index in range(4):
+        metadata = {"name": f"machine-{index}", "labels": {ZONE: f"zone-{index % 3}"}}
+        node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata}
+        Path("node.json").write_text(json.dumps(node))
+        assert kubectl("create -f node.json")
+    kubelet = Kubelet()
+    values = {
+        "racks": {"enabled": True, "kubectlImage": KUBECTL_IMAGE},
+        "serviceAccount": {"create": True},
+        "externalListeners": {"office": {"type": "NodePort", "port": 9095, "nodePort": 30090}},
+        "settings": {"offsets.topic.num.partitions": 1},
+    }
+    helm(UPGRADE, nodes=3, **values)
+    kubelet.wait_for_ready(3)
+    first = kubelet.pods["ottla-0"]
+    assert "broker.rack=zone-2" in first.admin("configs --describe --all --broker 2")
+    assert "cluster balance" in helm(UPGRADE, nodes=4, **values)
+    kubelet.wait_for_ready(4)
+    load = Load(first, login(api("GET", "/secrets/ottla-auth")))
+
+    print("A broker stays while its replicas have nowhere to go.")
+    first.admin("topics --create --topic wide --replication-factor 4")
+    assert_refused("pre-upgrade", UPGRADE, nodes=3, **values)
+    assert "deletionTimestamp" not in api("GET", "/pods/ottla-3")["metadata"]
+    first.admin("topics --delete --topic wide")
+    helm(UPGRADE, nodes=3, **values)
+    kubelet.wait_for_ready(3)
+    assert kubelet.pods["ottla-0"] is first
+    status = first.admin("cluster status")
+    assert "ottla-3" not in status and "Status: healthy" in status, status
     load.verify()
 
 
 if __name__ == "__main__":
     isolate()
-    main()
+    {it.__name__: it for it in [updates, scaling]}[sys.argv[2]]()

@@ -1,27 +1,34 @@
 """Runs Kubernetes pods as processes, in place of a kubelet, a container runtime and DNS.
 
-Each pod has a new address on a private bridge, and a read-only root with only the binary, its
-libraries and its volumes. All of it is in namespaces that reach nothing else and end with the test.
+Each pod has a new address on a private bridge, and each container a read-only root with only its
+programs and volumes. All of it is in namespaces that reach nothing else and end with the test.
 """
 
 import base64
+import contextlib
+import ctypes
 import http.client
 import itertools
 import os
 import re
 import shlex
+import shutil
+import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 Manifest = dict[str, Any]
 RELEASE = Path(__file__).resolve().parents[3] / "release"
 SUBNET = "192.0.2"
+MACHINE = f"{SUBNET}.1"
+KUBECTL_IMAGE = "kubectl:test"
 DNS_CACHE_SECONDS = int(os.environ.get("OTTLA_TEST_DNS_SECONDS", "1"))
 UNSHARE = "unshare --map-root-user --net --pid --kill-child --mount-proc"
 
@@ -61,11 +68,48 @@ def isolate() -> None:
     ip("link set lo up")
     # Otherwise the bridge takes the hardware address of one of the pods.
     ip("link add name pods address 02:00:00:00:00:01 up type bridge")
-    ip(f"address add {SUBNET}.1/24 dev pods")
+    ip(f"address add {MACHINE}/24 dev pods")
 
 
 def ip(arguments: str) -> None:
     run("ip", *arguments.split())
+
+
+def relay(
+    listener: socket.socket,
+    target: Callable[[], tuple[str, int]],
+    is_open: Callable[[], bool] = lambda: True,
+) -> None:
+    """Passes each connection on to `target`, and drops it as soon as `is_open` is false."""
+
+    def copy(source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while (data := source.recv(65536)) and is_open():
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+    def serve(client: socket.socket) -> None:
+        with contextlib.suppress(OSError), client, socket.create_connection(target()) as server:
+            threading.Thread(target=copy, args=(client, server), daemon=True).start()
+            copy(server, client)
+
+    def accept() -> None:
+        while True:
+            threading.Thread(target=serve, args=(listener.accept()[0],), daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()
+
+
+def contents(source: Manifest) -> dict[str, bytes]:
+    """The entries of a Secret or a ConfigMap."""
+    if source.get("kind") == "ConfigMap":
+        return {key: value.encode() for key, value in source["data"].items()}
+    return {key: base64.b64decode(value) for key, value in source["data"].items()}
+
+
+def secret(entries: dict[str, str]) -> Manifest:
+    return {"data": {key: base64.b64encode(value.encode()) for key, value in entries.items()}}
 
 
 class Dns:
@@ -92,35 +136,47 @@ class Pod:
     numbers = itertools.count(2)
     dns = Dns()
 
-    def __init__(self, binary: Path, manifest: Manifest, secrets: dict[str, Manifest]) -> None:
+    def __init__(self, binary: Path, manifest: Manifest, sources: dict[str, Manifest]) -> None:
+        """`sources` has the Secrets and ConfigMaps by name, and the account's token as `token`."""
+        self.sources = sources
         self.metadata = manifest["metadata"]
         self.spec = manifest["spec"]
         [self.container] = self.spec["containers"]
         self.name = self.metadata["name"]
         namespace = self.metadata["namespace"]
-        self.host = f"{self.name}.{self.spec['subdomain']}.{namespace}.svc.cluster.local"
+        self.host = f"{self.name}.{self.spec.get('subdomain')}.{namespace}.svc.cluster.local"
         number = next(self.numbers)
         self.id = f"pod{number}"
         self.address = f"{SUBNET}.{number}"
-        self.root = Path(self.id, "root").absolute()
-        self.env = self.environment()
         self.create_network()
-        self.create_root(binary, secrets)
+        self.volumes = {it["name"]: self.volume(it["name"]) for it in self.spec["volumes"]}
+        self.init_containers = self.spec.get("initContainers", [])
+        for container in [*self.init_containers, self.container]:
+            self.create_root(binary, container)
 
     def field(self, source: Manifest) -> str:
         """Evaluates a reference of the downward API."""
-        name, _, key = source["fieldRef"]["fieldPath"].removeprefix("metadata.").partition("[")
-        return str(self.metadata[name][key.strip("']")] if key else self.metadata[name])
+        path, _, key = source["fieldRef"]["fieldPath"].partition("[")
+        part, name = path.split(".")
+        pod = {"metadata": self.metadata, "spec": self.spec, "status": {"hostIP": MACHINE}}
+        return str(pod[part][name].get(key.strip("']"), "") if key else pod[part][name])
 
-    def environment(self) -> dict[str, str]:
+    def environment(self, container: Manifest) -> dict[str, str]:
+        """Evaluates the variables, as the kubelet does at each start of a container."""
         dockerfile = (RELEASE / "Dockerfile").read_text()
         words = shlex.split(" ".join(re.findall(r"^ENV (.*)", dockerfile, re.MULTILINE)))
         env = {"PATH": "/usr/bin"} | dict(word.split("=", 1) for word in words)
-        for entry in self.container["env"]:
-            if "valueFrom" in entry:
-                env[entry["name"]] = self.field(entry["valueFrom"])
-            else:
+        env |= {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "6443"}
+        for source in container.get("envFrom", []):
+            entries = contents(self.sources[source["secretRef"]["name"]])
+            env |= {key: value.decode() for key, value in entries.items()}
+        for entry in container.get("env", []):
+            if "value" in entry:
                 env[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda it: env[it[1]], entry["value"])
+            elif reference := entry["valueFrom"].get("configMapKeyRef"):
+                env[entry["name"]] = self.sources[reference["name"]]["data"][reference["key"]]
+            else:
+                env[entry["name"]] = self.field(entry["valueFrom"])
         return env
 
     def create_network(self) -> None:
@@ -133,21 +189,41 @@ class Pod:
     def ip(self, arguments: str) -> None:
         run("nsenter", f"--net=/run/netns/{self.id}", "ip", *arguments.split())
 
-    def create_root(self, binary: Path, secrets: dict[str, Manifest]) -> None:
-        libraries = re.findall(r"/\S+", run("ldd", binary))
-        mounts = {path: Path(path) for path in [*libraries, "/proc", "/dev/urandom", "/etc/hosts"]}
+    def share_port(self, port: int, is_open: Callable[[], bool] = lambda: True) -> None:
+        """Lets the pod reach a server on the test's loopback address."""
+
+        def listen() -> socket.socket:
+            with open(f"/run/netns/{self.id}") as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
+            return socket.create_server(("127.0.0.1", port))
+
+        # Only that thread enters the pod's network.
+        with ThreadPoolExecutor(1) as thread:
+            relay(thread.submit(listen).result(), lambda: ("127.0.0.1", port), is_open)
+
+    def root(self, container: Manifest) -> Path:
+        return Path(self.id, "roots", container["name"]).absolute()
+
+    def create_root(self, binary: Path, container: Manifest) -> None:
+        mounts = {f"/usr/bin/{name}": Path("/bin", name) for name in ["sh", "bash"]}
         mounts["/usr/bin/ottla"] = binary
-        for mount in self.container["volumeMounts"]:
-            mounts[mount["mountPath"]] = self.volume(mount["name"], secrets)
+        libraries = re.findall(r"(/\S+) \(", run("ldd", *mounts.values()))
+        if container["image"] == KUBECTL_IMAGE:
+            kubectl = mounts["/usr/bin/kubectl"] = Path(str(shutil.which("kubectl")))
+            # ldd fails for a static build.
+            libraries += re.findall(r"(/\S+) \(", run("sh", "-c", 'ldd "$0" || true', kubectl))
+        mounts |= {path: Path(path) for path in [*libraries, "/proc", "/dev/urandom", "/etc/hosts"]}
+        mounts |= {it["mountPath"]: self.volumes[it["name"]] for it in container["volumeMounts"]}
+        root = self.root(container)
         for path, source in mounts.items():
-            target = Path(f"{self.root}{path}")
+            target = Path(f"{root}{path}")
             (target if source.is_dir() else target.parent).mkdir(parents=True, exist_ok=True)
             target.touch()
-        run("mount", "--bind", "--read-only", self.root, self.root)
+        run("mount", "--bind", "--read-only", root, root)
         for path, source in mounts.items():
-            run("mount", "--bind", source, f"{self.root}{path}")
+            run("mount", "--bind", source, f"{root}{path}")
 
-    def volume(self, name: str, secrets: dict[str, Manifest]) -> Path:
+    def volume(self, name: str) -> Path:
         """Creates or updates a volume, and returns its directory."""
         [volume] = [it for it in self.spec["volumes"] if it["name"] == name]
         if "persistentVolumeClaim" in volume:
@@ -159,8 +235,14 @@ class Pod:
         items = volume.get("downwardAPI", {}).get("items", [])
         files = {item["path"]: self.field(item).encode() for item in items}
         if "secret" in volume:
-            data = secrets[volume["secret"]["secretName"]]["data"]
-            files = {key: base64.b64decode(value) for key, value in data.items()}
+            files = contents(self.sources[volume["secret"]["secretName"]])
+        for source in volume.get("projected", {}).get("sources", []):
+            [(kind, reference)] = source.items()
+            if kind == "serviceAccountToken":
+                files[reference["path"]] = contents(self.sources["token"])["token"]
+            else:
+                entries = contents(self.sources[reference["name"]])
+                files |= {item["path"]: entries[item["key"]] for item in reference["items"]}
         # The kubelet replaces all files at once, through the link `..data`.
         directory = Path(self.id, name)
         version = directory / f"..{time.time_ns()}"
@@ -173,16 +255,28 @@ class Pod:
         (directory / "..data_tmp").rename(directory / "..data")
         return directory
 
-    def enter(self) -> list[str]:
-        """The prefix that runs a command in this pod."""
+    def enter(self, container: Manifest) -> list[str]:
+        """The prefix that runs a command in a container of this pod."""
         context = self.spec["securityContext"]
         user = [f"--map-user={context['runAsUser']}", f"--map-group={context['runAsGroup']}"]
-        return ["nsenter", f"--net=/run/netns/{self.id}", "unshare", *user, f"--root={self.root}"]
+        root = f"--root={self.root(container)}"
+        return ["nsenter", f"--net=/run/netns/{self.id}", "unshare", *user, root]
+
+    def command(self, container: Manifest) -> list[str]:
+        return [*self.enter(container), *container["command"], *container["args"]]
+
+    def spawn(self, container: Manifest) -> subprocess.Popen[bytes]:
+        env = self.environment(container)
+        with open(f"{self.name}.log", "a") as log:
+            return subprocess.Popen(self.command(container), env=env, stdout=log, stderr=log)
+
+    def complete(self, container: Manifest) -> str:
+        return run(*self.command(container), env=self.environment(container))
 
     def start(self) -> None:
-        command = [*self.enter(), *self.container["command"], *self.container["args"]]
-        with open(f"{self.name}.log", "a") as log:
-            self.process = subprocess.Popen(command, env=self.env, stdout=log, stderr=log)
+        """Raises RuntimeError if an init container fails. It can then be repeated."""
+        self.init_output = "".join(map(self.complete, self.init_containers))
+        self.process = self.spawn(self.container)
         self.started = time.monotonic()
         self.publication = self.dns.publish(self.host, self.address)
 
@@ -200,7 +294,8 @@ class Pod:
 
     def admin(self, arguments: str) -> str:
         config = ["--command-config", "/etc/ottla/config/admin.properties"]
-        return run(*self.enter(), "ottla", *arguments.split(), *config, env=self.env)
+        env = self.environment(self.container)
+        return run(*self.enter(self.container), "ottla", *arguments.split(), *config, env=env)
 
     def status(self, port: int, path: str, host: str | None = None) -> int | None:
         connection = http.client.HTTPConnection(self.address, port, timeout=30)

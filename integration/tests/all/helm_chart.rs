@@ -1,4 +1,4 @@
-//! The Helm chart, with its pods run as processes. The scenarios are in `helm_chart.py`.
+//! The Helm chart, with its pods run as processes. The scenarios are in `helm_*.py`.
 
 use ottla_integration::binary::ottla;
 use ottla_integration::installed::require;
@@ -35,10 +35,40 @@ fn bad_values_are_refused() {
 }
 
 #[test]
+#[ignore = "gate"]
+fn pod_settings_are_added_to_those_of_the_chart() {
+    run_scenario("pod_settings");
+}
+
+#[test]
+#[ignore = "full"]
+fn five_nodes_in_three_zones_serve_outside_clients_and_shrink() {
+    run_scenario("five_nodes");
+}
+
+#[test]
+#[ignore = "full"]
+fn lost_volumes_are_restored_once_from_s3_over_https() {
+    require("curl");
+    require("weed");
+    run("helm_restore.py", &[]);
+}
+
+#[test]
 #[ignore = "full"]
 fn kubernetes_installs_and_upgrades_the_chart() {
+    run_with_control_plane("updates");
+}
+
+#[test]
+#[ignore = "full"]
+fn kubernetes_removes_only_drained_brokers() {
+    run_with_control_plane("scaling");
+}
+
+fn run_with_control_plane(scenario: &str) {
     for name in ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"] {
         require(name);
     }
-    run("helm_control_plane.py", &[]);
+    run("helm_control_plane.py", &[scenario]);
 }

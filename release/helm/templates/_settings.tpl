@@ -2,25 +2,46 @@
 {{- define "ottla.fixedSettings" -}}
 {{- $protocol := include "ottla.protocol" . }}
 {{- $voters := list }}
-{{- range $id := until (int .Values.nodes) }}
+{{- range $id := until (int (min 3 .Values.nodes)) }}
 {{- $voters = append $voters (printf "%d@%s-%d.%s:9093" $id (include "ottla.name" $) $id (include "ottla.podDomain" $)) }}
+{{- end }}
+{{- $listeners := list "CLIENT://:9092" "CONTROLLER://:9093" "INTERNAL://:9094" }}
+{{- $protocols := list (print "CLIENT:" $protocol) (print "CONTROLLER:" $protocol) (print "INTERNAL:" $protocol) }}
+{{- range $name, $listener := .Values.externalListeners }}
+{{- $listeners = append $listeners (printf "%s://:%d" (upper $name) (int .port)) }}
+{{- $protocols = append $protocols (printf "%s:%s" (upper $name) (include "ottla.externalProtocol" (list $ .))) }}
+{{- if $.Values.auth.enabled }}
+listener.name.{{ $name }}.sasl.enabled.mechanisms: {{ join "," .mechanisms | default (include "ottla.mechanisms" $) }}
+{{- end }}
+{{- if .tlsSecret }}
+listener.name.{{ $name }}.ssl.keystore.type: PEM
+listener.name.{{ $name }}.ssl.keystore.key: ${dir:/etc/ottla/tls-{{ $name }}:tls.key}
+listener.name.{{ $name }}.ssl.keystore.certificate.chain: ${dir:/etc/ottla/tls-{{ $name }}:tls.crt}
+{{- end }}
 {{- end }}
 process.roles: broker,controller
 controller.quorum.voters: {{ join "," $voters }}
 controller.listener.names: CONTROLLER
 inter.broker.listener.name: INTERNAL
-listeners: CLIENT://:9092,CONTROLLER://:9093,INTERNAL://:9094
-listener.security.protocol.map: CLIENT:{{ $protocol }},CONTROLLER:{{ $protocol }},INTERNAL:{{ $protocol }}
+listeners: {{ join "," $listeners }}
+listener.security.protocol.map: {{ join "," $protocols }}
 log.dirs: /var/lib/ottla/data
 ottla.http.listener: {{ include "ottla.httpScheme" . }}://:8081
 ottla.metrics.listener: ":9404"
 config.providers: env,dir
 config.providers.env.class: org.apache.kafka.common.config.provider.EnvVarConfigProvider
 config.providers.dir.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+{{- with (.Values.backup).url }}
+ottla.remote.url: {{ quote . }}
+ottla.backup.enable: true
+{{- end }}
 {{- if .Values.auth.enabled }}
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 ottla.scram.bootstrap.users: admin=${dir:/etc/ottla/auth:admin-password}
 sasl.enabled.mechanisms: SCRAM-SHA-512
+{{- if ne (include "ottla.mechanisms" .) "SCRAM-SHA-512" }}
+listener.name.client.sasl.enabled.mechanisms: {{ include "ottla.mechanisms" . }}
+{{- end }}
 sasl.mechanism.controller.protocol: SCRAM-SHA-512
 sasl.mechanism.inter.broker.protocol: SCRAM-SHA-512
 {{- range list "controller" "internal" }}
@@ -44,9 +65,6 @@ ottla.http.allowed.hosts: {{ $service }},{{ $service }}.svc,{{ include "ottla.se
 default.replication.factor: 3
 min.insync.replicas: 2
 {{- end }}
-{{- if .Values.auth.enabled }}
-super.users: User:admin
-{{- end }}
 {{- end }}
 
 {{/* The JAAS configuration of the given user. */}}
@@ -57,8 +75,22 @@ org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ . 
 {{- define "ottla.serverProperties" -}}
 {{- $fixed := include "ottla.fixedSettings" . | fromYaml }}
 {{- $variables := list "node.id" "advertised.listeners" }}
+{{- if (.Values.racks).enabled }}
+{{- $variables = append $variables "broker.rack" }}
+{{- end }}
+{{- $given := deepCopy (.Values.settings | default dict) }}
+{{- range $key, $_ := .Values.secretSettings }}
+{{- if hasKey $given $key }}
+{{- fail (printf "%s is in both settings and secretSettings" $key) }}
+{{- end }}
+{{- $_ := set $given $key (printf "${dir:/etc/ottla/secrets:%s}" $key) }}
+{{- end }}
+{{- if .Values.auth.enabled }}
+{{- $users := append (get $given "super.users" | toString | splitList ";") "User:admin" }}
+{{- $_ := set $given "super.users" ($users | compact | uniq | join ";") }}
+{{- end }}
 {{- $settings := merge (include "ottla.defaultSettings" . | fromYaml) $fixed }}
-{{- range $key, $value := .Values.settings }}
+{{- range $key, $value := $given }}
 {{- if or (hasKey $fixed $key) (has $key $variables) }}
 {{- fail (printf "remove %s from settings: the chart sets it" $key) }}
 {{- end }}
@@ -72,7 +104,7 @@ org.apache.kafka.common.security.scram.ScramLoginModule required username="{{ . 
 
 {{/* The client settings for commands that run in a pod. */}}
 {{- define "ottla.adminProperties" -}}
-bootstrap.servers=${env:POD_NAME}.{{ include "ottla.podDomain" . }}:9092
+bootstrap.servers=${env:POD_NAME}.{{ include "ottla.podDomain" . }}:{{ include "ottla.adminPort" . }}
 security.protocol={{ include "ottla.protocol" . }}
 config.providers=env,dir
 config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider

@@ -1,4 +1,6 @@
-{{- $host := printf "$(POD_NAME).%s" (include "ottla.podDomain" .) -}}
+{{- $backupUrl := (.Values.backup).url }}
+{{- $rackImage := include "ottla.rackImage" . }}
+{{- $hasScript := or (gt (int .Values.nodes) 3) (.Values.racks).enabled .Values.externalListeners $backupUrl -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,6 +16,9 @@ spec:
   template:
     metadata:
       labels: {{- include "ottla.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       annotations:
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -22,54 +27,68 @@ spec:
         # Unlike a ConfigMap, these belong to the pod's revision: a bad setting reaches only the pod that was updated.
         ottla/server.properties: | {{- include "ottla.serverProperties" . | trim | nindent 10 }}
         ottla/admin.properties: | {{- include "ottla.adminProperties" . | nindent 10 }}
+        {{- if $hasScript }}
+        ottla/run.sh: | {{- include "ottla.script" . | nindent 10 }}
+        {{- end }}
     spec:
-      # A Service named ottla or kafka would set variables that look like settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
-      # A clean stop fsyncs all logs, which spares the next start a recovery.
-      terminationGracePeriodSeconds: 120
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
-      {{- with $value }}
-      {{ $key }}: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- end }}
-      {{- with .Values.antiAffinityTopologyKey }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: {{ . }}
-              labelSelector:
-                matchLabels: {{- include "ottla.labels" $ | nindent 18 }}
+      {{- include "ottla.podSpec" . | nindent 6 }}
+      {{- include "ottla.placement" . | trim | nindent 6 }}
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds | default 120 }}
+      {{- if or .Values.initContainers $rackImage $backupUrl }}
+      initContainers:
+        {{- with .Values.initContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if $rackImage }}
+        - name: rack
+          {{- include "ottla.container" . | nindent 10 }}
+          image: {{ quote $rackImage }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          command: [sh, -c]
+          args:
+            - >-
+              kubectl get node "$MACHINE" --cache-dir /tmp/kubectl
+              -o 'jsonpath={.metadata.labels.{{ include "ottla.rackKey" . | replace "." "\\." }}}{"\n"}' > /tmp/rack
+          env:
+            - name: MACHINE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+          volumeMounts:
+            - { name: tmp, mountPath: /tmp }
+            - { name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+        {{- end }}
+        {{- if $backupUrl }}
+        # This also keeps a cluster that has lost its volumes from starting empty.
+        - name: restore
+          {{- include "ottla.nodeContainer" . | nindent 10 }}
+          command: [bash, -c]
+          args:
+            - exec bash /etc/ottla/config/run.sh restore "$BACKUP_URL" /etc/ottla/config/server.properties --if-needed $RESTORE_OPTIONS
+          env:
+            {{- include "ottla.nodeEnv" . | nindent 12 }}
+            - name: BACKUP_URL
+              value: {{ quote $backupUrl }}
+            - name: RESTORE_OPTIONS
+              valueFrom:
+                configMapKeyRef: { name: {{ include "ottla.name" . }}-restore, key: options, optional: true }
+        {{- end }}
       {{- end }}
       containers:
         - name: ottla
-          image: {{ required "set image: build the release's Dockerfile and push it to your registry" .Values.image | quote }}
-          command: [/usr/bin/ottla]
+          {{- include "ottla.nodeContainer" . | nindent 10 }}
+          {{- /* Unlike bash, the image's sh drops variables with a dot or a hyphen in their name. */}}
+          command: {{ if $hasScript }}[bash, /etc/ottla/config/run.sh]{{ else }}[/usr/bin/ottla]{{ end }}
           args: [start, /etc/ottla/config/server.properties]
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
-            - name: OTTLA_NODE_ID
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
-            - name: OTTLA_ADVERTISED_LISTENERS
-              value: CLIENT://{{ $host }}:9092,CONTROLLER://{{ $host }}:9093,INTERNAL://{{ $host }}:9094
-            {{- if not (hasKey .Values.settings "ottla.http.advertised.url") }}
-            # A consumer instance of the REST Proxy lives on one node.
-            - name: OTTLA_HTTP_ADVERTISED_URL
-              value: {{ include "ottla.httpScheme" . }}://{{ $host }}:8081
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "ottla.nodeEnv" . | nindent 12 }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: controller, containerPort: 9093 }
             - { name: internal, containerPort: 9094 }
             - { name: http, containerPort: 8081 }
             - { name: metrics, containerPort: 9404 }
+            {{- range $name, $listener := .Values.externalListeners }}
+            - { name: {{ quote $name }}, containerPort: {{ .port }} }
+            {{- end }}
           # This passes during log recovery and without a quorum, so no startup probe is needed.
           livenessProbe:
             httpGet: { path: /healthz, port: 9404 }
@@ -81,26 +100,9 @@ spec:
             initialDelaySeconds: {{ .Values.dnsCacheSeconds }}
             periodSeconds: 2
             timeoutSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/ottla }
-            - { name: tmp, mountPath: /tmp }
-            - { name: config, mountPath: /etc/ottla/config, readOnly: true }
-            {{- if .Values.auth.enabled }}
-            - { name: auth, mountPath: /etc/ottla/auth, readOnly: true }
-            {{- end }}
-            {{- if .Values.tls.existingSecret }}
-            - { name: tls, mountPath: /etc/ottla/tls, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: tmp
           emptyDir: {}
@@ -111,13 +113,36 @@ spec:
                 fieldRef: { fieldPath: "metadata.annotations['ottla/server.properties']" }
               - path: admin.properties
                 fieldRef: { fieldPath: "metadata.annotations['ottla/admin.properties']" }
-        {{- if .Values.auth.enabled }}
-        - name: auth
-          secret: { secretName: {{ include "ottla.authSecret" . | quote }} }
-        {{- end }}
-        {{- with .Values.tls.existingSecret }}
-        - name: tls
+              {{- if $hasScript }}
+              - path: run.sh
+                fieldRef: { fieldPath: "metadata.annotations['ottla/run.sh']" }
+              {{- end }}
+        {{- include "ottla.loginVolumes" . | trim | nindent 8 }}
+        {{- range $name, $listener := .Values.externalListeners }}
+        {{- with .tlsSecret }}
+        - name: tls-{{ $name }}
           secret: { secretName: {{ quote . }} }
+        {{- end }}
+        {{- end }}
+        {{- with .Values.secretSettings }}
+        - name: secret-settings
+          projected:
+            sources:
+              {{- range $setting, $source := . }}
+              - secret:
+                  name: {{ quote .name }}
+                  items: [{ key: {{ quote .key }}, path: {{ quote $setting }} }]
+              {{- end }}
+        {{- end }}
+        {{- if $rackImage }}
+        # Only the init container gets the token, because the broker's connectors can read files.
+        - name: api-access
+          projected:
+            sources:
+              - serviceAccountToken: { path: token }
+              - configMap:
+                  name: kube-root-ca.crt
+                  items: [{ key: ca.crt, path: ca.crt }]
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
