@@ -72,3 +72,32 @@ fn an_any_of_an_unknown_type_hides_no_other_field() {
     let expected = r#"{"n":7,"a":[{"@bytes":"CAE=","@type":"/X"},{"@type":"/M","n":0,"a":[]}]}"#;
     assert_eq!(decoded, expected);
 }
+
+#[test]
+fn avro_integers_may_have_a_point_if_they_are_exact() {
+    let long = parse(Format::Avro, json!({"type": "array", "items": ["null", "long"]}));
+    assert_outcome(&long, "[250.0, -1e3]", Ok("[250,-1000]"));
+    for inexact in ["[250.5]", "[1.00000000000000001]", "[9007199254740993.0]"] {
+        assert_outcome(&long, inexact, Err("expected long"));
+    }
+    assert_outcome(&parse(Format::Avro, json!(["long", "float"])), "250.0", Ok("250.0"));
+}
+
+#[test]
+fn avro_times_may_be_text_if_nothing_is_lost() {
+    for (kind, logical_type, text, expected) in [
+        ("long", "timestamp-millis", "1970-01-01T01:00:01.5+01:00", Ok("[1500]")),
+        ("long", "timestamp-millis", "1970-01-01T00:00:00.0001Z", Err("such as")),
+        ("long", "timestamp-millis", "10m", Err("such as")),
+        ("long", "timestamp-micros", "1969-12-31 23:59:59.999999", Ok("[-1]")),
+        ("long", "local-timestamp-millis", "1970-01-01T01:00:00+01:00", Err("such as")),
+        ("int", "date", "1969-12-30", Ok("[-2]")),
+        ("int", "date", "1970-01-01T12:00:00", Err("such as")),
+        ("int", "time-millis", "00:01:00", Ok("[60000]")),
+        ("long", "other", "1970-01-01", Err("expected long")),
+    ] {
+        let items = json!(["null", {"type": kind, "logicalType": logical_type}]);
+        let schema = parse(Format::Avro, json!({"type": "array", "items": items}));
+        assert_outcome(&schema, &json!([text]).to_string(), expected);
+    }
+}

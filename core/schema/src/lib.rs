@@ -10,6 +10,7 @@ pub mod budget;
 mod conversion_tests;
 mod definition;
 mod error;
+mod field_type;
 mod fingerprint;
 mod framing;
 mod json;
@@ -23,6 +24,7 @@ mod tests;
 
 pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference};
 pub use error::SchemaError;
+pub use field_type::{FieldKind, FieldType};
 pub use fingerprint::{Fingerprint, fingerprint};
 pub use framing::{Framed, Part, SchemaId};
 pub use memory::{check_memory, json_memory, parse_value};

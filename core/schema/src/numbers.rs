@@ -15,6 +15,8 @@ use serde_json::value::RawValue;
 
 use crate::error::{Result, fail};
 
+/// From here on, an `f64` does not hold every integer.
+pub(crate) const FIRST_INEXACT_INTEGER: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 /// A longer number counts as rounded without being parsed, which takes quadratic time.
 const MAX_COMPARED_BYTES: usize = 400;
 

@@ -15,7 +15,9 @@ use crate::json::{self, JsonSchema};
 use crate::memory::{check_full_names, check_schema, full_name_bytes, parse_value};
 use crate::numbers::RoundedNumbers;
 use crate::protobuf::{Longs, Protobuf, has_fixed_order};
-use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, Origin, SchemaError};
+use crate::{
+    Definition, FieldType, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, Origin, SchemaError,
+};
 
 /// A schema that is parsed together with the schemas that it references.
 pub struct Schema {
@@ -152,6 +154,17 @@ impl Schema {
             Parsed::Avro(avro) => avro.sample(),
             Parsed::Protobuf(protobuf) => protobuf.sample().unwrap_or_default(),
             Parsed::Json(json) => json.sample(),
+        }
+    }
+
+    /// The type of a top-level field. `message` names a Protobuf message other than the first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn field_type(&self, name: &str, message: Option<&str>) -> Option<FieldType> {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.field_type(name),
+            Parsed::Protobuf(it) => FieldType::in_protobuf(&it.message(message).ok()?, name),
+            Parsed::Json(json) => json.field_type(name),
         }
     }
 

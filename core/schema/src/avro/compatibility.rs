@@ -71,9 +71,9 @@ impl Check<'_> {
             (Type::Named(reader), Type::Named(writer)) => {
                 self.reader.named[*reader].reads(&self.writer.named[*writer])
             }
-            (Type::Long, Type::Int)
-            | (Type::Float, Type::Int | Type::Long)
-            | (Type::Double, Type::Int | Type::Long | Type::Float)
+            (Type::Long(_), Type::Int(_))
+            | (Type::Float, Type::Int(_) | Type::Long(_))
+            | (Type::Double, Type::Int(_) | Type::Long(_) | Type::Float)
             | (Type::String, Type::Bytes(_))
             | (Type::Bytes(_), Type::String) => true,
             _ => std::mem::discriminant(reader) == std::mem::discriminant(writer),

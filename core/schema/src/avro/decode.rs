@@ -62,11 +62,11 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
                 [byte @ (0 | 1)] => self.print(byte == 1),
                 _ => fail("a boolean must be 0 or 1"),
             },
-            Type::Int => match i32::try_from(take_long(&mut self.rest)?) {
+            Type::Int(_) => match i32::try_from(take_long(&mut self.rest)?) {
                 Ok(number) => self.print(number),
                 Err(_) => fail("the number is too large for an int"),
             },
-            Type::Long => take_long(&mut self.rest).and_then(|it| self.print(it)),
+            Type::Long(_) => take_long(&mut self.rest).and_then(|it| self.print(it)),
             Type::Float => self.array().and_then(|it| self.float(f32::from_le_bytes(it))),
             Type::Double => self.array().and_then(|it| self.float(f64::from_le_bytes(it))),
             Type::Bytes(scale) => self.length().and_then(|size| self.bytes(size, *scale)),

@@ -7,9 +7,10 @@ use bigdecimal::num_bigint::BigInt;
 use serde_json::{Map, Value};
 
 use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type, simple_name};
+use super::times::Time;
 use crate::error::{Result, fail};
 use crate::framing::put_long;
-use crate::numbers::RoundedNumbers;
+use crate::numbers::{FIRST_INEXACT_INTEGER, RoundedNumbers};
 use crate::{JsonStyle, MAX_VALUE_DEPTH};
 
 /// Nested defaults, and trying the branches of nested unions, can take exponential time.
@@ -25,6 +26,8 @@ enum Fit {
     Completed,
     Converted,
     Narrowed,
+    /// An integer that is written with a point, or as a date.
+    Respelled,
     /// The value names the branch, in a style whose unions are bare.
     Unwrapped,
 }
@@ -94,9 +97,12 @@ impl<'a> Writer<'a> {
         match kind {
             Type::Null => value.as_null()?,
             Type::Boolean => self.out.push(value.as_bool()?.into()),
-            Type::Int => put_long(i32::try_from(value.as_i64()?).ok()?.into(), self.out),
-            Type::Long => {
-                put_long(value.as_i64().or_else(|| value.as_str()?.parse().ok())?, self.out)
+            Type::Int(time) => {
+                put_long(i32::try_from(self.integer(value, *time)?).ok()?.into(), self.out)
+            }
+            Type::Long(time) => {
+                let quoted = value.as_str().and_then(|text| text.parse().ok());
+                put_long(quoted.or_else(|| self.integer(value, *time))?, self.out);
             }
             Type::Float => {
                 let wide = float().filter(|it| (*it as f32).is_finite() == it.is_finite())?;
@@ -109,7 +115,25 @@ impl<'a> Writer<'a> {
         Some(())
     }
 
+    /// Unlike a default, a caller's integer may be written as `250.0`, and a time in ISO 8601.
+    fn integer(&self, value: &Value, time: Option<Time>) -> Option<i64> {
+        if value.is_i64() || self.input.is_none() {
+            return value.as_i64();
+        }
+        if let Some(text) = value.as_str() {
+            return time?.parse(text);
+        }
+        let number = value.as_f64().filter(|_| self.original(value).is_none())?;
+        (number.fract() == 0.0 && number.abs() < FIRST_INEXACT_INTEGER).then_some(number as i64)
+    }
+
     fn mismatch(&self, kind: &Type, value: &Value) -> Result<()> {
+        if let Type::Int(Some(time)) | Type::Long(Some(time)) = kind
+            && self.input.is_some()
+            && value.is_string()
+        {
+            return fail(format!("expected a number, or a time such as {}", time.example()));
+        }
         let found = match value {
             Value::Array(_) => "an array".to_owned(),
             Value::Object(_) => "an object".to_owned(),
@@ -241,9 +265,11 @@ impl<'a> Writer<'a> {
     /// How well a branch suits a bare value; `None` if it cannot hold it.
     fn fit(&self, branch: &Type, value: &Value) -> Option<Fit> {
         Some(match (branch, value) {
+            (Type::Int(_) | Type::Long(_), _) if value.is_f64() => Fit::Respelled,
+            (Type::Int(Some(_)), Value::String(_)) => Fit::Respelled,
             (Type::Null, Value::Null)
             | (Type::Boolean, Value::Bool(_))
-            | (Type::Int | Type::Long, Value::Number(_))
+            | (Type::Int(_) | Type::Long(_), Value::Number(_))
             | (Type::String, Value::String(_))
             | (Type::Array(_), Value::Array(_))
             | (Type::Map(_), Value::Object(_)) => Fit::Unchanged,
@@ -263,7 +289,7 @@ impl<'a> Writer<'a> {
             // A decimal keeps the digits that a double would lose.
             (Type::Bytes(_), _) if self.original(value).is_some() => Fit::Unchanged,
             (Type::Double | Type::Bytes(_), Value::Number(_) | Value::String(_)) => Fit::Converted,
-            (Type::Float | Type::Long, Value::Number(_) | Value::String(_)) => Fit::Narrowed,
+            (Type::Float | Type::Long(_), Value::Number(_) | Value::String(_)) => Fit::Narrowed,
             _ => return None,
         })
     }

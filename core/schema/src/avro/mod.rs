@@ -9,6 +9,7 @@ mod model;
 mod parse;
 mod rewrite;
 mod sample;
+mod times;
 mod violations;
 
 use std::sync::OnceLock;
@@ -26,7 +27,7 @@ use serde_json::Value;
 use crate::budget::on_large_stack;
 use crate::error::{Result, fail};
 use crate::numbers::RoundedNumbers;
-use crate::{Import, JsonStyle};
+use crate::{FieldKind, FieldType, Import, JsonStyle};
 
 pub(crate) struct Avro {
     /// The schema with its references inlined.
@@ -49,6 +50,23 @@ impl Avro {
         let mut json = String::new();
         sample::write(&self.model, &self.model.root, 0, &mut json);
         json
+    }
+
+    pub(crate) fn field_type(&self, name: &str) -> Option<FieldType> {
+        let Type::Named(root) = self.model.root else { return None };
+        let field = self.model.named[root].fields().iter().find(|field| field.name == name)?;
+        let branches = match &field.kind {
+            Type::Union(branches) => branches.as_slice(),
+            kind => std::slice::from_ref(kind),
+        };
+        let kinds = branches.iter().map(|branch| match branch {
+            Type::Null => None,
+            Type::String | Type::Bytes(None) => Some(FieldKind::Text),
+            Type::Named(it) if self.model.named[*it].fields().is_empty() => Some(FieldKind::Text),
+            Type::Int(_) | Type::Long(_) => Some(FieldKind::Integer),
+            _ => Some(FieldKind::Literal),
+        });
+        Some(FieldType::of_union(&kinds.collect::<Vec<_>>()))
     }
 
     pub(crate) fn name(&self) -> &str {

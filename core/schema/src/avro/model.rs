@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use super::times::Time;
+
 /// The most bytes, and the largest scale, of a decimal. Converting one takes quadratic time.
 pub(super) const MAX_DECIMAL_SIZE: usize = 1000;
 
@@ -20,8 +22,8 @@ pub(super) struct Decimal {
 pub(super) enum Type {
     Null,
     Boolean,
-    Int,
-    Long,
+    Int(Option<Time>),
+    Long(Option<Time>),
     Float,
     Double,
     Bytes(Scale),
@@ -78,8 +80,8 @@ impl Model {
         match kind {
             Type::Null => "null",
             Type::Boolean => "boolean",
-            Type::Int => "int",
-            Type::Long => "long",
+            Type::Int(_) => "int",
+            Type::Long(_) => "long",
             Type::Float => "float",
             Type::Double => "double",
             Type::Bytes(_) => "bytes",

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Named, Scale, Shape, Type};
 use super::rewrite::{defined_name, namespace_of, qualified};
+use super::times::Time;
 use crate::error::{Result, fail};
 
 struct Parser {
@@ -40,8 +41,8 @@ impl Parser {
         Ok(match name {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
-            "int" => Type::Int,
-            "long" => Type::Long,
+            "int" => Type::Int(None),
+            "long" => Type::Long(None),
             "float" => Type::Float,
             "double" => Type::Double,
             "bytes" => Type::Bytes(None),
@@ -73,6 +74,8 @@ impl Parser {
             _ => self.child(node, "type", namespace)?,
         };
         match &mut kind {
+            Type::Int(time @ None) => *time = node["logicalType"].as_str().and_then(Time::of_int),
+            Type::Long(time @ None) => *time = node["logicalType"].as_str().and_then(Time::of_long),
             Type::Bytes(scale @ None) => *scale = scale_of(node),
             Type::Named(index) if *index == next_index => {
                 let shape = &mut self.model.named[next_index].shape;

@@ -15,7 +15,7 @@ pub(super) fn write(model: &Model, kind: &Type, depth: usize, out: &mut String) 
         _ if depth > MAX_SAMPLE_DEPTH || out.len() > MAX_SAMPLE_BYTES => out.push_str("null"),
         Type::Null => out.push_str("null"),
         Type::Boolean => out.push_str("false"),
-        Type::Int | Type::Long | Type::Bytes(Some(_)) => out.push('0'),
+        Type::Int(_) | Type::Long(_) | Type::Bytes(Some(_)) => out.push('0'),
         Type::Float | Type::Double => out.push_str("0.0"),
         Type::String | Type::Bytes(None) => out.push_str("\"\""),
         Type::Array(_) => out.push_str("[]"),
@@ -44,7 +44,10 @@ fn write_named(model: &Model, shape: &Shape, depth: usize, out: &mut String) {
                 out.push_str(&format!("{separator}{}:", json!(field.name)));
                 match (&field.default, &field.kind) {
                     // Other defaults may contain bytes, which a schema does not write in base64.
-                    (Some(default), Type::Boolean | Type::Int | Type::Long | Type::String) => {
+                    (
+                        Some(default),
+                        Type::Boolean | Type::Int(_) | Type::Long(_) | Type::String,
+                    ) => {
                         out.push_str(&default.to_string());
                     }
                     (_, kind) => write(model, kind, depth + 1, out),

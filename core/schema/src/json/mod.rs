@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::definition::compact_json;
 use crate::error::{Result, fail};
 use crate::memory::{check_memory, children, value_memory};
-use crate::{Import, Origin, SchemaError, budget};
+use crate::{FieldType, Import, Origin, SchemaError, budget};
 
 /// How often the explanation of an invalid value may visit one part of it.
 const MAX_VISITS: usize = 100_000;
@@ -57,6 +57,10 @@ impl JsonSchema {
         let explained_copies: usize =
             if documents().any(has_union) { documents().map(count_constraints).sum() } else { 0 };
         Ok(Self { document, compiled, explained_copies })
+    }
+
+    pub(crate) fn field_type(&self, name: &str) -> Option<FieldType> {
+        FieldType::in_json_schema(&self.document.json, name)
     }
 
     pub(crate) fn title(&self) -> Result<&str> {

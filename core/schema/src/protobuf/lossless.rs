@@ -5,10 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::error::{Result, SchemaError, fail};
 use crate::memory::children;
-use crate::numbers::RoundedNumbers;
-
-/// From here on, an `f64` does not hold every integer.
-const FIRST_INEXACT_INTEGER: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+use crate::numbers::{FIRST_INEXACT_INTEGER, RoundedNumbers};
 
 /// Checks a value that the library has accepted as a `kind`.
 pub(super) fn check(kind: &Kind, json: &Value, rounded: &RoundedNumbers<'_>) -> Result<()> {
