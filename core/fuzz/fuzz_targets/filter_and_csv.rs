@@ -1,22 +1,31 @@
 //! Fuzzes the reader and the escaping of CSV, and the filters of a search. A line of `---`
 //! separates a filter from the value that it tests.
 //!
-//! The modules are private to `ottla-http`, and are compiled here without its server.
+//! The modules are private to `ottla-inspect`, and are compiled here without its client.
 #![no_main]
 
-#[path = "../../../services/http/src/records/expression.rs"]
+#[path = "../../../services/inspect/src/records/expression.rs"]
 mod expression;
-#[path = "../../../services/http/src/records/prefilter.rs"]
+#[path = "../../../services/inspect/src/records/formulas.rs"]
+mod formulas;
+#[path = "../../../services/inspect/src/records/header_row.rs"]
+mod header_row;
+#[path = "../../../services/inspect/src/records/prefilter.rs"]
 mod prefilter;
-#[path = "../../../services/http/src/records/spreadsheet.rs"]
-mod spreadsheet;
+#[path = "../../../services/inspect/src/records/rows.rs"]
+mod rows;
+#[path = "../../../services/inspect/src/records/table.rs"]
+mod table;
+#[path = "../../../services/inspect/src/records/text.rs"]
+mod text;
 
 use std::time::Duration;
 
 use expression::{Expression, from_json};
+use formulas::{escape, unescape};
 use libfuzzer_sys::fuzz_target;
 use prefilter::{Prefilter, Verdict};
-use spreadsheet::{Table, escape, text_of, unescape};
+use table::Table;
 use tokio::time::Instant;
 
 fn search(filter: &str, value: &str) {
@@ -34,12 +43,11 @@ fn search(filter: &str, value: &str) {
 }
 
 fuzz_target!(|file: &[u8]| {
-    let Ok(text) = text_of(file) else { return };
-    assert_eq!(unescape(&escape(&text)), text);
-    if let Ok(mut table) = Table::open(&text) {
+    if let Ok(mut table) = text::as_utf8(&mut &*file, None).and_then(|it| Table::open(it, None)) {
         while let Ok(Some(_)) = table.next_row() {}
-        table.ignored_columns();
     }
+    let Ok(text) = str::from_utf8(file) else { return };
+    assert_eq!(unescape(&escape(text)), text);
     if let Some((filter, value)) = text.split_once("\n---\n") {
         search(filter, value);
     }

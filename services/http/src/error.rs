@@ -8,6 +8,7 @@ use actix_web::{HttpResponse, ResponseError};
 use kafka_protocol::error::ResponseError as Code;
 use ottla_client::admin::Refusal;
 use ottla_client::{ClientError, ConsumerError, Error, FetchError, ProduceError};
+use ottla_inspect::records;
 use ottla_wire::codec::reason;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -160,11 +161,18 @@ convert! {
     ConsumerError => of_consumer,
     ProduceError => of_send,
     Refusal => |it: &Refusal| of_code(it.error),
+    records::Error => |it: &records::Error| it.code,
     BlockingError => |_| 500,
 }
 
 impl From<Code> for ApiError {
     fn from(code: Code) -> Self {
         Self::new(of_code(code), reason(code))
+    }
+}
+
+impl From<ApiError> for records::Error {
+    fn from(error: ApiError) -> Self {
+        Self::new(error.error_code, error)
     }
 }

@@ -16,6 +16,7 @@ pub mod new_queue;
 pub mod planning;
 pub mod probe;
 pub mod queues;
+pub mod records;
 pub mod recoveries;
 pub mod redrive;
 pub mod resets;

@@ -121,7 +121,7 @@ pub(crate) use out::{aligned, left, widest};
 pub use parsed_args::ParsedArgs;
 pub(crate) use parsed_args::dashed;
 pub use progress::Progress;
-pub(crate) use progress::length_of_input;
+pub(crate) use progress::length_of;
 pub use protection::Target;
 pub use reach::{check_address, remember_cluster, startup_delay};
 pub use runtime::{block_on, interrupted};

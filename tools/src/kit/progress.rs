@@ -1,13 +1,14 @@
 //! A progress bar for long operations, shown only on a terminal.
 
 use std::io::{self, IsTerminal};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// Operations that finish sooner than this show no bar.
 const SHOW_DELAY: Duration = Duration::from_millis(500);
+const BYTES_TEMPLATE: &str = "{bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}";
 
 /// A progress bar on stderr, cleared on drop.
 #[derive(Debug)]
@@ -21,7 +22,12 @@ impl Progress {
     /// Returns a bar over `total` bytes, or `None` if the total is unknown or stderr is not a
     /// terminal.
     pub fn of_bytes(total: Option<u64>) -> Option<Self> {
-        Self::of(total, "{bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
+        Self::of(total, BYTES_TEMPLATE)
+    }
+
+    /// Like `of_bytes`, with the name of one of several steps.
+    pub(crate) fn of_step(name: &str, total: u64) -> Option<Self> {
+        Self::of(Some(total), &format!("{name} {BYTES_TEMPLATE}"))
     }
 
     /// Like `of_bytes`, but for a bar over `total` records.
@@ -58,18 +64,16 @@ impl Drop for Progress {
     }
 }
 
-/// Returns the length of stdin if it is a regular file.
-pub(crate) fn length_of_input() -> Option<u64> {
-    length_of(io::stdin().as_fd())
-}
-
-fn length_of(fd: BorrowedFd<'_>) -> Option<u64> {
+/// Returns the length of an input if it is a regular file.
+pub(crate) fn length_of(fd: BorrowedFd<'_>) -> Option<u64> {
     let file = std::fs::File::from(fd.try_clone_to_owned().ok()?);
     file.metadata().ok().filter(std::fs::Metadata::is_file).map(|found| found.len())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsFd;
+
     use super::*;
 
     #[test]

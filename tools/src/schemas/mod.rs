@@ -12,7 +12,7 @@ mod records;
 
 use ottla_registry::api::{self, Call};
 use ottla_registry::{Format, Registry};
-pub(crate) use records::{Decoder, Encoder, warn_of_unused_schemas};
+pub(crate) use records::{Decoder, Encoder, registry_for_reading, warn_of_unused_schemas};
 use serde_json::{Value, json};
 
 use crate::kit::local_start::await_local_start;

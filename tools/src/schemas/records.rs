@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_client::{ClientConfig, ConsumerRecord, Header, NewRecord};
+use ottla_inspect::records::WriterSchema;
 use ottla_registry::{Framed, JsonStyle, Part, Registry, RegistryError, Schema, SchemaId};
 
 use super::connection::{Access, format_of, read, versioned};
@@ -19,13 +20,19 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The option that names the schema of each part.
 const OPTIONS: [(Part, &str); 2] = [(Part::Key, "key-schema"), (Part::Value, "schema")];
 
+/// The registry for the schemas that records name. It is not asked until one does.
+pub(crate) async fn registry_for_reading(given: &ParsedArgs) -> Result<Registry, Stop> {
+    given.registry(Access::Read).await
+}
+
 /// Warns if keys or values are written as text although the topic has a schema for them.
 pub(crate) async fn warn_of_unused_schemas(given: &ParsedArgs, config: &ClientConfig, topic: &str) {
     let warn = async {
         let Some(registry) = given.existing_registry(config).await else { return };
         for (part, option) in OPTIONS {
             let subject = part.subject(topic);
-            let is_written = part == Part::Value || given.has("key-separator");
+            let is_written =
+                part == Part::Value || given.has("key-separator") || given.has("key-field");
             if is_written && !given.has(option) && registry.version(&subject, None).await.is_ok() {
                 eprintln!(
                     "WARN the {part}s are sent as text, which stops consumers that expect the \
@@ -39,10 +46,8 @@ pub(crate) async fn warn_of_unused_schemas(given: &ParsedArgs, config: &ClientCo
 
 /// Encodes the keys or the values.
 pub(crate) struct Encoder {
-    part: Part,
-    id: i32,
-    schema: Arc<Schema>,
-    message: Option<String>,
+    pub(crate) part: Part,
+    pub(crate) schema: WriterSchema,
 }
 
 impl Encoder {
@@ -67,12 +72,8 @@ impl Encoder {
             };
             let failed = |error| Stop::error(format!("--{option}: {error}"));
             let id = id.map_err(failed)?;
-            all.push(Self {
-                part,
-                id,
-                schema: registry.schema(id).await.map_err(failed)?,
-                message,
-            });
+            let schema = registry.schema(id).await.map_err(failed)?;
+            all.push(Self { part, schema: WriterSchema { id, schema, message } });
         }
         Ok(all)
     }
@@ -81,10 +82,7 @@ impl Encoder {
         let part = self.part;
         let slot = if part == Part::Key { &mut record.key } else { &mut record.value };
         let Some(text) = slot else { return Ok(()) };
-        let json = str::from_utf8(text).map_err(|it| format!("the {part} is not JSON: {it}"))?;
-        let bytes =
-            self.schema.encode_text(self.id, json, JsonStyle::Plain, self.message.as_deref());
-        *text = bytes.map_err(|error| format!("invalid {part}: {error}"))?.into();
+        *text = self.schema.encode(text, part).map_err(|error| error.message)?.into();
         Ok(())
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
+use ottla_config::spelling::time_ms;
 use ottla_inspect::lag;
 
 use crate::clients::producing::now_ms;
-use crate::kafka::console_consumer::{self, Start};
+use crate::kafka::console_consumer::{self, Limit, Range, Start};
 use crate::kit::{self, Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla consume`.
@@ -24,10 +25,17 @@ pub const TOOL: Tool = Tool {
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 18] = [
+const SHOWN: [&str; 25] = [
     "new",
     "tail",
     "since",
+    "until",
+    "to-end",
+    "contains",
+    "ignore-case",
+    "with-key",
+    "filter",
+    "latest",
     "max-messages",
     "timeout-ms",
     "key",
@@ -51,11 +59,13 @@ fn spec() -> Spec {
         examples: &[
             "orders --new",
             "orders --tail 5",
-            "orders --since 1h",
+            "orders --since 2h --until 1h",
+            "orders --to-end --filter 'value.cents > 1000'",
+            "customers --with-key 007 --latest",
             "orders --max-messages 10 --key",
             "orders --partition 0 --offset 500",
             "orders --group billing",
-            "orders --output json | jq .value",
+            "orders --to-end --output json | jq .value",
         ],
         ..(console_consumer::TOOL.spec)()
     };
@@ -64,6 +74,20 @@ fn spec() -> Spec {
         .value("tail", Kind::Integer, "count", "Start with the last records of each partition.")
         .ottla_only()
         .value("since", Kind::Text, "time", "Start at an age (30m, 2h, 7d) or a UTC time.")
+        .ottla_only()
+        .value("until", Kind::Text, "time", "Stop each partition at its first later record.")
+        .ottla_only()
+        .flag("to-end", "Exit after the records that exist now.")
+        .ottla_only()
+        .value("contains", Kind::Text, "text", "Only records with this in key, value or a header.")
+        .ottla_only()
+        .flag("ignore-case", "Let --contains treat upper and lower case alike.")
+        .ottla_only()
+        .value("with-key", Kind::Text, "key", "Only records with this key.")
+        .ottla_only()
+        .value("filter", Kind::Text, "expression", "Only records that satisfy this CEL expression.")
+        .ottla_only()
+        .flag("latest", "Only the last record of each key. Implies --to-end.")
         .ottla_only()
         .flag("key", "Print the key before the value.")
         .ottla_only()
@@ -83,18 +107,38 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     kit::exception::hide_class_names();
     given.exclude("tail", &["since", "new", "offset", "group", "include"])?;
     given.exclude("since", &["new", "offset", "group", "include"])?;
-    let since = given
-        .value("since")?
-        .map(|text| ottla_config::spelling::time_ms(text, now_ms()))
-        .transpose();
-    let since = since.map_err(|why| given.usage(&format!("--since: {why}")))?;
-    let start = given.number("tail")?.map(Start::Tail).or(since.map(Start::Since));
+    given.exclude("latest", &["new", "group", "include"])?;
+    given.exclude("to-end", &["new"])?;
+    if given.has("ignore-case") && !given.has("contains") {
+        return Err(given.usage("--ignore-case needs --contains"));
+    }
+    let range = range(given)?;
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }
     let warning =
         async { _ = tokio::time::timeout(WARNING_TIMEOUT, warn_if_held_back(given)).await };
-    console_consumer::run_without_generated_group(given, start, warning, out)
+    console_consumer::run_without_generated_group(given, range, warning, out)
+}
+
+fn range(given: &ParsedArgs) -> Result<Range, Stop> {
+    let now = now_ms();
+    let time = |option| {
+        let time = given.value(option)?.map(|text| time_ms(text, now)).transpose();
+        time.map_err(|why| given.usage(&format!("--{option}: {why}")))
+    };
+    let since = time("since")?;
+    let until = time("until")?;
+    let earliest = since.or(given.has("new").then_some(now));
+    if earliest.zip(until).is_some_and(|(earliest, until)| until < earliest) {
+        return Err(given.usage("--until is before the start; an age such as 1h is in the past"));
+    }
+    let follow_until = if given.has("to-end") || given.has("latest") { Some(0) } else { until };
+    let until = until.unwrap_or(i64::MAX);
+    Ok(Range {
+        start: given.number("tail")?.map(Start::Tail).or(since.map(Start::Since)),
+        limit: follow_until.map(|follow_until| Limit { until, follow_until }),
+    })
 }
 
 /// Names the open transactions that hide records of the topic.

@@ -7,7 +7,7 @@ use crate::kit::{Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, excepti
 /// The definition of `ottla produce`.
 pub const TOOL: Tool = Tool {
     name: "produce",
-    about: "Produce each line of standard input to a topic",
+    about: "Produce lines, a CSV table or JSON Lines to a topic",
     actions: &[Action::routine("")],
     spec,
     run,
@@ -18,7 +18,14 @@ pub const TOOL: Tool = Tool {
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.
-const SHOWN: [&str; 11] = [
+const SHOWN: [&str; 18] = [
+    "file",
+    "format",
+    "key-field",
+    "header",
+    "encoding",
+    "keep-partitions",
+    "new-timestamps",
     "key-separator",
     "schema",
     "key-schema",
@@ -39,31 +46,54 @@ fn spec() -> Spec {
             "orders",
             "orders --key-separator : < pairs.txt",
             "orders --schema order.avsc < orders.jsonl",
+            "customers --file customers.csv --key-field id",
+            "copy --format records < consumed.jsonl",
         ],
         ..(console_producer::TOOL.spec)()
     };
-    spec.value(
-        "key-separator",
-        Kind::Text,
-        "text",
-        "The separator between key and value in each line.",
-    )
-    .ottla_only()
-    .value(
-        "schema",
-        Kind::Text,
-        "source",
-        "Encode JSON values: latest, an id, subject[:version], or a file to register.",
-    )
-    .more("Add #Name for a Protobuf message other than the first.")
-    .ottla_only()
-    .value("key-schema", Kind::Text, "source", "The same for keys.")
-    .ottla_only()
-    .schema_registry()
-    .output()
-    .positional("topic", "TOPIC")
-    .short_help(&SHOWN)
-    .implicit(implicit_options)
+    loading(spec)
+        .value(
+            "key-separator",
+            Kind::Text,
+            "text",
+            "The separator between key and value in each line.",
+        )
+        .ottla_only()
+        .value(
+            "schema",
+            Kind::Text,
+            "source",
+            "Encode JSON values: latest, an id, subject[:version], or a file to register.",
+        )
+        .more("Add #Name for a Protobuf message other than the first.")
+        .ottla_only()
+        .value("key-schema", Kind::Text, "source", "The same for keys.")
+        .ottla_only()
+        .schema_registry()
+        .output()
+        .positional("topic", "TOPIC")
+        .short_help(&SHOWN)
+        .implicit(implicit_options)
+}
+
+/// Adds the options for tables, JSON Lines and whole records.
+fn loading(spec: Spec) -> Spec {
+    let formats = "lines, csv, jsonl (JSON values), or records (from consume --output json).";
+    spec.value("file", Kind::File, "file", "Read this file instead of standard input.")
+        .ottla_only()
+        .value("format", Kind::Text, "name", formats)
+        .more("Default: by the extension of --file, or else lines.")
+        .ottla_only()
+        .value("key-field", Kind::Text, "name", "The column or JSON field that gives the key.")
+        .ottla_only()
+        .value("header", Kind::Text, "name=value", "Add a header to each record; repeatable.")
+        .ottla_only()
+        .value("encoding", Kind::Text, "name", "The input's encoding, such as windows-1252.")
+        .ottla_only()
+        .flag("keep-partitions", "Send copied records to the partitions that they came from.")
+        .ottla_only()
+        .flag("new-timestamps", "Give copied records the current time.")
+        .ottla_only()
 }
 
 fn implicit_options(given: &ParsedArgs) -> Added {

@@ -27,6 +27,7 @@ mod on_kafka;
 mod placement;
 mod producers;
 mod queues;
+mod records;
 mod server;
 mod share_groups;
 mod sim;

@@ -108,10 +108,15 @@ fn an_export_is_imported_byte_for_byte() {
     import(http.get("/api/topics/t/export?format=csv&key=old").body).ok();
     assert_eq!(texts(search(&http, "t", "key=old")), ["=a;'=b"; 2]);
     import(format!("value\n{}\n", "v".repeat(5000))).ok();
-    assert_refused(import(",".repeat(5000)), 422, "the first row is too long");
+    assert_refused(import(",".repeat(5000)), 422, "line 1: it has more than 4096 cells");
     assert_eq!(import(String::new()).ok()["written"], 0);
     let extra = import("Timestamp,Value,Note\n1.8E+12,a,b".to_owned()).ok();
-    assert_eq!(extra, json!({"written": 1, "ignored_columns": ["note"]}));
+    assert_eq!(extra["written"], 1);
+    let whole = r#"{"Timestamp":"1.8E+12","Value":"a","Note":"b"}"#;
+    assert_eq!(texts(search(&http, "t", "contains=Note")), [whole]);
+    let typed = "/api/topics/t/import?format=csv&key_field=n&use_schema=true";
+    http.send("POST", typed, b"n\n12\n").ok();
+    assert_eq!(texts(search(&http, "t", "key=12")), [r#"{"n":12}"#]);
 }
 
 #[test]

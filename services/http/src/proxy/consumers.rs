@@ -10,6 +10,7 @@ use ottla_client::consumer::OffsetAndMetadata;
 use ottla_client::{
     Consumer, ConsumerRecord, IsolationLevel, Offset, ResetPolicy, SeekTo, TopicPartition,
 };
+use ottla_inspect::records::{Decoder, Formats};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,7 +20,6 @@ use utoipa::{IntoParams, ToSchema};
 use super::format::{Embedded, ProxyRecord, parse_time};
 use super::instances::{Instances, Locked};
 use crate::origin::{header, own_url};
-use crate::records::decode::{Decoder, Formats};
 use crate::records::encode::invalid;
 use crate::records::scan::reserve_polled;
 use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
@@ -335,7 +335,7 @@ async fn poll(
     }
     let _reserved = reserve_polled(&caller, &polled.records, POLL_COPIES)?;
     let (decoder, records) =
-        (Decoder::new(&caller, Formats::default())?, Arc::clone(&polled.records));
+        (Decoder::new(caller.registry()?, Formats::default()), Arc::clone(&polled.records));
     let decoded =
         caller.compute(move || format.decode_some(&decoder, &records, poll.max_bytes)).await??;
     polled.delivered = decoded.len();

@@ -4,14 +4,14 @@ use actix_web::HttpResponse;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ottla_client::ConsumerRecord;
+use ottla_inspect::records::{Decoder, Json, field};
 use ottla_registry::{Format, JsonStyle, Part};
 use serde::Serialize;
 use serde_json::value::to_raw_value;
 use utoipa::ToSchema;
 
 use crate::ApiResult;
-use crate::records::decode::{Decoder, field};
-use crate::records::encode::{Json, invalid};
+use crate::records::encode::invalid;
 
 /// The most bytes of records in one response, unless a single record is larger.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;

@@ -6,6 +6,7 @@ use actix_web::http::header::CONTENT_TYPE;
 use actix_web::{HttpRequest, web};
 use bytes::Bytes;
 use ottla_client::{Error, Header, NewRecord};
+use ottla_inspect::records::{DataFormat, Encoder, Json, SchemaChoice, encode_plain};
 use ottla_registry::{Definition, JsonStyle, Part, Schema};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -14,10 +15,7 @@ use utoipa::ToSchema;
 use super::format::Embedded;
 use crate::body::RawBody;
 use crate::origin::header;
-use crate::records::decode::DataFormat;
-use crate::records::encode::{
-    Encoder, HeaderInput, Json, SchemaChoice, bounded, encode_plain, invalid, parse,
-};
+use crate::records::encode::{bounded, encoder_for, invalid, parse};
 use crate::records::write::{Outcome, encode_each, reserve, send};
 use crate::{Access, ApiError, ApiResult, Caller, Operation, Route};
 
@@ -65,7 +63,7 @@ struct ProxyInput {
     value: Option<Json>,
     partition: Option<i32>,
     /// Values are in base64.
-    headers: Option<Vec<HeaderInput>>,
+    headers: Option<Vec<ProxyHeaderInput>>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -109,7 +107,7 @@ async fn produce(
 ) -> ApiResult<web::Json<ProxyProduced>> {
     let format =
         Embedded::in_header(header(&request, CONTENT_TYPE)).next().unwrap_or(Embedded::Binary);
-    let (mut encoder, partition) = (Encoder::new(&caller, &target.topic)?, target.partition);
+    let (mut encoder, partition) = (encoder_for(&caller, &target.topic)?, target.partition);
     let encode = move || body.parse::<ProxyProduce>()?.encode(format, partition, &mut encoder);
     let (records, [key_schema_id, value_schema_id]) = caller.compute(encode).await??;
     let reserved = reserve(&caller, &records)?;
@@ -163,6 +161,14 @@ impl ProxyProduce {
     }
 }
 
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProxyHeaderInput {
+    name: String,
+    #[schema(value_type = Option<Value>)]
+    value: Option<Json>,
+}
+
 /// Encodes the keys or the values of a request.
 pub(super) struct Codec {
     pub(super) part: Part,
@@ -178,13 +184,13 @@ impl Codec {
     ) -> ApiResult<Option<Bytes>> {
         let (Some(json), part) = (json, self.part) else { return Ok(None) };
         let encoded = match (&self.schema, self.format) {
-            (Some((id, schema)), _) => {
-                encoder.within_limit(|| schema.encode_text(*id, json.get(), JsonStyle::Avro, None))
-            }
+            (Some((id, schema)), _) => encoder
+                .within_limit(|| schema.encode_text(*id, json.get(), JsonStyle::Avro, None))
+                .map_err(ApiError::from),
             (None, Embedded::Json) => Ok(compact(json.get()).into()),
             (None, Embedded::Text) => parse::<String>(json.get()).map(Bytes::from),
             (None, Embedded::Binary) => parse(json.get())
-                .and_then(|it| encode_plain(it, DataFormat::Base64))
+                .and_then(|it| Ok(encode_plain(it, DataFormat::Base64)?))
                 .map_err(|_| invalid("the format is binary, so this must be a string in base64")),
             (None, Embedded::Schema(_)) => {
                 let code = if matches!(part, Part::Key) { 42201 } else { 42202 };
@@ -207,11 +213,11 @@ fn compact(json: &str) -> Vec<u8> {
 }
 
 pub(super) fn encode_headers(
-    headers: Option<Vec<HeaderInput>>,
+    headers: Option<Vec<ProxyHeaderInput>>,
     encoder: &mut Encoder,
 ) -> ApiResult<Vec<Header>> {
     let codec = Codec { part: Part::Value, format: Embedded::Binary, schema: None };
-    let encode = |HeaderInput { name, value }| {
+    let encode = |ProxyHeaderInput { name, value }| {
         let value =
             codec.encode(value, encoder).map_err(|error| error.at(format!("header {name}")))?;
         Ok(Header { key: name.into(), value })

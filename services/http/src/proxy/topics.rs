@@ -7,14 +7,13 @@ use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use ottla_client::TopicPartition;
 use ottla_client::admin::{OffsetSpec, PartitionDescription, ResourceKind};
+use ottla_inspect::records::{Criteria, Decoder, Filter, Formats};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::IntoParams;
 
 use super::format::{Embedded, ProxyRecord};
 use crate::origin::header;
-use crate::records::decode::{Decoder, Formats};
-use crate::records::filter::{Criteria, Filter};
 use crate::records::scan::{Order, Scan, Selection, describe, unknown_partition};
 use crate::{Access, ApiResult, Caller, Operation, Resource, Route};
 
@@ -129,7 +128,7 @@ async fn records(
 ) -> ApiResult<HttpResponse> {
     let format = Embedded::in_header(header(&request, ACCEPT)).next().unwrap_or(Embedded::Binary);
     let criteria = Criteria { partition: path.1.to_string(), ..Criteria::default() };
-    let filter = Filter::new(criteria, Decoder::new(&caller, Formats::default())?)?;
+    let filter = Filter::new(criteria, Decoder::new(caller.registry()?, Formats::default()))?;
     let selection = Selection { offset: read.offset, ..Selection::default() };
     let mut scan = Scan::start(&caller, &path.0, &selection, filter, Order::Oldest).await?;
     scan.source.require_online()?;

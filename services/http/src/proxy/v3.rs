@@ -6,6 +6,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_client::NewRecord;
+use ottla_inspect::records::{Encoder, Json, SchemaChoice};
 use ottla_registry::{Definition, Part};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,10 +16,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
 use super::format::{Embedded, parse_time};
-use super::produce::{Codec, auto_create, encode_headers};
+use super::produce::{Codec, ProxyHeaderInput, auto_create, encode_headers};
 use crate::body::{BODY_COPIES, check_size};
 use crate::origin::own_url;
-use crate::records::encode::{Encoder, HeaderInput, Json, SchemaChoice, invalid, parse};
+use crate::records::encode::{encoder_for, invalid, parse};
 use crate::records::scan::unknown_partition;
 use crate::records::write::send;
 use crate::{Access, ApiError, ApiResult, Caller, Operation, Route};
@@ -54,7 +55,7 @@ async fn clusters(caller: Caller, request: HttpRequest) -> web::Json<Value> {
 struct StreamedRecord {
     partition_id: Option<i32>,
     /// Values are in base64.
-    headers: Option<Vec<HeaderInput>>,
+    headers: Option<Vec<ProxyHeaderInput>>,
     key: Option<StreamedData>,
     value: Option<StreamedData>,
     /// In the form of RFC 3339.
@@ -176,7 +177,7 @@ impl Upload {
             return Ok(None);
         }
         let partitions = self.caller.client().partition_count(&self.topic).await?;
-        let mut encoder = Encoder::new(&self.caller, &self.topic)?;
+        let mut encoder = encoder_for(&self.caller, &self.topic)?;
         let all =
             move || inputs.iter().map(|it| encode(it.get(), &mut encoder, partitions)).collect();
         let encoded: Vec<_> = self.caller.compute(all).await?;

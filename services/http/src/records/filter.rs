@@ -1,224 +1,15 @@
-//! Decides which records match a request.
-
-use std::cell::LazyCell;
-use std::io::ErrorKind;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+//! Builds the filter of a request from its query.
 
 use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpRequest, web};
-use cel::{Context, Value};
 use futures_util::future::LocalBoxFuture;
-use memchr::memmem::Finder;
-use ottla_client::ConsumerRecord;
-use ottla_registry::Part;
-use serde::Deserialize;
-use tokio::time::Instant;
-use utoipa::IntoParams;
+use ottla_inspect::records::{Criteria, Decoder, Filter, Formats};
 
-use super::decode::{DataFormat, Decoded, Decoder, Formats, field};
-use super::expression::{self, Expression, Fields};
-use super::prefilter::{Prefilter, Verdict};
-use crate::{ApiError, ApiResult, Caller};
+use crate::{ApiError, Caller};
 
-/// How long an expression may take for the records of one fetch.
-const TIME_LIMIT: Duration = Duration::from_secs(5);
+pub(super) struct QueryFilter(pub(super) Filter);
 
-#[derive(Default, Deserialize, IntoParams)]
-#[serde(default)]
-pub(crate) struct Criteria {
-    /// Partitions, separated by commas; by default, all.
-    pub(crate) partition: String,
-    /// Text that the decoded key, the decoded value or a header's value must contain.
-    pub(crate) contains: String,
-    /// Whether `contains` treats upper and lower case alike.
-    pub(crate) ignore_case: bool,
-    /// The whole decoded key.
-    pub(crate) key: String,
-    /// A CEL expression over `key`, `value`, `headers`, `partition`, `offset` and `timestamp`.
-    pub(crate) filter: String,
-    /// `read_committed`, the default, or `read_uncommitted`.
-    pub(crate) isolation: Option<String>,
-}
-
-/// The text that a record must contain.
-struct SearchText {
-    finder: Finder<'static>,
-    ignore_case: bool,
-}
-
-impl SearchText {
-    fn new(text: &str, ignore_case: bool) -> Self {
-        let needle =
-            if ignore_case { lowercase(text.as_bytes()) } else { text.as_bytes().to_vec() };
-        Self { finder: Finder::new(&needle).into_owned(), ignore_case }
-    }
-
-    fn is_in(&self, bytes: &[u8]) -> bool {
-        match self.ignore_case {
-            true => self.finder.find(&lowercase(bytes)).is_some(),
-            false => self.finder.find(bytes).is_some(),
-        }
-    }
-}
-
-/// Converts each character alone, so that a part of a text gives a part of the result.
-fn lowercase(bytes: &[u8]) -> Vec<u8> {
-    if bytes.is_ascii() {
-        return bytes.to_ascii_lowercase();
-    }
-    let text: String =
-        String::from_utf8_lossy(bytes).chars().flat_map(char::to_lowercase).collect();
-    text.into_bytes()
-}
-
-/// The criteria and the decoder of a request.
-pub(crate) struct Filter {
-    pub(crate) decoder: Decoder,
-    /// Empty for all partitions.
-    pub(super) partitions: Vec<i32>,
-    pub(super) isolation: Option<String>,
-    key: String,
-    text: Option<SearchText>,
-    expression: Option<Expression>,
-    prefilter: Option<Prefilter>,
-    /// The first error of the expression. Its record does not match.
-    failure: OnceLock<String>,
-    /// The first key or value that was searched although it could not be decoded.
-    undecoded: OnceLock<String>,
-}
-
-impl Filter {
-    pub(crate) fn new(criteria: Criteria, decoder: Decoder) -> ApiResult<Self> {
-        let Criteria { partition, contains, ignore_case, key, filter, isolation } = criteria;
-        let partitions = partition.split_terminator(',').map(|it| it.trim().parse::<i32>());
-        let partitions: Result<_, _> = partitions.collect();
-        let expression = (!filter.trim().is_empty()).then(|| Expression::parse(&filter));
-        let expression = expression.transpose().map_err(|error| match error.kind() {
-            ErrorKind::InvalidInput => ApiError::bad_request(error).at("invalid filter"),
-            _ => ApiError::unavailable(error),
-        })?;
-        Ok(Self {
-            decoder,
-            partitions: partitions.map_err(|error| ApiError::bad_request(error).at("partition"))?,
-            isolation,
-            key,
-            text: (!contains.is_empty()).then(|| SearchText::new(&contains, ignore_case)),
-            prefilter: expression.as_ref().and_then(|it| Prefilter::of(it.tree().clone())),
-            expression,
-            failure: OnceLock::new(),
-            undecoded: OnceLock::new(),
-        })
-    }
-
-    /// Why matches may have been missed.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.undecoded.get().into_iter().chain(self.failure.get()).cloned()
-    }
-
-    fn decode<'a>(&self, record: &'a ConsumerRecord, part: Part) -> Option<Decoded<'a>> {
-        let decoded = self.decoder.decode(record, part)?;
-        if let Some(error) = &decoded.error {
-            let ConsumerRecord { partition, offset, .. } = record;
-            self.undecoded.get_or_init(|| {
-                format!(
-                    "cannot decode the {part} at partition {partition}, offset {offset}: {error}"
-                )
-            });
-        }
-        Some(decoded)
-    }
-
-    pub(super) fn has_key(&self, record: &ConsumerRecord) -> bool {
-        self.key.is_empty() || self.decode(record, Part::Key).is_some_and(|it| it.text == self.key)
-    }
-
-    /// Returns the test of text and expression, for the records of one fetch. It runs on a worker.
-    pub(super) fn matcher(self: &Arc<Self>) -> impl Fn(&ConsumerRecord) -> ApiResult<bool> + use<> {
-        let (filter, deadline) = (Arc::clone(self), Instant::now() + TIME_LIMIT);
-        let context = self.expression.as_ref().map(|it| it.context(deadline));
-        move |record| {
-            let has_text = filter.text.as_ref().is_none_or(|it| filter.contains(record, it));
-            let Some(context) = context.as_ref().filter(|_| has_text) else { return Ok(has_text) };
-            let matches = filter.satisfies(record, context);
-            match Instant::now() < deadline {
-                true => Ok(matches),
-                false => Err(timed_out()),
-            }
-        }
-    }
-
-    fn contains(&self, record: &ConsumerRecord, text: &SearchText) -> bool {
-        let is_in = |bytes: &[u8]| text.is_in(bytes);
-        let is_in_part = |part| match self.decoder.format(record, part) {
-            DataFormat::Auto | DataFormat::Text | DataFormat::Json => {
-                field(record, part).is_some_and(|it| is_in(it))
-            }
-            _ => self.decode(record, part).is_some_and(|decoded| {
-                let undecoded = field(record, part).filter(|_| decoded.error.is_some());
-                is_in(decoded.text.as_bytes()) || undecoded.is_some_and(|it| is_in(it))
-            }),
-        };
-        is_in_part(Part::Value)
-            || is_in_part(Part::Key)
-            || record.headers.iter().any(|header| header.value.as_deref().is_some_and(is_in))
-    }
-
-    fn satisfies(&self, record: &ConsumerRecord, context: &Context<'_, '_>) -> bool {
-        let Some(expression) = &self.expression else { return true };
-        let value = LazyCell::new(|| self.decode(record, Part::Value));
-        if let Some(prefilter) = &self.prefilter {
-            let json = match self.decoder.format(record, Part::Value) {
-                DataFormat::Auto | DataFormat::Json => record.value.as_deref(),
-                _ => (*value).as_ref().filter(|it| it.is_structured()).map(|it| it.text.as_bytes()),
-            };
-            match prefilter.test(context, json.unwrap_or_default()) {
-                Verdict::NoMatch => return false,
-                Verdict::Fails if self.failure.get().is_some() => return false,
-                Verdict::Fails | Verdict::MayMatch => {}
-            }
-        }
-        let result = expression.test(context, |name, fields| match name {
-            "value" => (*value).as_ref().map(|it| to_variable(it, fields)).into(),
-            _ => self.variable(record, name, fields),
-        });
-        result.unwrap_or_else(|error| {
-            let ConsumerRecord { partition, offset, .. } = record;
-            self.failure.get_or_init(|| {
-                let error = expression::explain(&error);
-                format!("the filter failed at partition {partition}, offset {offset}: {error:.200}")
-            });
-            false
-        })
-    }
-
-    fn variable(&self, record: &ConsumerRecord, name: &str, fields: &Fields) -> Value {
-        match name {
-            "key" => self.decode(record, Part::Key).map(|it| to_variable(&it, fields)).into(),
-            "partition" => Value::Int(record.partition.into()),
-            "offset" => Value::Int(record.offset.0),
-            "timestamp" => Value::Int(record.timestamp),
-            _ => expression::map(record.headers.iter().map(|header| {
-                let value = header.value.as_ref().map(|it| Decoded::guess(it).text.into_owned());
-                (String::from_utf8_lossy(&header.key).into_owned(), value.into())
-            })),
-        }
-    }
-}
-
-fn to_variable(decoded: &Decoded<'_>, fields: &Fields) -> Value {
-    let json = decoded.is_structured().then(|| expression::from_json(&decoded.text, fields));
-    json.flatten().unwrap_or_else(|| decoded.text.to_string().into())
-}
-
-fn timed_out() -> ApiError {
-    if ottla_schema::budget::has_waited() {
-        return ApiError::unavailable("the filter has waited too long for memory: retry later");
-    }
-    ApiError::new(422, "the filter takes too long: use fewer loops")
-}
-
-impl FromRequest for Filter {
+impl FromRequest for QueryFilter {
     type Error = actix_web::Error;
     type Future = LocalBoxFuture<'static, actix_web::Result<Self>>;
 
@@ -226,8 +17,9 @@ impl FromRequest for Filter {
         let parts = <(Caller, web::Query<Criteria>, web::Query<Formats>)>::extract(request);
         Box::pin(async move {
             let (caller, criteria, formats) = parts.await?;
-            let decoder = Decoder::new(&caller, formats.0)?;
-            Ok(caller.compute(move || Self::new(criteria.0, decoder)).await??)
+            let decoder = Decoder::new(caller.registry()?, formats.0);
+            let filter = caller.compute(move || Filter::new(criteria.0, decoder)).await?;
+            Ok(Self(filter.map_err(ApiError::from)?))
         })
     }
 }

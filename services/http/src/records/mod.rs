@@ -3,31 +3,25 @@
 //!
 //! | file | provides |
 //! |---|---|
-//! | `decode`, `encode` | keys and values as text, in each format |
-//! | `expression`, `prefilter`, `filter` | which records match |
+//! | `encode`, `filter` | the encoder and the filter of [`ottla_inspect::records`] for a request |
 //! | `lane`, `scan` | a bounded search through one partition, and through a topic |
 //! | `search`, `tail` | pages of records, and new ones as server-sent events |
 //! | `write`, `resend`, `files` | produce, copies, export and import |
 //! | `samples` | values to fill in, from a topic's schemas |
-//! | `spreadsheet` | the dialects of CSV, and its escaping of formulas |
 
-pub(crate) mod decode;
 pub(crate) mod encode;
-mod expression;
 mod files;
-pub(crate) mod filter;
+mod filter;
 mod lane;
-mod prefilter;
 mod resend;
 mod samples;
 pub(crate) mod scan;
 mod search;
-mod spreadsheet;
 mod tail;
 pub(crate) mod write;
 
-use self::decode::{Formats, Record};
-use self::filter::Criteria;
+use ottla_inspect::records::{Criteria, Formats, Record};
+
 use self::scan::Selection;
 use crate::{Access, Operation, Route};
 

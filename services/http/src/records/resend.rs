@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use actix_web::web;
 use ottla_client::{ConsumerRecord, NewRecord};
+use ottla_inspect::records::{Json, header};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-use super::decode::header;
-use super::encode::{Json, parse};
-use super::filter::Filter;
+use super::encode::parse;
+use super::filter::QueryFilter;
 use super::scan::{Order, Scan, Selection, read_one, size_of_record};
 use super::write::{after, check, send_all};
 use crate::{ApiError, ApiResult, Body, Caller};
@@ -57,7 +57,7 @@ pub(super) async fn resend(
     caller: Caller,
     topic: web::Path<String>,
     selection: web::Query<Selection>,
-    filter: Filter,
+    QueryFilter(filter): QueryFilter,
     Body(resend): Body<Resend>,
 ) -> ApiResult<web::Json<Resent>> {
     let mut done = Resent::default();

@@ -11,14 +11,13 @@ use ottla_client::admin::{OffsetSpec, TopicDescription};
 pub(crate) use ottla_client::machine::fetcher::size_of_record;
 use ottla_client::machine::fetcher::{DecompressionLimits, FetchedRecords, detach};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, Offset, TopicPartition};
-use ottla_wire::base::HashMap;
+use ottla_inspect::records::{Filter, LatestOffsets};
 use ottla_wire::record::RecordError;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use utoipa::{IntoParams, ToSchema};
 
-use super::filter::Filter;
 use super::lane::{Lane, Window};
 use crate::state::Limit;
 use crate::{ApiError, ApiResult, Caller};
@@ -204,9 +203,9 @@ struct Work {
     filter: Arc<Filter>,
     since: i64,
     lanes: Vec<Lane>,
-    /// For `latest`: the highest offset of each key, by lane.
-    latest: Vec<HashMap<Box<[u8]>, i64>>,
-    key_bytes: usize,
+    /// Whether only the last record of each key can match.
+    is_latest_only: bool,
+    latest: LatestOffsets,
     /// The bytes of all matches so far.
     match_bytes: usize,
     reserved: OwnedSemaphorePermit,
@@ -252,7 +251,8 @@ impl Work {
             self.scanned.records += 1;
             self.scanned.bytes +=
                 record.key.iter().chain(&record.value).map(|it| it.len() as u64).sum::<u64>();
-            let is_candidate = self.filter.has_key(&record) && self.note_key(lane, &record)?;
+            let is_candidate = self.filter.has_key(&record)
+                && (!self.is_latest_only || self.latest.note(&record)?);
             if let Pass::Search(window) = pass {
                 let is_match = is_candidate && record.timestamp >= self.since && matches(&record)?;
                 self.match_bytes += if is_match { size_of_record(&record) } else { 0 };
@@ -269,29 +269,10 @@ impl Work {
     fn reserve(&mut self, memory: &Limit, page_bytes: usize) -> ApiResult<()> {
         let in_lanes = self.match_bytes.min(MATCH_BYTES).min(self.lanes.len() * PAGE_BYTES / 2);
         // A hash map has spare capacity. The largest search must fit if it is alone.
-        let needed = 2 * self.key_bytes + in_lanes + PAGE_COPIES * page_bytes;
+        let needed = 2 * self.latest.bytes() + in_lanes + PAGE_COPIES * page_bytes;
         let more = needed.min(memory.most / 4 * 3).saturating_sub(self.reserved.num_permits());
         self.reserved.merge(memory.take(more)?);
         Ok(())
-    }
-
-    /// Returns false if `latest` rules the record out.
-    fn note_key(&mut self, lane: usize, record: &ConsumerRecord) -> ApiResult<bool> {
-        let Some(latest) = self.latest.get_mut(lane) else { return Ok(true) };
-        let Some(key) = record.key.as_deref() else { return Ok(false) };
-        if let Some(highest) = latest.get_mut(key) {
-            *highest = record.offset.0.max(*highest);
-            return Ok(*highest == record.offset.0);
-        }
-        self.key_bytes += key.len() + 48;
-        if self.key_bytes > ottla_schema::budget::limit() {
-            return Err(ApiError::new(
-                422,
-                "too many keys for latest: select a partition or a key",
-            ));
-        }
-        latest.insert(key.into(), record.offset.0);
-        Ok(true)
     }
 }
 
@@ -342,9 +323,9 @@ impl Scan {
         let work = Work {
             filter: Arc::clone(&filter),
             since: selection.since.unwrap_or(i64::MIN),
-            latest: vec![HashMap::default(); if selection.latest { lanes.len() } else { 0 }],
+            is_latest_only: selection.latest,
+            latest: LatestOffsets::new(ottla_schema::budget::limit()),
             lanes,
-            key_bytes: 0,
             match_bytes: 0,
             reserved: caller.state.memory.take(0)?,
             scanned: Scanned::default(),
@@ -398,8 +379,7 @@ impl Scan {
         if let Pass::Search(window) = &pass {
             let Work { lanes, latest, .. } = &mut *self.work.lock();
             lanes[index].close_window(window, began.elapsed() > SLOW_WINDOW, |record| {
-                let highest = || latest.get(index)?.get(record.key.as_deref()?);
-                highest().is_none_or(|it| *it == record.offset.0)
+                !latest.is_superseded(record)
             });
         }
         Ok(Range::is_empty(pass.rest()))

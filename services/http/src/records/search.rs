@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use actix_web::web;
+use ottla_inspect::records::{Decoder, Detail, Formats, Record};
 use serde::Serialize;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-use super::decode::{Decoder, Detail, Formats, Record};
-use super::filter::Filter;
+use super::filter::QueryFilter;
 use super::scan::{Order, PAGE_COPIES, Scan, Selection, read_one, size_of_record};
 use crate::{ApiError, ApiResult, Caller};
 
@@ -34,7 +34,7 @@ pub(super) async fn page(
     caller: Caller,
     topic: web::Path<String>,
     selection: web::Query<Selection>,
-    filter: Filter,
+    QueryFilter(filter): QueryFilter,
 ) -> ApiResult<web::Json<RecordPage>> {
     let (began, deadline) = (Instant::now(), selection.deadline()?);
     let limit = selection.limit.unwrap_or(DEFAULT_LIMIT);
@@ -73,6 +73,6 @@ pub(super) async fn one(
     let memory = &caller.state.memory;
     let _reserved =
         memory.take((PAGE_COPIES * size_of_record(&record)).min(memory.most / 4 * 3))?;
-    let decoder = Decoder::new(&caller, Formats { raw: true, ..*formats })?;
+    let decoder = Decoder::new(caller.registry()?, Formats { raw: true, ..*formats });
     caller.compute(move || web::Json(decoder.record(&record, Detail::Exact))).await
 }

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Consumer, Offset, SeekTo, TopicPartition};
+use ottla_inspect::records::Filter;
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::filter::Filter;
+use super::filter::QueryFilter;
 use super::scan::{Source, reserve_polled};
 use crate::origin::header;
 use crate::{ApiError, ApiResult, Caller};
@@ -37,7 +38,7 @@ struct Tail {
 pub(super) async fn tail(
     caller: Caller,
     topic: web::Path<String>,
-    filter: Filter,
+    QueryFilter(filter): QueryFilter,
     request: HttpRequest,
 ) -> ApiResult<HttpResponse> {
     let resumed = parse_id(header(&request, "last-event-id").unwrap_or_default());

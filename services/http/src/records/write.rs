@@ -6,11 +6,12 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
+use ottla_inspect::records::RecordInput;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
-use super::encode::{Encoder, RecordInput, bounded, invalid};
+use super::encode::{bounded, encoder_for, invalid};
 use super::scan::{unknown_partition, unknown_topic};
 use crate::body::RawBody;
 use crate::{ApiError, ApiResult, Caller, Operation, Resource};
@@ -46,9 +47,10 @@ pub(super) async fn produce(
     topic: web::Path<String>,
     body: RawBody,
 ) -> ApiResult<HttpResponse> {
-    let mut encoder = Encoder::new(&caller, &topic)?;
-    let encode =
-        move || encode_each(body.parse::<NewRecords>()?.records, |input| encoder.record(input));
+    let mut encoder = encoder_for(&caller, &topic)?;
+    let encode = move || {
+        encode_each(body.parse::<NewRecords>()?.records, |input| Ok(encoder.record(input)?))
+    };
     let outcomes = send(&caller, caller.compute(encode).await??).await?;
     let written = outcomes.iter().flatten().count();
     if let Some(Err(error)) = outcomes.first().filter(|_| written == 0) {

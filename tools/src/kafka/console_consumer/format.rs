@@ -6,8 +6,8 @@ use std::io::Write;
 
 use ottla_client::ConsumerRecord;
 use ottla_inspect::internal::decoder::{Family, format_record};
+use ottla_inspect::records::write_json_line;
 use ottla_wire::record::TimestampType;
-use serde_json::{Value, json};
 
 use super::coordinator::Coordinator;
 use super::deserialize::Deserializer;
@@ -77,6 +77,20 @@ impl Formatter {
         self.write_delivered(record, None, out)
     }
 
+    /// Like [`write`](Self::write), for a record with a decoded copy. JSON has both.
+    pub(super) fn write_decoded(
+        &self,
+        stored: &ConsumerRecord,
+        decoded: &ConsumerRecord,
+        out: &mut Vec<u8>,
+    ) -> Result<(), FormatError> {
+        if !matches!(self, Self::Json) {
+            return self.write(decoded, out);
+        }
+        write_json_line(stored, decoded, None, out);
+        Ok(())
+    }
+
     /// Like [`write`](Self::write), with the delivery count that a share group reports.
     pub(super) fn write_delivered(
         &self,
@@ -103,33 +117,11 @@ impl Formatter {
                 Ok(())
             }
             Self::Json => {
-                let mut object = json(record);
-                if let Some(count) = delivery {
-                    object["deliveryCount"] = count.into();
-                }
-                put(out, object);
-                out.push(b'\n');
+                write_json_line(record, record, delivery, out);
                 Ok(())
             }
         }
     }
-}
-
-/// Converts a record to JSON. Invalid UTF-8 is decoded lossily.
-fn json(record: &ConsumerRecord) -> Value {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let headers = record.headers.iter().map(
-        |header| json!({"key": text(&header.key), "value": header.value.as_deref().map(text)}),
-    );
-    json!({
-        "topic": &*record.topic,
-        "partition": record.partition,
-        "offset": record.offset.0,
-        "timestamp": record.timestamp,
-        "key": record.key.as_deref().map(text),
-        "value": record.value.as_deref().map(text),
-        "headers": headers.collect::<Vec<_>>(),
-    })
 }
 
 fn timestamp(record: &ConsumerRecord) -> String {

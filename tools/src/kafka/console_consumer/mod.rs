@@ -4,11 +4,13 @@
 //! as processed and so allows their offsets to be committed. A committed record has therefore
 //! always been printed.
 
+mod bounds;
 mod coordinator;
 mod deserialize;
 mod format;
 mod options;
 mod output;
+mod search;
 pub mod share;
 mod standalone;
 mod start;
@@ -19,6 +21,8 @@ use std::io::{self, IsTerminal};
 use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
+use bounds::Bounds;
+pub(crate) use bounds::Limit;
 use futures_util::FutureExt;
 use futures_util::future::maybe_done;
 use kafka_protocol::error::ResponseError;
@@ -28,7 +32,8 @@ use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{Offset, TopicPartition};
 use output::Output;
 use regex::Regex;
-use standalone::assign_all;
+use search::Search;
+use standalone::{assign_all, matching_partitions};
 pub(crate) use start::Start;
 use tokio::time::{sleep, timeout};
 
@@ -56,9 +61,16 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
+/// The part of each partition that `ottla consume` reads.
+#[derive(Clone, Copy)]
+pub(crate) struct Range {
+    pub(crate) start: Option<Start>,
+    pub(crate) limit: Option<Limit>,
+}
+
 /// The reason consumption ended.
 enum End {
-    /// The record limit was reached, or the timeout expired.
+    /// The record limit or the end was reached, or the timeout expired.
     Done,
     /// The consumer failed, and the error has been printed. Kafka's tool treats this as success.
     Broken,
@@ -109,7 +121,7 @@ fn write_failure(error: io::Error) -> End {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    consume(given, &Options::read(given, out)?, None, async {}, async { Ok(None) }, out)
+    consume(given, &Options::read(given, out)?, None, async {}, out)
 }
 
 /// Runs the command, but joins a group only if the user names one. That spares the wait for the
@@ -117,30 +129,31 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 /// lasts longer than a moment or times out.
 pub(crate) fn run_without_generated_group(
     given: &ParsedArgs,
-    start: Option<Start>,
+    range: Range,
     explain_wait: impl Future<Output = ()>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut options = Options::read(given, out)?;
-    if options.is_group_generated || start.is_some() {
+    if options.is_group_generated || range.start.is_some() || given.has("latest") {
         options.consumer.group = None;
     }
-    consume(given, &options, start, explain_wait, Decoder::of(given), out)
+    consume(given, &options, Some(range), explain_wait, out)
 }
 
+/// `range` is `None` for Kafka's tool, which neither decodes nor searches.
 fn consume(
     given: &ParsedArgs,
     options: &Options,
-    start: Option<Start>,
+    range: Option<Range>,
     explain_wait: impl Future<Output = ()>,
-    decoder: impl Future<Output = Result<Option<Decoder>, Stop>>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
     let include = include_pattern(&options.source)?;
     block_on(async {
-        let decoder = decoder.await?;
+        let decoder = if range.is_some() { Decoder::of(given).await? } else { None };
+        let search = if range.is_some() { Search::of(given).await? } else { None };
         let consumer =
             Consumer::start_with_protocol(options.consumer.clone(), options.protocol.clone())?;
         warn_of_unreachable(options.consumer.client.bootstrap.clone());
@@ -148,6 +161,8 @@ fn consume(
             consumer: &consumer,
             options,
             decoder,
+            search,
+            bounds: None,
             output: Output::start()?,
             text: Vec::new(),
             count: 0,
@@ -159,15 +174,6 @@ fn consume(
         if !is_standalone {
             subscribe(&consumer, &options.source, include.clone()).map_err(fatal)?;
         }
-        if let Some(start) = start {
-            let mut partitions = Vec::from_iter(consumer.assignment());
-            if let Source::Topic(topic) = &options.source {
-                let indexes = consumer.partitions_for(topic).await.map_err(fatal)?;
-                partitions
-                    .extend(indexes.iter().map(|it| TopicPartition::new(topic.as_str(), *it)));
-            }
-            start.assign(&consumer, &partitions).await.map_err(fatal)?;
-        }
         let is_wanted = |topic: &str| match &include {
             Some(_) if options.consumer.exclude_internal_topics && is_internal_topic(topic) => {
                 false
@@ -175,6 +181,9 @@ fn consume(
             Some(include) => include.is_match(topic),
             None => matches!(&options.source, Source::Topic(name) if name == topic),
         };
+        if let Some(range) = range {
+            reader.prepare(range, is_wanted).await?;
+        }
         let mut ended = pin!(signalled());
         let mut explain_wait = pin!(maybe_done(explain_wait));
         let later = sleep(WARN_DELAY).then(|()| explain_wait.as_mut());
@@ -259,6 +268,8 @@ struct Reader<'a> {
     consumer: &'a Consumer,
     options: &'a Options,
     decoder: Option<Decoder>,
+    search: Option<Search>,
+    bounds: Option<Bounds>,
     output: Output,
     text: Vec<u8>,
     /// The number of records processed.
@@ -275,6 +286,60 @@ fn progress(records: Option<u64>) -> Option<Progress> {
 }
 
 impl Reader<'_> {
+    /// Moves the consumer to the start of `range`, and sets its bounds.
+    async fn prepare(
+        &mut self,
+        range: Range,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<(), Stop> {
+        if range.start.is_none() && range.limit.is_none() {
+            return Ok(());
+        }
+        let consumer = self.consumer;
+        let partitions = match &self.options.source {
+            Source::Partition(..) => Vec::from_iter(consumer.assignment()),
+            Source::Include(_) => matching_partitions(consumer, is_wanted).await.map_err(fatal)?,
+            Source::Topic(topic) => {
+                let indexes = consumer.partitions_for(topic).await.map_err(fatal)?;
+                indexes.iter().map(|it| TopicPartition::new(topic.as_str(), *it)).collect()
+            }
+        };
+        let is_grouped = self.options.consumer.group.is_some();
+        match range.start {
+            Some(start) => start.assign(consumer, &partitions).await.map_err(fatal)?,
+            None if is_grouped => {}
+            None => consumer.assign(&partitions),
+        }
+        self.bounds = range.limit.map(|limit| Bounds::new(limit, &partitions, is_grouped));
+        match (&self.search, &mut self.bounds) {
+            (Some(search), Some(bounds)) => search.index_keys(consumer, bounds).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns `None` at the end of the range.
+    async fn poll(&mut self, wait: Duration) -> Result<Option<Vec<ConsumerRecord>>, ConsumerError> {
+        match &mut self.bounds {
+            Some(bounds) => bounds.poll(self.consumer, wait).await,
+            None => self.consumer.poll(wait).await.map(Some),
+        }
+    }
+
+    /// Keeps the records that match. Returns decoded copies of them, if they are to be decoded.
+    async fn select(
+        &mut self,
+        records: &mut Vec<ConsumerRecord>,
+    ) -> Result<Vec<ConsumerRecord>, Stop> {
+        if let Some(search) = &mut self.search {
+            *records = search.select(records.clone()).await?;
+        }
+        let wanted = records.len().min(self.remaining());
+        let Some(decoder) = &mut self.decoder else { return Ok(Vec::new()) };
+        let mut decoded = records[..wanted].to_vec();
+        decoder.decode(&mut decoded).await?;
+        Ok(decoded)
+    }
+
     /// Consumes until a stop condition is met. `ended` resolves on Ctrl-C.
     async fn read(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> End {
         let mut last = Instant::now();
@@ -285,24 +350,25 @@ impl Reader<'_> {
             let polled = tokio::select! {
                 biased;
                 code = ended.as_mut() => return End::Signalled(code),
-                polled = self.consumer.poll(left) => polled,
+                polled = self.poll(left) => polled,
             };
             let mut records = match polled {
-                Ok(records) => records,
+                Ok(Some(records)) => records,
+                Ok(None) => return End::Done,
                 Err(error) => {
                     eprintln!("ERROR {error}");
                     return End::Broken;
                 }
             };
             if !records.is_empty() {
-                let wanted = records.len().min(self.remaining());
-                if let Some(decoder) = &mut self.decoder
-                    && let Err(stop) = decoder.decode(&mut records[..wanted]).await
-                {
-                    self.rewind(&records);
-                    return End::Failed(stop);
-                }
-                if let Err(end) = self.print(&records, ended.as_mut()).await {
+                let decoded = match self.select(&mut records).await {
+                    Ok(decoded) => decoded,
+                    Err(stop) => {
+                        self.rewind(&records);
+                        return End::Failed(stop);
+                    }
+                };
+                if let Err(end) = self.print(&records, &decoded, ended.as_mut()).await {
                     return end;
                 }
                 if let Some(code) = self.signalled {
@@ -313,7 +379,13 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                return report_timeout();
+                return match &self.bounds {
+                    Some(bounds) if bounds.is_reached(self.consumer) => End::Done,
+                    Some(bounds) if bounds.has_end_offsets => {
+                        End::Failed(fatal("timed out before the end was reached"))
+                    }
+                    _ => report_timeout(),
+                };
             }
         }
         End::Done
@@ -328,6 +400,7 @@ impl Reader<'_> {
     async fn print(
         &mut self,
         records: &[ConsumerRecord],
+        decoded: &[ConsumerRecord],
         mut ended: Pin<&mut impl Future<Output = u8>>,
     ) -> Result<(), End> {
         let wanted = records.len().min(self.remaining());
@@ -336,8 +409,9 @@ impl Reader<'_> {
         let mut failed = None;
         while next < wanted && failed.is_none() && self.signalled.is_none() {
             while let Some(record) = records.get(next).filter(|_| next < wanted) {
+                let shown = decoded.get(next).unwrap_or(record);
                 next += 1;
-                match self.options.formatter.write(record, &mut self.text) {
+                match self.options.formatter.write_decoded(record, shown, &mut self.text) {
                     Ok(()) => {}
                     Err(error) if self.options.skip_on_error => {
                         eprintln!("ERROR record skipped: {error}");

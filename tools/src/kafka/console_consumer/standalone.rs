@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use ottla_client::{Consumer, SeekTo};
+use ottla_client::{Consumer, ConsumerError, SeekTo};
 use ottla_wire::base::TopicPartition;
 use tokio::time::sleep;
 
@@ -18,12 +18,8 @@ pub(super) async fn assign_all(
     let mut is_first = true;
     loop {
         // An unreachable cluster is reported elsewhere, and the assignment stays as it is.
-        if let Ok(topics) = consumer.list_topics().await {
-            let topics = topics.into_iter().filter(|(name, _)| is_wanted(name));
-            let partitions = topics.flat_map(|(name, count)| {
-                (0..).take(count).map(move |index| TopicPartition::new(name.clone(), index))
-            });
-            let (mut partitions, before) = (partitions.collect::<Vec<_>>(), consumer.assignment());
+        if let Ok(mut partitions) = matching_partitions(consumer, &is_wanted).await {
+            let before = consumer.assignment();
             consumer.assign(&partitions);
             if !std::mem::take(&mut is_first) {
                 // All records of a partition that was added meanwhile are new, so none is skipped.
@@ -35,4 +31,16 @@ pub(super) async fn assign_all(
         }
         sleep(REFRESH_INTERVAL).await;
     }
+}
+
+/// The partitions of the topics that `is_wanted` selects.
+pub(super) async fn matching_partitions(
+    consumer: &Consumer,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<TopicPartition>, ConsumerError> {
+    let topics = consumer.list_topics().await?.into_iter().filter(|(name, _)| is_wanted(name));
+    let partitions = topics.flat_map(|(name, count)| {
+        (0..).take(count).map(move |index| TopicPartition::new(name.clone(), index))
+    });
+    Ok(partitions.collect())
 }

@@ -4,8 +4,10 @@
 //! every record has either been acknowledged by the broker or reported on stderr, even after Ctrl-C
 //! or an invalid line.
 
+mod destination;
 mod encoding;
 mod lines;
+mod load;
 mod options;
 mod rules;
 mod source;
@@ -19,7 +21,9 @@ use std::time::Duration;
 use bytes::Bytes;
 pub(crate) use encoding::Input;
 use kafka_protocol::error::ResponseError;
-use ottla_client::{NewRecord, ProduceError, Producer, RecordMetadata};
+use load::Load;
+use ottla_client::{Header, NewRecord, ProduceError, Producer, RecordMetadata};
+use ottla_inspect::records::InputFormat;
 use rules::Rules;
 use serde_json::json;
 use source::{Chunk, Source};
@@ -50,11 +54,14 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     options::check(given, out)?;
     let topic = given.value("topic")?.unwrap_or_default().to_owned();
     let rules = Rules::new(&options::reader(given)?).map_err(Stop::error)?;
-    let config = options::producer(given)?;
     let sync = given.has("sync");
     // `Input::Text` identifies `ottla produce`, the only caller that passes it. That command prints
     // a summary of the records sent; `console-producer` does not.
     let is_native = matches!(input, Input::Text(_));
+    let format = if is_native { load::format(given)? } else { None };
+    let headers = if is_native { options::headers(given)? } else { Vec::new() };
+    let config = options::producer(given, format.is_some())?;
+    let file = source::open(if is_native { given.value("file")? } else { None })?;
     let reports = is_native && given.output()? == Output::Table;
     block_on(async {
         let encoders = match input {
@@ -63,9 +70,17 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
         };
         let producer = start(&config)?;
         let is_new = reports && is_missing(config.client.clone(), &topic).await;
-        let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
-        let sender = Sender { producer, shared: Arc::clone(&shared) };
-        let source = Source::start(rules, encoders, input);
+        let shared = Arc::new(Shared {
+            topic,
+            written: 0.into(),
+            failed: 0.into(),
+            is_load: format.is_some(),
+        });
+        let sender = Sender { producer, headers, shared: Arc::clone(&shared) };
+        let source = match format {
+            Some(format) => Source::load(file, Load::new(given, format, &encoders, &config).await?),
+            None => Source::start(file, rules, encoders, input),
+        };
         let send = async {
             let read = tokio::select! {
                 read = sender.send_all(source, sync) => read,
@@ -74,7 +89,7 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
             sender.finish(read).await
         };
         let warn = async {
-            if is_native {
+            if is_native && format != Some(InputFormat::Records) {
                 warn_of_unused_schemas(given, &config.client, &shared.topic).await;
             }
         };
@@ -95,6 +110,8 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
 /// Sends records and reports those that fail.
 struct Sender {
     producer: Producer,
+    /// Added to each record.
+    headers: Vec<Header>,
     shared: Arc<Shared>,
 }
 
@@ -103,11 +120,15 @@ struct Shared {
     topic: String,
     written: AtomicU64,
     failed: AtomicU64,
+    /// Whether the first failure ends the command, and is the only one that is described.
+    is_load: bool,
 }
 
 impl Shared {
     fn report(&self, error: &ProduceError, sizes: [Option<usize>; 2]) {
-        self.failed.fetch_add(1, Ordering::Relaxed);
+        if self.failed.fetch_add(1, Ordering::Relaxed) > 0 && self.is_load {
+            return;
+        }
         let size = |field: Option<usize>| {
             field.map_or("null".to_owned(), |length| format!("{length} bytes"))
         };
@@ -126,8 +147,11 @@ impl Sender {
                 Chunk::Records(records) => (records, None),
                 Chunk::Failed(records, error) => (records, Some(error)),
             };
-            for record in records {
-                let mut record = record;
+            for mut record in records {
+                if self.shared.is_load && self.shared.failed.load(Ordering::Relaxed) > 0 {
+                    return Ok(());
+                }
+                record.headers.extend_from_slice(&self.headers);
                 record.topic.clone_from(&self.shared.topic);
                 if sync { self.send_one(record).await? } else { self.send(record).await }
             }
@@ -184,6 +208,9 @@ impl Sender {
         read?;
         match failed {
             0 => Ok(()),
+            _ if self.shared.is_load => Err(Stop::error(format!(
+                "the load is incomplete: it stopped after {failed} of its records had failed"
+            ))),
             // Exit with 1 and no message: each failed record has already been reported on stderr.
             _ => Err(Stop::Exit(1)),
         }

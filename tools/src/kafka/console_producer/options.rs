@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::ProducerConfig;
+use ottla_client::{Header, ProducerConfig};
 
 use crate::clients::producing::configure;
 use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop};
@@ -113,8 +113,18 @@ pub(super) fn reader(given: &ParsedArgs) -> Result<BTreeMap<String, String>, Sto
     Ok(properties.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
 }
 
+/// The headers that `ottla produce` adds to each record.
+pub(super) fn headers(given: &ParsedArgs) -> Result<Vec<Header>, Stop> {
+    let headers = given.values("header").into_iter().map(|text| {
+        let wrong = || given.usage(&format!("--header must be name=value, not '{text}'"));
+        let (name, value) = text.split_once('=').ok_or_else(wrong)?;
+        Ok(Header { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
+    });
+    headers.collect()
+}
+
 /// Builds the producer configuration from the command line.
-pub(super) fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
+pub(super) fn producer(given: &ParsedArgs, is_load: bool) -> Result<ProducerConfig, Stop> {
     let mut properties = given.properties()?;
     let codec = match given.value("compression-codec")? {
         _ if !given.has("compression-codec") => "none",
@@ -137,8 +147,10 @@ pub(super) fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
         ("metadata.max.age.ms", "metadata-expiry-ms"),
         ("max.block.ms", "max-block-ms"),
     ] {
+        // Kafka's tool gives up within seconds, which would end a load at a change of leader.
+        let has_default = !(is_load && matches!(key, "retries" | "request.timeout.ms"));
         // The command line overrides files, and files override the tool's defaults.
-        if given.has(option) || properties.get(key).is_none() {
+        if given.has(option) || has_default && properties.get(key).is_none() {
             properties.set(key, given.value(option)?.unwrap_or_default());
         }
     }

@@ -1,16 +1,18 @@
-//! Reads stdin on a dedicated thread, so that waiting for input blocks nothing else.
+//! Reads the input on a dedicated thread, so that waiting for input blocks nothing else.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 
 use ottla_client::NewRecord;
+use ottla_inspect::records::is_printed_record;
 use tokio::sync::mpsc;
 
 use super::Input;
 use super::lines::Lines;
+use super::load::Load;
 use super::rules::Rules;
-use crate::kit::{Progress, length_of_input};
+use crate::kit::{Progress, Stop, length_of};
 use crate::schemas::Encoder;
 
 /// The read buffer size.
@@ -27,20 +29,39 @@ pub(super) enum Chunk {
     Failed(Vec<NewRecord>, String),
 }
 
-/// A stream of records parsed from stdin.
+/// A stream of records parsed from the input.
 pub(super) struct Source {
     chunks: mpsc::Receiver<Chunk>,
 }
 
+/// Opens a file, or else standard input.
+pub(super) fn open(path: Option<&str>) -> Result<File, Stop> {
+    let file = match path {
+        None | Some("-") => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+        Some(path) => File::open(path),
+    };
+    let name = path.unwrap_or("standard input");
+    file.map_err(|error| Stop::error(format!("cannot read {name}: {error}")))
+}
+
 impl Source {
-    /// Starts the reader thread.
-    pub(super) fn start(rules: Rules, encoders: Vec<Encoder>, input: Input) -> Self {
+    /// Starts the reader thread for a table or JSON Lines.
+    pub(super) fn load(file: File, load: Load) -> Self {
         let (to, chunks) = mpsc::channel(READ_AHEAD);
-        let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
+        std::thread::spawn(move || load.run(file, &to));
+        Self { chunks }
+    }
+
+    /// Starts the reader thread for plain lines.
+    pub(super) fn start(file: File, rules: Rules, encoders: Vec<Encoder>, input: Input) -> Self {
+        let (to, chunks) = mpsc::channel(READ_AHEAD);
+        let is_interactive = file.is_terminal() && io::stdout().is_terminal();
         let prompt =
             is_interactive.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // The thread ends with the input or with the process.
-        std::thread::spawn(move || read(&rules, &encoders, input, prompt.map(File::from), &to));
+        std::thread::spawn(move || {
+            read(file, &rules, &encoders, input, prompt.map(File::from), &to)
+        });
         Self { chunks }
     }
 
@@ -51,19 +72,21 @@ impl Source {
 }
 
 fn read(
+    mut file: File,
     rules: &Rules,
     encoders: &[Encoder],
     mut input: Input,
     prompt: Option<File>,
     to: &mpsc::Sender<Chunk>,
 ) {
-    let mut stdin = io::stdin().lock();
+    let is_native = matches!(input, Input::Text(_));
     let mut buffer = vec![0; BUFFER];
-    let mut taken = LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt };
-    let mut progress = Progress::of_bytes(length_of_input());
+    let mut taken =
+        LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt, is_native };
+    let mut progress = Progress::of_bytes(length_of(file.as_fd()));
     taken.show_prompt();
     loop {
-        let read = match stdin.read(&mut buffer) {
+        let read = match file.read(&mut buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read.map_err(|error| error.to_string()),
         };
@@ -93,6 +116,8 @@ struct LineParser<'a> {
     encoders: &'a [Encoder],
     lines: Lines,
     number: u64,
+    /// Whether this is `ottla produce`, which has other formats to suggest.
+    is_native: bool,
     /// A duplicate of the stdout descriptor for the `>` prompt, if the session is interactive.
     /// Writing to it bypasses the lock and line buffer of `io::stdout`.
     prompt: Option<File>,
@@ -112,6 +137,11 @@ impl LineParser<'_> {
         let mut records = Vec::with_capacity(lines.len());
         for line in lines {
             self.number += 1;
+            if self.number == 1 && self.is_native && is_printed_record(&line) {
+                eprintln!(
+                    "WARN each line becomes a value: to copy records, add `--format records`"
+                );
+            }
             if !self.encoders.is_empty() && line.trim_ascii().is_empty() {
                 continue;
             }

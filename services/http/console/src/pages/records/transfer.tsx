@@ -101,17 +101,19 @@ export function ImportDialog({ topic }: { topic: string }) {
     const file = new FormData(form).get("file") as File;
     const options = {
       format: /\.[ct]sv$/i.test(file.name) ? "csv" : "jsonl",
+      key_field: values("key"),
+      encoding: values("encoding"),
+      use_schema: values("schema") || "false",
       keep_partitions: values("partitions") || "false",
       keep_timestamps: values("timestamps") || "false",
     };
-    const result = await request<{ written: number; ignored_columns?: string[] }>(
+    const result = await request<{ written: number; notes?: string[] }>(
       "POST",
       url`api/topics/${topic}/import` + query(options),
       file,
     );
-    const ignored = result.ignored_columns?.join(", ");
     const imported = `Imported ${counted(result.written, "record")}`;
-    return ignored ? `${imported}, without these columns: ${ignored}` : imported;
+    return result.notes ? `${imported}. ${result.notes.join(" ")}` : imported;
   };
   return (
     <FormDialog title={`Import into ${topic}`} submit="Import" run={run}>
@@ -119,9 +121,14 @@ export function ImportDialog({ topic }: { topic: string }) {
         label="File"
         name="file"
         type="file"
-        hint="JSON Lines or CSV, as Export writes them."
+        hint="An export, or a CSV table, whose rows become JSON objects."
         required
       />
+      <div class="fields">
+        <Field label="Key column" name="key" placeholder="None" />
+        <Field label="Encoding" name="encoding" placeholder="UTF-8" />
+      </div>
+      <Check label="Encode the values with the topic's latest schema" name="schema" />
       <Check label="Keep the partitions" name="partitions" />
       <Check label="Keep the timestamps, by which retention deletes records" name="timestamps" />
     </FormDialog>

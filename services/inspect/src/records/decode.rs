@@ -8,7 +8,6 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::ConsumerRecord;
-use ottla_inspect::internal;
 use ottla_registry::{Format, Framed, JsonStyle, Part, Registry, Schema, SchemaId};
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
@@ -17,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::{ApiError, ApiResult, Caller};
+use super::error::{Error, Result, invalid};
+use crate::internal;
 
 /// Where the text of a key or a value is cut off in a list of records.
 const PREVIEW_BYTES: usize = 64 << 10;
@@ -31,46 +31,62 @@ const MAX_UNKNOWN_IDS: usize = 256;
 /// How bytes correspond to text. Numbers are big-endian, as in Kafka's serializers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum DataFormat {
+pub enum DataFormat {
+    /// Chosen by the content.
     #[default]
     Auto,
+    /// UTF-8.
     Text,
+    /// UTF-8 that is valid JSON.
     Json,
+    /// JSON, by a schema of any format.
     Registry,
+    /// JSON, by an Avro schema.
     Avro,
+    /// JSON, by a Protobuf schema.
     Protobuf,
+    /// JSON, by a JSON Schema.
     JsonSchema,
+    /// JSON for the records of internal topics, which can only be read.
     Internal,
+    /// Two hexadecimal digits for each byte.
     Hex,
+    /// Base64 with padding.
     Base64,
+    /// A signed integer of 4 bytes.
     Int32,
+    /// A signed integer of 8 bytes.
     Int64,
+    /// A floating-point number of 4 bytes.
     Float,
+    /// A floating-point number of 8 bytes.
     Double,
+    /// A UUID of 16 bytes.
     Uuid,
 }
 
 impl DataFormat {
-    pub(crate) fn has_schema(self) -> bool {
+    pub(super) fn has_schema(self) -> bool {
         matches!(self, Self::Registry | Self::Avro | Self::Protobuf | Self::JsonSchema)
     }
 }
 
+/// How the records of a request are decoded.
 #[derive(Clone, Copy, Default, Deserialize, IntoParams)]
 #[serde(default)]
-pub(crate) struct Formats {
+pub struct Formats {
     /// How keys are decoded.
-    pub(crate) key_format: DataFormat,
+    pub key_format: DataFormat,
     /// How values are decoded.
-    pub(crate) value_format: DataFormat,
+    pub value_format: DataFormat,
     /// Adds the bytes of each key and value in base64.
-    pub(crate) raw: bool,
+    pub raw: bool,
 }
 
 /// A decoded key, value or header value.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RecordData)]
-pub(crate) struct Data {
+pub(super) struct Data {
     pub(super) format: DataFormat,
     /// The content; JSON text if the format is structured.
     pub(super) text: String,
@@ -91,13 +107,17 @@ pub(crate) struct Data {
 }
 
 #[derive(Serialize, ToSchema)]
-pub(crate) struct RecordHeader {
+pub(super) struct RecordHeader {
     name: String,
+    /// The bytes of a name that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_base64: Option<String>,
     value: Option<Data>,
 }
 
+/// A decoded record.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct Record {
+pub struct Record {
     pub(super) partition: i32,
     /// A decimal number.
     pub(super) offset: String,
@@ -116,7 +136,7 @@ impl Record {
 
 /// How much of a record is shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
+pub enum Detail {
     /// At most this many bytes of each text.
     Preview(usize),
     /// The whole text, and the bytes too unless the text determines them.
@@ -158,21 +178,21 @@ impl<'a> Decoded<'a> {
 }
 
 /// The decoder of one request. Its methods may wait for the registry, so they run on workers.
-pub(crate) struct Decoder {
+pub struct Decoder {
     formats: Formats,
     registry: Registry,
     runtime: Handle,
-    schemas: Mutex<HashMap<SchemaId, ApiResult<Arc<Schema>>>>,
+    schemas: Mutex<HashMap<SchemaId, Result<Arc<Schema>>>>,
 }
 
 impl Decoder {
-    pub(crate) fn new(caller: &Caller, formats: Formats) -> ApiResult<Self> {
-        let (registry, runtime) = (caller.registry()?, Handle::current());
-        Ok(Self { formats, registry, runtime, schemas: Mutex::default() })
+    /// Must be called within the runtime on which the registry is to be asked.
+    pub fn new(registry: Registry, formats: Formats) -> Self {
+        Self { formats, registry, runtime: Handle::current(), schemas: Mutex::default() }
     }
 
     /// Decodes all records, with their texts cut off.
-    pub(super) fn previews(&self, records: &[ConsumerRecord]) -> Vec<Record> {
+    pub fn previews(&self, records: &[ConsumerRecord]) -> Vec<Record> {
         let mut bytes = 0;
         let previews = records.iter().map(|record| {
             let most = if bytes < TEXT_BYTES { PREVIEW_BYTES } else { SHORT_PREVIEW_BYTES };
@@ -184,7 +204,7 @@ impl Decoder {
     }
 
     /// Removes as many of the first records as fit in memory, and decodes them whole.
-    pub(super) fn take_whole(
+    pub fn take_whole(
         &self,
         records: &mut VecDeque<ConsumerRecord>,
         detail: Detail,
@@ -200,7 +220,8 @@ impl Decoder {
         decoded
     }
 
-    pub(super) fn record(&self, record: &ConsumerRecord, detail: Detail) -> Record {
+    /// Decodes one record.
+    pub fn record(&self, record: &ConsumerRecord, detail: Detail) -> Record {
         let data = |part| {
             let bytes = field(record, part)?;
             let mut data = self.data(bytes, self.decode(record, part)?, detail);
@@ -223,6 +244,9 @@ impl Decoder {
         };
         let headers = record.headers.iter().map(|header| RecordHeader {
             name: String::from_utf8_lossy(&header.key).into_owned(),
+            name_base64: str::from_utf8(&header.key)
+                .is_err()
+                .then(|| BASE64_STANDARD.encode(&header.key)),
             value: header.value.as_ref().map(|it| self.data(it, Decoded::guess(it), detail)),
         });
         Record {
@@ -286,46 +310,47 @@ impl Decoder {
     }
 
     /// Decodes a key or a value with the schema that it names, to JSON text.
-    pub(crate) fn with_schema(
+    pub fn with_schema(
         &self,
         record: &ConsumerRecord,
         part: Part,
         style: JsonStyle,
-    ) -> ApiResult<(DataFormat, String)> {
-        let framed = framed(record, part).ok_or_else(|| ApiError::new(422, "no schema id"))?;
+    ) -> Result<(DataFormat, String)> {
+        let framed = framed(record, part).ok_or_else(|| invalid("no schema id"))?;
         let schema = self.schema(framed.id)?;
         let format = match schema.format() {
             Format::Avro => DataFormat::Avro,
             Format::Protobuf => DataFormat::Protobuf,
             _ => DataFormat::JsonSchema,
         };
-        Ok((format, schema.decode(&framed, style).map_err(|error| ApiError::new(422, error))?))
+        Ok((format, schema.decode(&framed, style).map_err(|error| invalid(error))?))
     }
 
-    pub(super) fn schema(&self, id: SchemaId) -> ApiResult<Arc<Schema>> {
+    pub(super) fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
         let mut schemas = self.schemas.lock();
         if let Some(known) = schemas.get(&id) {
             return known.clone();
         }
         if schemas.values().filter(|it| it.is_err()).count() >= MAX_UNKNOWN_IDS {
-            return Err(ApiError::new(422, "too many records have unknown schema ids"));
+            return Err(invalid("too many records have unknown schema ids"));
         }
-        let found = self.runtime.block_on(self.registry.schema(id)).map_err(ApiError::from);
+        let found = self.runtime.block_on(self.registry.schema(id)).map_err(Error::from);
         schemas.entry(id).or_insert(found).clone()
     }
 
     /// Lets later records ask again for the schemas that could not be read.
-    pub(super) fn forget_failures(&self) {
+    pub fn forget_failures(&self) {
         self.schemas.lock().retain(|_, schema| schema.is_ok());
     }
 }
 
-pub(crate) fn field(record: &ConsumerRecord, part: Part) -> Option<&Bytes> {
+/// The key or the value, unless it is null.
+pub fn field(record: &ConsumerRecord, part: Part) -> Option<&Bytes> {
     if matches!(part, Part::Key) { record.key.as_ref() } else { record.value.as_ref() }
 }
 
 /// The value of the last header with this name.
-pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
+pub fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
     record.headers.iter().rfind(|it| it.key == name)?.value.as_deref()
 }
 

@@ -1,0 +1,177 @@
+//! Copies, loads and searches with `ottla consume` and `ottla produce`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use fastrand::Rng;
+use ottla_client::{
+    Client, Consumer, ConsumerConfig, Header, NewRecord, Offset, TopicPartition, TransactionConfig,
+};
+use ottla_integration::{OttlaOptions, wait_for};
+use serde_json::{Value, json};
+
+use super::fixture::{Fixture, text};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn fixture() -> Fixture {
+    let options = OttlaOptions::default()
+        .with_http()
+        .set("log.retention.ms", -1)
+        .set("group.initial.rebalance.delay.ms", 0)
+        .set("offsets.topic.num.partitions", 1)
+        .set("transaction.state.log.num.partitions", 1);
+    Fixture::with(options)
+}
+
+/// Null, random bytes, or pieces that a reader of JSON or lines could change.
+fn any_data(random: &mut Rng) -> Option<Bytes> {
+    const PIECES: [&str; 10] = [
+        "null",
+        "\r\n",
+        "\"\\",
+        "\u{feff}",
+        "\u{fffd}",
+        "é🧀\u{2028}",
+        " 1.0e0 ",
+        "\0\0\0\0\u{1}",
+        r#"{"b": 12345678901234567890123, "a": 1, "a": 2}"#,
+        r#"{"format":"hex","text":"00"}"#,
+    ];
+    match random.u8(..4) {
+        0 => None,
+        1 => Some((0..random.u8(..20)).map(|_| random.u8(..)).collect()),
+        _ => {
+            Some((0..random.u8(..3)).flat_map(|_| random.choice(PIECES).unwrap().bytes()).collect())
+        }
+    }
+}
+
+fn any_record(random: &mut Rng) -> NewRecord {
+    let headers = (0..random.u8(..4)).map(|_| Header {
+        key: random.choice(["", "a", "b", "é\n"]).unwrap().into(),
+        value: any_data(random),
+    });
+    NewRecord {
+        headers: headers.collect(),
+        topic: "t".into(),
+        partition: None,
+        timestamp: Some(random.i64(0..1 << 40) >> random.u8(..48)),
+        key: any_data(random),
+        value: any_data(random),
+    }
+}
+
+#[actix::test]
+async fn any_records_arrive_equal_through_the_commands_and_the_http_api() {
+    let place = fixture();
+    for topic in ["t", "imported"] {
+        place.out(&format!("topics --create --topic {topic} --partitions 1"), "");
+    }
+    // The offset of each record is its seed.
+    let records: Vec<_> = (0..500).map(|seed| any_record(&mut Rng::with_seed(seed))).collect();
+    let client = Client::connect(&place.broker.bootstrap()).await.unwrap();
+    let producer = client.producer().await.unwrap();
+    for record in &records {
+        drop(producer.send(record.clone()).await.unwrap());
+    }
+    producer.flush().await;
+
+    let http = place.broker.http();
+    let printed = place.out("consume t --to-end --output json", "");
+    assert_eq!(printed.lines().count(), records.len());
+    place.out("produce piped --format records", &printed);
+    http.send("POST", "/api/topics/imported/import?keep_timestamps=true", printed.as_bytes()).ok();
+    place.out("produce exported --format records", &http.get("/api/topics/t/export").body);
+    place.out("produce table --format csv", &http.get("/api/topics/t/export?format=csv").body);
+
+    let consumer = Consumer::start(ConsumerConfig::new(&place.broker.bootstrap())).unwrap();
+    for topic in ["piped", "imported", "exported", "table"] {
+        let partition = TopicPartition::new(topic, 0);
+        consumer.assign(std::slice::from_ref(&partition));
+        consumer.seek(&partition, Offset::ZERO).unwrap();
+        for (seed, sent) in records.iter().enumerate() {
+            let copy = tokio::time::timeout(LIMIT, consumer.next()).await.unwrap().unwrap();
+            assert_eq!(
+                (&copy.key, &copy.value, &copy.headers, Some(copy.timestamp)),
+                (&sent.key, &sent.value, &sent.headers, sent.timestamp),
+                "{topic}, seed {seed}"
+            );
+        }
+    }
+}
+
+#[actix::test]
+async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions() {
+    let place = fixture();
+    place.out("topics --create --topic t --partitions 3", "");
+    let consume = |options: &str| place.out(&format!("consume t {options}"), "").replace('\n', "");
+    assert_eq!(consume("--to-end"), "");
+    let lines = ["a", "b", "a", "c"].iter().zip(1..).map(|(key, n)| {
+        json!({"partition": 1, "timestamp": n * 1000, "key": key, "value": [n]}).to_string() + "\n"
+    });
+    place.out("produce t --format records --keep-partitions", &lines.collect::<String>());
+    let client = Client::connect(&place.broker.bootstrap()).await.unwrap();
+    let mut producer = client.transactional_producer(TransactionConfig::new("p")).await.unwrap();
+    producer.begin().await.unwrap();
+    let record = NewRecord {
+        topic: "t".into(),
+        partition: Some(1),
+        key: Some("a".into()),
+        ..NewRecord::default()
+    };
+    producer.send(record).await.unwrap().await.unwrap();
+    assert_eq!(consume("--to-end"), "[1][2][3][4]");
+    producer.abort().await.unwrap();
+    wait_for("the marker", LIMIT, || {
+        place.out("get-offsets --topic t", "").contains("t:1:6").then_some(())
+    });
+    for (options, expected) in [
+        ("--latest", "[2][3][4]"),
+        ("--latest --with-key a --until 1970-01-01T00:00:02Z", "[1]"),
+        ("--to-end --contains B --ignore-case", "[2]"),
+        ("--filter value[0]>2 --max-messages 1", "[3]"),
+        ("--group g --until 1970-01-01T00:00:02Z", "[1][2]"),
+        ("--group g --to-end", "[3][4]"),
+        ("--group g --to-end", ""),
+    ] {
+        assert_eq!(consume(options), expected, "{options}");
+    }
+}
+
+#[test]
+fn a_table_is_loaded_whole_or_not_at_all() {
+    let place = fixture();
+    place.out("topics --create --topic t --partitions 1 --config cleanup.policy=compact", "");
+    for (last, cause) in [("2", "line 2002: the header"), (";b", "line 2002: it has no key")] {
+        let table = format!("id;name\n{}{last}\n", "1;a\n".repeat(2000));
+        let refused = place.run("produce t --format csv --key-field id", &table);
+        assert!(!refused.status.success() && text(&refused.stderr).contains(cause), "{refused:?}");
+    }
+    place.write("a.csv", "id;name\r\n007;Bond\r\n");
+    place.out("produce t --file a.csv --key-field id --header from=a=b", "");
+    let record = place.json("consume t --to-end");
+    assert_eq!(record["key"], "007");
+    assert_eq!(record["value"], r#"{"id":"007","name":"Bond"}"#);
+    assert_eq!(record["headers"], json!([{"key": "from", "value": "a=b"}]));
+}
+
+#[test]
+fn a_decoded_record_is_copied_exactly_or_with_its_edit() {
+    let place = fixture();
+    let time = json!({"type": "long", "logicalType": "timestamp-millis"});
+    let fields = json!([{"name": "cents", "type": "long"}, {"name": "at", "type": time}]);
+    place.write("a.avsc", &json!({"type": "record", "name": "A", "fields": fields}).to_string());
+    let table = "cents,at\n70,0\n250.0,1970-01-01T00:00:01Z\n";
+    place.out("produce t --format csv --schema a.avsc", table);
+    let record = place.json("consume t --to-end --decode --filter value.cents>100");
+    assert_eq!(record["value"], r#"{"cents":250,"at":1000}"#);
+    let mut edited = record.clone();
+    edited["value"] = r#"{"cents":90,"at":1000}"#.into();
+    place.out("produce copy --format records", &format!("{record}\n{edited}\n"));
+    let copies = place.out("consume copy --to-end --decode --output json", "");
+    let copies: Vec<Value> = copies.lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!(copies[0]["value_base64"], record["value_base64"]);
+    assert_eq!(copies[1]["value"], edited["value"]);
+    assert!(copies[1]["value_base64"].is_string());
+}

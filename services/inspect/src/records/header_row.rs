@@ -1,0 +1,133 @@
+//! Finds the delimiter and the header row in the first lines of a table, or refuses to guess.
+
+use std::cmp::Reverse;
+
+use super::rows::{Row, RowReader};
+
+/// Spreadsheets separate by semicolons where the comma is the decimal mark.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+const SAMPLE_ROWS: usize = 200;
+/// With more rows of one cell at its top, a table has one column rather than a title.
+const MAX_TITLE_ROWS: usize = 5;
+
+pub(super) struct HeaderRow {
+    pub(super) delimiter: u8,
+    /// The header is the first row from this line on that is not blank.
+    pub(super) line: usize,
+}
+
+/// The form in which the names of columns are compared.
+pub(super) fn normalized(name: &str) -> String {
+    name.trim().trim_matches('"').to_lowercase().replace([' ', '-'], "_")
+}
+
+/// Examines `head`, the start of a file.
+pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, String> {
+    let declared = declared_delimiter(head);
+    let first_line = if declared.is_some() { 2 } else { 1 };
+    let delimiters = if declared.is_some() { declared.as_slice() } else { &DELIMITERS };
+    let samples: Vec<_> = delimiters.iter().map(|it| Sample::read(head, *it, first_line)).collect();
+    let known = normalized(key_column.unwrap_or("value"));
+    let with_known = samples.iter().filter_map(|sample| sample.header_with(&known));
+    if let Some(header) = with_known.min_by_key(|header| header.line) {
+        return Ok(header);
+    }
+    let mut candidates: Vec<_> = samples.iter().filter_map(Sample::candidate).collect();
+    candidates.sort_by_key(|it| (Reverse(it.fit_percent), it.row.line, Reverse(it.row.width())));
+    match &candidates[..] {
+        [] => {
+            // There is one column, which empty cells may follow.
+            let padded = samples.iter().find(|it| it.rows.first().is_some_and(|it| it.width() > 1));
+            let delimiter = padded.map_or(delimiters[0], |sample| sample.delimiter);
+            Ok(HeaderRow { delimiter, line: first_line })
+        }
+        [best, next, ..] if next.fit_percent == 100 && next.row.line == best.row.line => {
+            let [one, other] = [best, next].map(|it| char::from(it.delimiter));
+            Err(format!(
+                "line {}: both {one:?} and {other:?} could separate the columns: add a first line \
+                 such as sep={other}",
+                best.row.line
+            ))
+        }
+        [Candidate { doubtful_title: Some(title), row, .. }, ..] => Err(format!(
+            "line {} names one column, but line {} has {} cells: remove it if it is a title, or \
+             else name all columns and quote cells that hold the delimiter",
+            title.line,
+            row.line,
+            row.width()
+        )),
+        [best, ..] => Ok(HeaderRow { delimiter: best.delimiter, line: best.row.line }),
+    }
+}
+
+/// The delimiter in Excel's first line `sep=;`.
+fn declared_delimiter(head: &str) -> Option<u8> {
+    let line = head.split(['\r', '\n']).next()?.trim_matches('"');
+    let (start, rest) = line.as_bytes().split_at_checked(4)?;
+    let delimiter = *rest.first().filter(|it| it.is_ascii() && !it.is_ascii_alphanumeric())?;
+    start.eq_ignore_ascii_case(b"sep=").then_some(delimiter)
+}
+
+/// The first rows that are not blank, as one delimiter splits them.
+struct Sample {
+    delimiter: u8,
+    rows: Vec<Row>,
+}
+
+/// A row that may be the header.
+struct Candidate<'a> {
+    delimiter: u8,
+    row: &'a Row,
+    /// The first row, if it may be a title or the header. A title is short, and a blank line
+    /// follows it.
+    doubtful_title: Option<&'a Row>,
+    /// How many of the rows below it have its width.
+    fit_percent: usize,
+}
+
+fn is_filled(cell: &str) -> bool {
+    !cell.trim().is_empty()
+}
+
+impl Sample {
+    fn read(head: &str, delimiter: u8, first_line: usize) -> Self {
+        let mut input = head.as_bytes();
+        let mut reader = RowReader::new(delimiter);
+        let mut row = Row::default();
+        let mut rows = Vec::new();
+        while rows.len() < SAMPLE_ROWS && reader.read(&mut input, &mut row) == Ok(true) {
+            if row.line >= first_line && !row.is_blank() {
+                rows.push(row.clone());
+            }
+        }
+        Self { delimiter, rows }
+    }
+
+    /// The header, if it has a column `name`. Titles above it fill one cell where it fills several.
+    fn header_with(&self, name: &str) -> Option<HeaderRow> {
+        let has_name = |row: &&Row| row.cells().any(|cell| normalized(cell) == name);
+        let wide = self.rows.iter().find(|row| row.cells().filter(|it| is_filled(it)).count() > 1);
+        let row = self.rows.first().into_iter().chain(wide).find(has_name)?;
+        Some(HeaderRow { delimiter: self.delimiter, line: row.line })
+    }
+
+    /// The first row with text beyond its first cell.
+    fn candidate(&self) -> Option<Candidate<'_>> {
+        let index = self.rows.iter().position(|row| row.cells().skip(1).any(is_filled))?;
+        let row = &self.rows[index];
+        let title = self.rows[..index].last();
+        let below = &self.rows[index + 1..];
+        let fitting = below.iter().filter(|it| it.width() == row.width()).count();
+        let fit_percent = 100 * fitting / below.len().max(1);
+        let is_table =
+            index <= MAX_TITLE_ROWS && fit_percent > 50 || title.is_none_or(|it| it.width() > 1);
+        let is_doubtful = index > MAX_TITLE_ROWS || title.is_some_and(|it| it.line + 1 == row.line);
+        let doubtful_title = self.rows.first().filter(|_| is_doubtful);
+        is_table.then_some(Candidate {
+            delimiter: self.delimiter,
+            row,
+            doubtful_title,
+            fit_percent,
+        })
+    }
+}

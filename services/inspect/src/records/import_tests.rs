@@ -1,0 +1,173 @@
+//! Tests that a file gives exactly its records, or an error with the line and the cause.
+
+use ottla_client::{ConsumerRecord, Header};
+use ottla_registry::{Definition, Format, Framed, Registry};
+use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::record::TimestampType;
+
+use super::super::{Decoder, Detail, Formats, write_json_line};
+use super::*;
+
+/// A registry that no test asks.
+fn registry() -> Registry {
+    Registry::remote("http://127.0.0.1:0").unwrap()
+}
+
+fn records(import: &Import, mut file: &[u8]) -> Result<Vec<NewRecord>> {
+    let mut found = Vec::new();
+    import.read(&mut file, &mut Encoder::new(registry(), "t", None), &mut |record| {
+        found.push(record);
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// The records as `key=value`, each with its headers.
+fn texts(import: &Import, file: impl AsRef<[u8]>) -> Vec<String> {
+    let text = |it: Option<Bytes>| String::from_utf8(it.unwrap_or_default().into()).unwrap();
+    let texts = records(import, file.as_ref()).unwrap().into_iter().map(|record| {
+        let headers = record.headers.into_iter().map(|it| (Some(it.key), it.value));
+        let pairs = [(record.key, record.value)].into_iter().chain(headers);
+        pairs.map(|it| format!("{}={}", text(it.0), text(it.1))).collect::<Vec<_>>().join(" ")
+    });
+    texts.collect()
+}
+
+fn csv() -> Import {
+    Import { format: InputFormat::Csv, ..Import::default() }
+}
+
+#[tokio::test]
+async fn files_from_spreadsheets_give_the_same_rows() {
+    for file in [
+        "Key,Value\né,\"1,5\"",
+        "sep=;\r\nkey;value\r\né;1,5\r\n;\r\n",
+        "Orders, May;;\n;;\n VALUE ;key;\n1,5;é;\n",
+        "key\tvalue\ré\t1,5\t\r",
+    ] {
+        assert_eq!(texts(&csv(), file), ["é=1,5"], "{file}");
+        let units = [0xfeff].into_iter().chain(file.encode_utf16());
+        let utf16: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
+        assert_eq!(texts(&csv(), utf16), ["é=1,5"], "{file}");
+    }
+    let expected = [r#"={"id":"007","city":"Köln,\r\n\"Süd\""}"#];
+    for start in ["\u{feff}id,city\n007,", "sep=:\nid:city\n007:", "A, B\n\nid;city;\r\n007;"] {
+        assert_eq!(texts(&csv(), format!("{start}\"Köln,\r\n\"\"Süd\"\"\"\r\n")), expected);
+    }
+    let windows = Import { encoding: Some("windows-1252".into()), ..csv() };
+    assert_eq!(texts(&windows, b"a\n\x80\xf6"), [r#"={"a":"€ö"}"#]);
+}
+
+#[tokio::test]
+async fn no_column_is_dropped() {
+    for (file, expected) in [
+        (",value,note\n0,a,", r#"={"column_1":"0","value":"a","note":""}"#),
+        (",name\n0,a", r#"={"column_1":"0","name":"a"}"#),
+        ("timestamp,value\n1,2", r#"={"timestamp":"1","value":"2"}"#),
+        ("key,value,unit\na,2,m", r#"a={"key":"a","value":"2","unit":"m"}"#),
+        ("key,vaule\na,value", r#"={"key":"a","vaule":"value"}"#),
+        ("key,value,timestamp,\na,b,1,c", "a=b timestamp=1 column_4=c"),
+        ("offset,value,value_format,Note\n1,a,text,b", "=a Note=b"),
+    ] {
+        assert_eq!(texts(&csv(), file), [expected]);
+    }
+    assert_eq!(texts(&csv(), "a\nvalue\nb"), [r#"={"a":"value"}"#, r#"={"a":"b"}"#]);
+}
+
+#[tokio::test]
+async fn a_doubtful_file_is_refused_with_the_cause() {
+    for (file, cause) in [
+        (&b"key, value\na, b"[..], "line 2: remove the spaces"),
+        (b"value,Value\na,b", "line 1: two columns"),
+        (b"a,b,a\n1,2,3", "line 1: two columns"),
+        (b"key,value\na,1,5", "this row 3"),
+        (b"a,b\r\n1,\"\r\n\"\r\n\r\n2", "line 5: the header has 2 cells, this row 1"),
+        (b"key,value\na,\"b\nc,d", "line 2: a quote is not closed"),
+        (b"key,value\na,\"{\"b\":1}\"", "line 2: text follows"),
+        (b"value\n\xe9", "line 2 is not UTF-8"),
+        (b"a,b\n\xc3,\xa9", "line 2 is not UTF-8"),
+        (b"\xff\xfea\0\n\0b", "line 2 is not"),
+        (b"name\nAnn\nLee, Bo", "line 3: the header has 1"),
+        (b"Orders\nid;n\n1;2", "line 1 names one column"),
+        (b"name;price,net\na;1,5", "could separate"),
+        (b"1,Ann\n2,Bo", "must name the columns"),
+    ] {
+        let error = records(&csv(), file).unwrap_err();
+        assert!(error.message.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_schema_gives_the_cells_their_types() {
+    let avro = r#"{"type": "record", "name": "R", "fields": [{"name": "id", "type": "string"},
+        {"name": "n", "type": ["null", "int"]}, {"name": "ok", "type": "boolean"}]}"#;
+    let protobuf = r#"syntax = "proto3"; message R { string id = 1; int32 n = 2; bool ok = 3; }"#;
+    let json = r##"{"definitions": {"n": {"type": "integer"}}, "properties": {
+        "id": {"type": "string"}, "n": {"$ref": "#/definitions/n"}, "ok": {"type": "boolean"}}}"##;
+    for (format, text) in [(Format::Avro, avro), (Format::Protobuf, protobuf), (Format::Json, json)]
+    {
+        let schema = Arc::new(Schema::parse(Definition::new(format, text), &[]).unwrap());
+        let writer = WriterSchema { id: 1, schema: Arc::clone(&schema), message: None };
+        let import = Import { value_schema: Some(writer), ..csv() };
+        let found = records(&import, b"id,n,ok\n12,3,TRUE\n007,,false").unwrap();
+        let framed = Framed::parse(found[0].value.as_ref().unwrap(), None).unwrap();
+        let decoded = schema.decode(&framed, JsonStyle::Plain).unwrap();
+        assert_eq!(decoded, r#"{"id":"12","n":3,"ok":true}"#);
+        for doubtful in ["1.000", "1.2E+5", "1,5"] {
+            let file = format!("id;n;ok\na;{doubtful};true");
+            assert!(records(&import, file.as_bytes()).is_err(), "{format}: {doubtful}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn json_values_and_their_keys_stay_as_they_are_written() {
+    let import = Import { format: InputFormat::Values, key_field: Some("a.b".into()), ..csv() };
+    for (line, key) in [
+        (r#"{"z": 1.0, "a": {"b": 123456789012345678901234}} "#, "123456789012345678901234"),
+        (r#"{"a.b": "\u00e9"}"#, "é"),
+    ] {
+        assert_eq!(texts(&import, format!("{line}\r\n\r\n")), [format!("{key}={line}")]);
+    }
+    assert_eq!(records(&import, b"\n{}").unwrap_err().message, "line 2: it has no field a.b");
+}
+
+#[tokio::test]
+async fn printed_and_exported_records_are_read_back_exactly() {
+    let samples: [&[u8]; 6] =
+        [b"", b"null", b"\xff\0", b"\xef\xbf\xbd\r\n", b" 1.0", br#"{"format":"hex","text":"00"}"#];
+    for data in samples.map(|it| Some(Bytes::from(it))).into_iter().chain([None]) {
+        let header = Header { key: data.clone().unwrap_or_default(), value: data.clone() };
+        let record = ConsumerRecord {
+            topic: "t".into(),
+            partition: 1,
+            offset: Offset(2),
+            timestamp: 3,
+            timestamp_type: TimestampType::CreateTime,
+            leader_epoch: LeaderEpoch(0),
+            key: data.clone(),
+            value: data.clone(),
+            headers: vec![header; 2],
+        };
+        let mut file = Vec::new();
+        write_json_line(&record, &record, Some(1), &mut file);
+        let exported = Decoder::new(registry(), Formats::default()).record(&record, Detail::Exact);
+        serde_json::to_writer(&mut file, &exported).unwrap();
+        let copies = records(&Import::default(), &file).unwrap();
+        assert_eq!(copies.len(), 2);
+        for copy in copies {
+            assert_eq!((&copy.key, &copy.value, &copy.headers), (&data, &data, &record.headers));
+            assert_eq!(copy.timestamp, Some(3));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_edit_beside_the_stored_bytes_is_not_ignored() {
+    for value in ["null", "\"edited\""] {
+        let line = format!(r#"{{"value": {value}, "value_base64": "/w=="}}"#);
+        let error = records(&Import::default(), line.as_bytes()).unwrap_err();
+        assert!(error.message.contains("differs from value_base64"), "{error}");
+    }
+    assert_eq!(texts(&Import::default(), r#"{"value_base64": "YQ=="}"#), ["=a"]);
+}

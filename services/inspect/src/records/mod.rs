@@ -1,0 +1,36 @@
+//! Records as text and in files, for `ottla consume`, `ottla produce` and the HTTP API.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `decode`, `json_line`, `encode` | the JSON form of a record, written and read |
+//! | `expression`, `prefilter`, `filter`, `latest` | which records match |
+//! | `text`, `rows`, `header_row`, `table` | CSV as spreadsheets save it |
+//! | `record_table`, `formulas` | tables with a column for each part of a record |
+//! | `object_table` | other tables, whose rows become JSON objects |
+//! | `import` | the records of a file in any of these formats |
+
+mod decode;
+mod encode;
+mod error;
+mod expression;
+mod filter;
+mod formulas;
+mod header_row;
+mod import;
+mod json_line;
+mod latest;
+mod object_table;
+mod prefilter;
+mod record_table;
+mod rows;
+mod table;
+mod text;
+
+pub use decode::{DataFormat, Decoder, Detail, Formats, Record, field, header};
+pub use encode::{Budget, Encoder, Json, RecordInput, SchemaChoice, encode_plain};
+pub use error::{Error, invalid};
+pub use filter::{Criteria, Filter};
+pub use import::{Import, InputFormat, WriterSchema};
+pub use json_line::{is_printed_record, write_json_line};
+pub use latest::LatestOffsets;
+pub use record_table::{COLUMNS, write_csv};

@@ -1,0 +1,177 @@
+//! Loads a table or JSON Lines, with the import that the console uses.
+//!
+//! A file is read twice, first only to check it, so that a mistake in its last row leaves nothing
+//! half loaded. A table from a pipe is copied to a temporary file for that. JSON Lines from a pipe
+//! may never end, and are sent as they arrive.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use ottla_client::{NewRecord, ProducerConfig};
+use ottla_inspect::records::{self, Import, InputFormat, invalid};
+use ottla_registry::Part;
+use tokio::sync::mpsc;
+
+use super::destination::Destination;
+use super::source::Chunk;
+use crate::kit::{ParsedArgs, Progress, Stop};
+use crate::schemas::{Encoder, registry_for_reading};
+
+/// The most records that are passed to the producer at a time.
+const CHUNK_RECORDS: usize = 500;
+
+/// The format that the options of `ottla produce` ask for; `None` for plain lines.
+pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
+    let extension = given.value("file")?.and_then(|path| Path::new(path).extension()?.to_str());
+    let implied = match extension.unwrap_or_default().to_ascii_lowercase().as_str() {
+        // The reader of tables recognises a workbook, and says what to do.
+        "csv" | "tsv" | "xlsx" | "xls" | "ods" | "gz" | "zip" => "csv",
+        "jsonl" | "ndjson" | "json" => "jsonl",
+        _ if given.has("key-field") => "jsonl",
+        _ => "lines",
+    };
+    let name = given.value("format")?.unwrap_or(implied);
+    let (format, unused): (_, &[&str]) = match name {
+        "lines" => (None, &["key-field", "encoding", "keep-partitions", "new-timestamps"]),
+        "csv" => (Some(InputFormat::Csv), &[]),
+        "jsonl" => (Some(InputFormat::Values), &["keep-partitions"]),
+        "records" => (Some(InputFormat::Records), &["key-field"]),
+        _ => {
+            return Err(given.usage(&format!(
+                "unknown format '{name}': use lines, csv, jsonl for a JSON value on each line, or \
+                 records for the output of `ottla consume --output json`"
+            )));
+        }
+    };
+    let for_lines = ["key-separator", "reader-property", "property", "reader-config"];
+    let mut unused = unused.iter().chain(for_lines.iter().filter(|_| format.is_some()));
+    match unused.find(|option| given.has(option)) {
+        Some(option) => Err(given.usage(&format!("--{option} does not apply to --format {name}"))),
+        None => Ok(format),
+    }
+}
+
+pub(super) struct Load {
+    import: Import,
+    encoder: records::Encoder,
+    destination: Destination,
+}
+
+impl Load {
+    pub(super) async fn new(
+        given: &ParsedArgs,
+        format: InputFormat,
+        schemas: &[Encoder],
+        config: &ProducerConfig,
+    ) -> Result<Self, Stop> {
+        let schema = |part| schemas.iter().find(|it| it.part == part).map(|it| it.schema.clone());
+        let import = Import {
+            format,
+            encoding: given.value("encoding")?.map(str::to_owned),
+            key_field: given.value("key-field")?.map(str::to_owned),
+            key_schema: schema(Part::Key),
+            value_schema: schema(Part::Value),
+            keep_partitions: given.has("keep-partitions"),
+            keep_timestamps: given.has("new-timestamps").then_some(false),
+        };
+        let topic = given.value("topic")?.unwrap_or_default();
+        let encoder = records::Encoder::new(registry_for_reading(given).await?, topic, None);
+        Ok(Self { import, encoder, destination: Destination::describe(config, topic).await })
+    }
+
+    /// Passes on the records of `file`, and then the error that has ended it, if any. It blocks.
+    pub(super) fn run(mut self, file: File, to: &mpsc::Sender<Chunk>) {
+        let outbox = Outbox { records: RefCell::default(), to };
+        let last = match self.check_and_send(file, &outbox) {
+            Ok(()) => Chunk::Records(outbox.records.take()),
+            Err(error) => Chunk::Failed(outbox.records.take(), error.to_string()),
+        };
+        // The receiver is gone if the command has already failed.
+        _ = to.blocking_send(last);
+    }
+
+    fn check_and_send(&mut self, mut file: File, outbox: &Outbox<'_>) -> io::Result<()> {
+        if !file.metadata()?.is_file() {
+            if self.import.format != InputFormat::Csv {
+                let input = Pass { file: (&file).take(u64::MAX), progress: None, outbox };
+                return self.read(input, |record| outbox.push(record)).map(drop);
+            }
+            file = spool(&mut file).map_err(|error| {
+                io::Error::other(format!("cannot copy the table to a file in TMPDIR: {error}"))
+            })?;
+        }
+        let start = file.stream_position()?;
+        let length = file.metadata()?.len().saturating_sub(start);
+        let pass = |step| Pass {
+            file: (&file).take(length),
+            progress: Progress::of_step(step, length),
+            outbox,
+        };
+        let notes = self.read(pass("Checking"), |_| Ok(()));
+        for note in notes.map_err(|it| io::Error::other(format!("{it}\nNothing was sent.")))? {
+            eprintln!("{note}");
+        }
+        (&file).seek(SeekFrom::Start(start))?;
+        self.read(pass("Sending"), |record| outbox.push(record)).map(drop)
+    }
+
+    fn read(
+        &mut self,
+        mut input: Pass<'_>,
+        sink: impl Fn(NewRecord) -> io::Result<()>,
+    ) -> io::Result<Vec<String>> {
+        let notes = self.import.read(&mut input, &mut self.encoder, &mut |record| {
+            self.destination.check(&record).map_err(invalid)?;
+            sink(record).map_err(invalid)
+        });
+        notes.map_err(io::Error::other)
+    }
+}
+
+/// Copies a pipe to a file without a name.
+fn spool(pipe: &mut File) -> io::Result<File> {
+    let mut copy = tempfile::tempfile()?;
+    io::copy(pipe, &mut copy)?;
+    copy.rewind()?;
+    Ok(copy)
+}
+
+/// The records that are read and not yet passed to the producer.
+struct Outbox<'a> {
+    records: RefCell<Vec<NewRecord>>,
+    to: &'a mpsc::Sender<Chunk>,
+}
+
+impl Outbox<'_> {
+    fn push(&self, record: NewRecord) -> io::Result<()> {
+        self.records.borrow_mut().push(record);
+        if self.records.borrow().len() < CHUNK_RECORDS { Ok(()) } else { self.flush() }
+    }
+
+    /// Fails once the command has stopped sending.
+    fn flush(&self) -> io::Result<()> {
+        let sent = self.to.blocking_send(Chunk::Records(self.records.take()));
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// One pass through the input.
+struct Pass<'a> {
+    file: io::Take<&'a File>,
+    progress: Option<Progress>,
+    outbox: &'a Outbox<'a>,
+}
+
+impl Read for Pass<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // No record may wait for more input, which can take any time.
+        self.outbox.flush()?;
+        let length = self.file.read(buffer)?;
+        if let Some(progress) = &mut self.progress {
+            progress.add(length as u64);
+        }
+        Ok(length)
+    }
+}
