@@ -35,6 +35,8 @@ pub(super) struct Delivery<'a> {
     /// What the status says about the positions.
     pub(super) warning: Option<String>,
     stages: Stages,
+    /// Whether neither the sink nor a transform reads keys and headers.
+    needs_only_values: bool,
     dead_letters: Option<(String, Producer)>,
     /// The last topic, whose name the next record usually shares.
     topic: Text,
@@ -53,6 +55,7 @@ impl<'a> Delivery<'a> {
         }
         Ok(Self {
             task,
+            needs_only_values: !sink.writes_keys() && task.config.get("transforms").is_none(),
             sink,
             ids: TopicIds::default(),
             warning: None,
@@ -154,7 +157,9 @@ impl<'a> Delivery<'a> {
         if *self.topic != *raw.topic {
             self.topic = Text::from(&*raw.topic);
         }
-        let key = match self.stages.key.decode(raw.key.as_ref(), &raw.headers).await {
+        let key = if self.needs_only_values { None } else { raw.key.as_ref() };
+        let headers = if self.needs_only_values { &[][..] } else { &raw.headers };
+        let key = match self.stages.key.decode(key, &raw.headers).await {
             Err(error) if error.kind() == ErrorKind::BadRecord && !self.sink.writes_keys() => {
                 Text::lossy(raw.key.clone().unwrap_or_default()).into()
             }
@@ -167,7 +172,7 @@ impl<'a> Delivery<'a> {
             timestamp: Some(raw.timestamp).filter(|it| *it >= 0),
             key,
             value: value.map_err(|error| (error.within("value.converter"), "VALUE_CONVERTER"))?,
-            headers: raw.headers.iter().map(header).collect(),
+            headers: headers.iter().map(header).collect(),
         };
         let mut converted = SinkRecord::new(record, raw.partition, raw.offset.0);
         let is_kept = self.stages.transforms.apply(&mut converted.record, Some(raw.offset.0));

@@ -107,7 +107,8 @@ pub trait Sink: Sized + 'static {
         None
     }
 
-    /// Whether the sink writes keys. If not, a key that the converter refuses is passed as text.
+    /// Whether the sink writes keys or headers. If not, only transforms get them, and a key that
+    /// the converter refuses is passed as text.
     #[doc(hidden)]
     fn writes_keys(&self) -> bool {
         true

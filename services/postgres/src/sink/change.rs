@@ -89,11 +89,20 @@ impl<'a> Change<'a> {
 
     /// The table, schema and database of the change: from the event, or from the topic's name.
     pub(super) fn origin(&self) -> [&'a str; 3] {
+        let mut named = [None; 3];
+        for (name, field) in self.source.into_iter().flat_map(View::fields) {
+            match name {
+                "table" => named[0] = field.value.as_str(),
+                "schema" => named[1] = field.value.as_str(),
+                "db" => named[2] = field.value.as_str(),
+                _ => continue,
+            }
+            if let [Some(table), Some(schema), Some(database)] = named {
+                return [table, schema, database];
+            }
+        }
         let mut parts = self.record.record.topic.rsplit('.');
-        ["table", "schema", "db"].map(|name| {
-            let named = self.source.and_then(|source| source.field(name)?.value.as_str());
-            named.or(parts.next()).unwrap_or_default()
-        })
+        named.map(|it| it.or(parts.next()).unwrap_or_default())
     }
 
     /// The `topic.prefix` of the source that has sent the event.
