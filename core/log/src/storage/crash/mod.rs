@@ -71,6 +71,11 @@ impl CrashDisk {
         self.state.lock().faults.insert(call, fault);
     }
 
+    /// Sets whether the boot id is unknown, as on Linux without `/proc`.
+    pub fn hide_boot_id(&self, is_hidden: bool) {
+        self.state.lock().hides_boot_id = is_hidden;
+    }
+
     /// Returns the disk as it is after a restart. All further calls to this disk fail.
     #[must_use]
     pub fn restart(&self, survival: Survival) -> Self {
@@ -216,7 +221,8 @@ impl Disk for CrashDisk {
     }
 
     fn boot_id(&self) -> Option<String> {
-        Some(self.state.lock().boots.to_string())
+        let state = self.state.lock();
+        (!state.hides_boot_id).then(|| state.boots.to_string())
     }
 
     fn file_identity(&self, _path: &Path) -> Option<u64> {

@@ -23,6 +23,8 @@ pub(super) struct State {
     pub(super) dead: bool,
     /// The number of power losses so far.
     pub(super) boots: u64,
+    /// Whether the kernel reports no boot id.
+    pub(super) hides_boot_id: bool,
     /// How often the files were copied to make this disk.
     pub(super) file_copies: u64,
     /// The files that have not been read or written since the page cache was emptied.

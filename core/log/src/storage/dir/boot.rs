@@ -13,15 +13,16 @@ const BOOT: &str = ".boot";
 const MAX_FILE: usize = 1 << 10;
 /// The text that overwrites the start of the stored boot id when the disk fails.
 const FAILED: &str = "failed:";
+/// What is stored if the kernel reports no boot id, so that the directory is not taken for Kafka's.
+pub(super) const UNKNOWN: &str = "unknown";
 
 /// The boot in which a directory was last recovered, compared with the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::storage) enum BootRecord {
-    /// The kernel has no boot id, so no reboot is assumed.
-    Unsupported,
     /// The file is missing or unreadable. Kafka writes none.
     Missing,
     Same,
+    /// The ids differ, or one of them is unknown.
     Rebooted,
     /// See [`record_failure`].
     Failed,
@@ -31,11 +32,10 @@ impl BootRecord {
     pub(in crate::storage) fn read(disk: &dyn Disk, dir: &Path) -> Self {
         let stored = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
         match disk.boot_id() {
-            None => Self::Unsupported,
-            Some(_) if stored.is_empty() => Self::Missing,
-            Some(_) if stored.starts_with(FAILED) => Self::Failed,
+            _ if stored.is_empty() => Self::Missing,
+            _ if stored.starts_with(FAILED) => Self::Failed,
             Some(current) if current == stored.trim() => Self::Same,
-            Some(_) => Self::Rebooted,
+            _ => Self::Rebooted,
         }
     }
 

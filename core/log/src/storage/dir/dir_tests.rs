@@ -311,6 +311,22 @@ fn a_failed_sync_is_recovered_like_a_power_loss_without_a_reboot() {
 }
 
 #[test]
+fn a_crash_counts_as_a_power_loss_unless_both_boot_ids_are_known() {
+    for [hidden_before, hidden_after] in [[true, true], [true, false], [false, true]] {
+        let disk = CrashDisk::new();
+        disk.hide_boot_id(hidden_before);
+        assert!(!open_data(&disk).may_have_holes(), "a new directory has lost nothing");
+        disk.hide_boot_id(hidden_after);
+        let dir = open_data(&disk);
+        assert!(dir.lost_power() && !dir.has_legacy_loss());
+        assert_eq!(dir.trust.condition, LogCondition::Incomplete);
+        dir.mark_clean(-1).unwrap();
+        drop(dir);
+        assert_eq!(open_data(&disk).trust.condition, LogCondition::Intact);
+    }
+}
+
+#[test]
 fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     let (disk, id) = (CrashDisk::new(), Uuid::from_u128(7));
     open_data(&disk).record_incarnation(id).unwrap();

@@ -59,7 +59,11 @@ impl LogDir {
             removed.map_err(|error| StorageError::io("delete", &marker, error))?;
         }
         if trust.page_loss.is_none() {
-            self.record_boot()?;
+            let recorded = self.record_boot();
+            // Without a boot id, the next start expects lost pages with or without the file.
+            if disk.boot_id().is_some() {
+                recorded?;
+            }
         }
         if !trust.has_manifests {
             self.partitions.iter().try_for_each(|partition| self.discard_manifest(partition))?;

@@ -178,6 +178,7 @@ impl LogDir {
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
         let evidence = Evidence::read(&*disk, path, !partitions.is_empty())?;
         let trust = Trust::of(evidence);
+        let boot_id = disk.boot_id().unwrap_or_else(|| boot::UNKNOWN.to_owned());
         let is_boot_recorded = evidence.boot == BootRecord::Same && trust.page_loss.is_none();
         let is_taken_over = trust.last_writer == LastWriter::Kafka;
         let progress = Arc::new(RecoveryProgress::of_logs(partitions.len()));
@@ -198,7 +199,7 @@ impl LogDir {
         health.on_failure(move || boot::record_failure(&*failed_disk, &failed_dir));
         let mut this = Self {
             trust,
-            unrecorded_boot_id: Mutex::new(disk.boot_id().filter(|_| !is_boot_recorded)),
+            unrecorded_boot_id: Mutex::new((!is_boot_recorded).then_some(boot_id)),
             incarnation: OnceLock::new(),
             name_owners: NameOwners::probe(&*disk, path, &partitions)?,
             env: LogEnv { disk, health },

@@ -135,7 +135,7 @@ impl Trust {
             BootRecord::Same if Bug::BootIdTrusted.is_planted() => None,
             BootRecord::Same if is_disturbed => Some(PageLoss::PowerLoss),
             BootRecord::Missing if evidence.has_unclosed_logs() => Some(PageLoss::KafkaCrash),
-            BootRecord::Same | BootRecord::Missing | BootRecord::Unsupported => None,
+            BootRecord::Same | BootRecord::Missing => None,
         };
         let may_have_lost_writes = match was_clean {
             // A start that stopped cleanly before it registered has not reported the interruption.

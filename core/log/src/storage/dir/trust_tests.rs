@@ -5,11 +5,11 @@ use LogCondition::{Crashed, Incomplete, Intact, Lost, Restored};
 use super::*;
 
 fn all_evidence() -> Vec<Evidence> {
-    use BootRecord::{Failed, Missing, Rebooted, Same, Unsupported};
+    use BootRecord::{Failed, Missing, Rebooted, Same};
     use LastWriter::{CurrentRelease, EarlierRelease, Kafka, Unknown};
     let states = [RunState::Running, RunState::Stopped, RunState::Interrupted];
     let mut all = Vec::new();
-    for boot in [Unsupported, Missing, Same, Rebooted, Failed] {
+    for boot in [Missing, Same, Rebooted, Failed] {
         for last_writer in [Unknown, Kafka, EarlierRelease, CurrentRelease] {
             for state in states.into_iter().map(Some).chain([None]) {
                 all.extend((0..1 << 7).map(|flags| evidence(boot, last_writer, state, flags)));
@@ -71,7 +71,6 @@ fn recovery_expects_lost_pages_exactly_if_writes_may_be_lost_or_kafka_has_crashe
     for evidence in all_evidence().into_iter().filter(|it| it.has_unclosed_logs()) {
         let trust = Trust::of(evidence);
         let expected = match evidence.boot {
-            BootRecord::Unsupported => None,
             BootRecord::Missing => Some(PageLoss::KafkaCrash),
             _ => (trust.condition >= Incomplete).then_some(PageLoss::PowerLoss),
         };
