@@ -85,7 +85,8 @@ async fn cpu_seconds<E: Into<Box<dyn std::error::Error>>>(
     work: impl Future<Output = Result<(), E>>,
 ) -> Result<f64, Box<dyn std::error::Error>> {
     let ticks = || -> Result<f64, Box<dyn std::error::Error>> {
-        let stat = std::fs::read_to_string("/proc/self/stat")?;
+        let stat = std::fs::read_to_string("/proc/self/stat")
+            .map_err(|error| format!("this example needs Linux's /proc: {error}"))?;
         let fields = stat.rsplit_once(')').ok_or("unknown format")?.1.split_whitespace();
         // utime and stime
         Ok(fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?)

@@ -17,6 +17,9 @@ fn resident_kib() -> std::io::Result<String> {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    if !cfg!(target_os = "linux") {
+        return Err("this example reads /proc, so it works only on Linux".into());
+    }
     let engines: u32 = std::env::args().nth(1).map_or(Ok(1000), |count| count.parse())?;
     actix::System::new().block_on(async {
         let begun = Instant::now();

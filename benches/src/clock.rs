@@ -2,17 +2,12 @@
 //! loop).
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rustix::time::{
-    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
-    timerfd_create, timerfd_settime,
-};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use rustix::time::{ClockId, clock_gettime};
+
+pub(crate) use crate::os::Pacer;
 
 /// Nanoseconds in a second.
 pub(crate) const SECOND: u64 = 1_000_000_000;
@@ -99,49 +94,7 @@ pub(crate) fn seconds(nanoseconds: u64) -> f64 {
     Duration::from_nanos(nanoseconds).as_secs_f64()
 }
 
-/// A timer with a precision of a few microseconds. The runtime's own timer has millisecond
-/// resolution.
-#[derive(Debug)]
-pub(crate) struct Pacer {
-    timer: AsyncFd<OwnedFd>,
-    armed: u64,
-}
-
 impl Pacer {
-    /// Creates a timer on the current arbiter.
-    pub(crate) fn new() -> io::Result<Self> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        #[expect(deprecated, reason = "sound for an owned file descriptor that is never replaced")]
-        let timer = AsyncFd::with_interest(timer, Interest::READABLE)?;
-        Ok(Self { timer, armed: 0 })
-    }
-
-    /// Returns `Ready` once the clock reaches `at`.
-    pub(crate) fn poll_until(&mut self, cx: &mut Context<'_>, at: u64) -> Poll<io::Result<()>> {
-        if now() >= at {
-            return Poll::Ready(Ok(()));
-        }
-        if self.armed != at {
-            let first = Timespec {
-                tv_sec: i64::try_from(at / SECOND).unwrap_or(i64::MAX),
-                tv_nsec: i64::try_from(at % SECOND).unwrap_or(0),
-            };
-            let once = Timespec { tv_sec: 0, tv_nsec: 0 };
-            let spec = Itimerspec { it_interval: once, it_value: first };
-            timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::ABSTIME, &spec)?;
-            self.armed = at;
-        }
-        loop {
-            // the timer may be readable because an earlier deadline expired, so check the clock
-            // again
-            ready!(self.timer.poll_read_ready(cx))?.clear_ready();
-            if now() >= at {
-                return Poll::Ready(Ok(()));
-            }
-        }
-    }
-
     /// Waits until the clock reaches `at`.
     pub(crate) async fn until(&mut self, at: u64) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_until(cx, at)).await

@@ -41,6 +41,7 @@ pub async fn engines(
     options: &EnginesOptions,
     embedder: &dyn Embedder,
 ) -> Result<Report, BenchError> {
+    crate::os::require_linux("bench engines")?;
     let stop = Stop::listen();
     let mut spans = Spans::default();
     // run one embedded broker unmeasured: it creates the blocking threads and memory that later

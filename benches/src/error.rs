@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn errors_are_one_line_that_names_the_place() {
-        let refused = io::Error::from_raw_os_error(111);
+        let refused = io::Error::from(rustix::io::Errno::CONNREFUSED);
         let error = BenchError::Unreachable { address: "h:1".into(), source: refused };
         let text = error.to_string();
         assert!(text.starts_with("cannot connect to h:1: Connection refused"), "{text}");

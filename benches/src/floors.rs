@@ -196,7 +196,7 @@ fn send_file(span: Duration, path: &Path) -> io::Result<f64> {
     io::copy(&mut File::open(path)?, &mut io::sink())?;
     let (begun, cpu, mut bytes, mut offset) = (Instant::now(), thread_cpu(), 0, 0);
     while begun.elapsed() < span {
-        bytes += rustix::fs::sendfile(&server, &file, Some(&mut offset), 1 << 20)? as u64;
+        bytes += crate::os::send_file(&server, &file, &mut offset, 1 << 20)? as u64;
         if offset >= length {
             offset = 0;
         }

@@ -13,7 +13,9 @@
 //! counts against every request that it delayed.
 
 mod application;
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 mod bare;
+mod bare_options;
 mod batch;
 mod batching;
 mod clock;
@@ -36,6 +38,7 @@ mod live;
 mod memory;
 mod nats;
 mod options;
+mod os;
 mod pairs;
 mod paths;
 mod produce;
@@ -52,7 +55,7 @@ mod usage;
 mod wire;
 
 pub use application::ApplicationOptions;
-pub use bare::{BareOptions, bare};
+pub use bare_options::BareOptions;
 pub use batching::BatchingOptions;
 pub use cold::ColdOptions;
 pub use compare::{CompareOptions, Comparison, compare};
@@ -70,6 +73,7 @@ use handshake::Protocol;
 pub use idle::IdleOptions;
 pub use nats::{NatsBench, NatsE2eOptions, PublishOptions, PullOptions, StreamOptions};
 pub use options::{Common, RecordOptions, TimeOptions, TopicOptions};
+pub use os::bare;
 pub use paths::{Paths, PathsOptions, paths};
 pub use produce::{Path, ProduceOptions};
 pub use report::Report;
@@ -177,7 +181,7 @@ impl Bench {
     /// # Errors
     /// The benchmark fails before it has a result.
     pub async fn run(&self, embedder: Option<&dyn Embedder>) -> Result<Report, BenchError> {
-        raise_open_files();
+        ottla_runtime::raise_file_limit();
         self.run_until(&Stop::listen(), embedder).await
     }
 
@@ -190,6 +194,12 @@ impl Bench {
         let file = self.common().command_config.as_deref();
         if file.is_some() && matches!(self, Self::Nats(_)) {
             return Err(BenchError::options("--command-config applies only to Kafka's protocol"));
+        }
+        match self {
+            Self::Cold(_) => os::require_linux("bench cold")?,
+            Self::Idle(_) => os::require_linux("bench idle")?,
+            _ if self.common().pid.is_some() => os::require_linux("--pid")?,
+            _ => {}
         }
         security::configure(file)?;
         let mut report = match self {
@@ -207,15 +217,9 @@ impl Bench {
             Self::Nats(bench) => bench.run(stop).await,
         }?;
         self.name(&mut report);
-        report.number("load1", usage::load());
+        if os::IS_LINUX {
+            report.number("load1", usage::load());
+        }
         Ok(report)
     }
-}
-
-/// Raises the file descriptor limit of this process to its hard limit.
-fn raise_open_files() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // if this fails, connections beyond the limit report their own errors
-    _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }

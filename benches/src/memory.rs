@@ -41,6 +41,7 @@ fn available_mb() -> u64 {
     kib.unwrap_or(0) / 1024
 }
 
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,19 +5,17 @@
 //! only kernel work on their core, and pauses of the whole virtual machine by its host, which stall
 //! all cores at once.
 
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use rustix::thread::{
-    CpuSet, clock_nanosleep_relative, gettid, sched_getaffinity, sched_setaffinity,
-};
-use rustix::time::{ClockId, Timespec};
+use rustix::thread::nanosleep;
+use rustix::time::Timespec;
 
 use crate::clock::{now, seconds};
 use crate::floors::thread_cpu;
 use crate::histogram::{Latencies, as_f64};
+use crate::os;
 use crate::report::Report;
 
 /// The sleep interval in nanoseconds. Waking an idle core costs a virtual machine about 20 µs, and
@@ -50,9 +48,8 @@ impl StallMeter {
     /// Starts a thread on each core that this process may use.
     pub(crate) fn start() -> Self {
         let ended = Arc::new(AtomicBool::new(false));
-        let allowed = sched_getaffinity(None).unwrap_or_default();
-        let cores = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
-        let threads = cores
+        let threads = os::allowed_cores()
+            .into_iter()
             .map(|core| {
                 let ended = Arc::clone(&ended);
                 std::thread::spawn(move || watch(core, &ended))
@@ -69,17 +66,13 @@ impl StallMeter {
 }
 
 fn watch(core: usize, ended: &AtomicBool) -> Core {
-    let mut only = CpuSet::new();
-    only.set(core);
-    // if pinning fails, the thread still detects stalls of the whole machine
-    _ = sched_setaffinity(None, &only);
-    let mut seen = Core { real_time: real_time(), ..Core::default() };
+    let mut seen = Core { real_time: os::claim_core(core), ..Core::default() };
     let (begun, cpu) = (now(), thread_cpu());
     let nap = Timespec { tv_sec: 0, tv_nsec: SLEEP_NS.cast_signed() };
     loop {
         let due = now() + SLEEP_NS;
         // a signal can wake the thread early, which does not count as late
-        _ = clock_nanosleep_relative(ClockId::Monotonic, &nap);
+        _ = nanosleep(&nap);
         let woke = now();
         seen.late.record(due, woke);
         if woke > due + GAP && seen.gaps.len() < MAX_GAPS {
@@ -92,14 +85,6 @@ fn watch(core: usize, ended: &AtomicBool) -> Core {
     let used = thread_cpu().saturating_sub(cpu).as_secs_f64();
     seen.cpu = used / seconds(now() - begun).max(1e-9);
     seen
-}
-
-/// Requests real-time priority for this thread with `chrt`. Returns whether it was granted.
-fn real_time() -> bool {
-    let thread = gettid().as_raw_nonzero().to_string();
-    let mut tool = Command::new("chrt");
-    tool.args(["--fifo", "--pid", "50", &thread]).stdout(Stdio::null()).stderr(Stdio::null());
-    tool.status().is_ok_and(|status| status.success())
 }
 
 /// The stall measurements of all cores.
@@ -140,6 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(all(target_os = "linux", not(ottla_posix)))]
     fn every_core_is_watched_and_little_is_used() {
         let meter = StallMeter::start();
         let begun = now();
@@ -148,7 +134,10 @@ mod tests {
         }
         let stalls = meter.stop();
         let most = (now() - begun) / SLEEP_NS + 1;
-        assert_eq!(stalls.0.len(), sched_getaffinity(None).unwrap().count() as usize);
+        assert_eq!(
+            stalls.0.len(),
+            rustix::thread::sched_getaffinity(None).unwrap().count() as usize
+        );
         for core in &stalls.0 {
             let naps = core.late.count();
             assert!((1..=most).contains(&naps), "sleeps must not end early: {naps}");

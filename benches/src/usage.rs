@@ -212,9 +212,12 @@ impl Usage {
         self.broker.map(|cpu| cpu.total() / self.seconds.max(1e-9) * 100.0)
     }
 
-    /// Adds the usage figures to a result.
+    /// Adds the usage figures to a result. Other systems than Linux provide none.
     pub(crate) fn write(&self, out: &mut Map<String, Value>, work: Work) {
         let percent = |s: f64| json!(rounded(s / self.seconds.max(1e-9) * 100.0));
+        if !crate::os::IS_LINUX {
+            return;
+        }
         out.insert("client_cpu_pct".into(), percent(self.client.total()));
         // CPU time used by neither the broker nor this client belongs to other processes or the
         // kernel
@@ -278,6 +281,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(ottla_posix)))]
     fn this_process_has_used_something() {
         let used = Meter::start(Some(std::process::id())).stop();
         let mut out = Map::new();

@@ -72,6 +72,11 @@ impl ChildProcess {
 
     /// Whether a thread is stopped, after which no other returns from the kernel.
     fn is_paused(&self) -> bool {
+        if !crate::IS_LINUX {
+            let state =
+                Command::new("ps").args(["-o", "state=", "-p", &self.id().to_string()]).output();
+            return state.is_ok_and(|output| output.stdout.contains(&b'T'));
+        }
         let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
         threads.flatten().any(|thread| {
             let status = fs::read_to_string(thread.path().join("status"));

@@ -34,3 +34,6 @@ pub use ottla::{OttlaOptions, OttlaProcess};
 pub use raw::RawClient;
 pub use wait::{poll_until, wait_for};
 pub use zookeeper::ZooKeeperProcess;
+
+/// Whether the binary is built with the Linux side of its `os` modules.
+pub const IS_LINUX: bool = cfg!(all(target_os = "linux", not(ottla_posix)));

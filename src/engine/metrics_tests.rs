@@ -325,6 +325,15 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             "ottla_balancer_moves",
             "ottla_placement_violations",
         ]);
+        if cfg!(any(not(target_os = "linux"), ottla_posix)) {
+            there.extend([
+                "kafka_server_kafkaserver_linux_disk_read_bytes_total",
+                "kafka_server_kafkaserver_linux_disk_write_bytes_total",
+                "process_resident_memory_bytes",
+                "process_start_time_seconds",
+                "process_threads",
+            ]);
+        }
         // These need a second cluster.
         there.extend([
             "ottla_mirror_failing_partitions",
@@ -353,6 +362,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn a_broker_that_waits_for_its_cluster_is_not_ready() {
     System::new().block_on(async {
         // The voters' addresses must be configured before any of them listens, so the ports are

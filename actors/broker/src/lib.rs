@@ -23,6 +23,7 @@ pub mod login;
 pub mod metrics;
 mod mirror;
 pub mod node;
+mod os;
 pub mod partition;
 pub mod protocol;
 pub mod repair;

@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use ottla_wire::base::{HashMap, Tick};
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
+
+use super::os;
 
 static ORIGIN_MS: OnceLock<i64> = OnceLock::new();
 
@@ -43,32 +44,12 @@ pub fn monotonic_ms() -> u64 {
 }
 
 fn system_now() -> Tick {
-    Tick { monotonic_ms: system_monotonic_ms(), wall_ms: read_ms(ClockId::Realtime).max(0) }
+    Tick { monotonic_ms: system_monotonic_ms(), wall_ms: os::wall_ms().max(0) }
 }
 
 pub(super) fn system_monotonic_ms() -> u64 {
-    let origin_ms = *ORIGIN_MS.get_or_init(|| read_ms(ClockId::Monotonic));
-    (read_ms(ClockId::Monotonic) - origin_ms).unsigned_abs()
-}
-
-/// Reads a clock with `clock_gettime` instead of through `Instant`: a request reads the time often,
-/// and `Instant` arithmetic takes longer than the read.
-#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
-fn read_ms(clock: ClockId) -> i64 {
-    let time = clock_gettime(clock);
-    time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
-}
-
-/// A monotonic time that may be a few milliseconds old, and is several times cheaper to read.
-#[inline]
-pub(super) fn coarse_system_ms() -> u64 {
-    read_ms(ClockId::MonotonicCoarse).unsigned_abs()
-}
-
-/// The CPU time that the calling thread has used. This is a system call.
-#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
-pub(super) fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    let origin_ms = *ORIGIN_MS.get_or_init(os::monotonic_ms);
+    (os::monotonic_ms() - origin_ms).unsigned_abs()
 }
 
 fn whole_ms(duration: Duration) -> u64 {
@@ -210,13 +191,11 @@ impl Clock {
 
     /// Returns the time until the system's monotonic clock next reaches a multiple of `period`;
     /// `None` for a virtual clock.
-    #[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
     pub(super) fn until_multiple_of(&self, period: Duration) -> Option<Duration> {
         if self.0.is_some() {
             return None;
         }
-        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
-        let past = now.as_nanos().checked_rem(period.as_nanos())?;
+        let past = os::monotonic().as_nanos().checked_rem(period.as_nanos())?;
         Some(period - Duration::from_nanos(past.try_into().ok()?))
     }
 

@@ -16,6 +16,8 @@ mod deadline;
 mod exit_notice;
 mod fatal_error;
 pub mod fault;
+#[cfg(unix)]
+mod file_limit;
 mod guest;
 mod join;
 mod log_levels;
@@ -23,6 +25,7 @@ mod memory_budget;
 mod memory_limit;
 mod migration;
 mod named;
+mod os;
 mod packing;
 mod panics;
 mod registry;
@@ -50,6 +53,8 @@ pub use deadline::{DeadlineDriver, timeout_with_grace};
 pub(crate) use exit_notice::Reaction;
 pub use exit_notice::{ExitNotice, ExitReason};
 pub use fatal_error::FatalError;
+#[cfg(unix)]
+pub use file_limit::raise_file_limit;
 pub use join::Join;
 pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_levels};
 pub use memory_budget::{

@@ -1,14 +1,13 @@
 //! The state that the cores' threads share in order to follow the `Packing` of cores onto threads.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::clock::{coarse_system_ms, system_monotonic_ms, thread_cpu_time};
+use super::clock::system_monotonic_ms;
+use super::os::{coarse_system_ms, run_queue_time, thread_cpu_time};
 use super::packing::{Packing, SAMPLE_MS, ThreadTimes};
 
 /// How long a stop waits for a poll, which a hung disk may block for good.
@@ -133,15 +132,4 @@ impl Scheduler {
             slot.arbiter.stop();
         }
     }
-}
-
-/// How long the calling thread has waited for a CPU; zero if the kernel does not tell.
-fn run_queue_time() -> Duration {
-    thread_local! {
-        static STATISTICS: Option<File> = File::open("/proc/thread-self/schedstat").ok();
-    }
-    let mut line = [0; 64];
-    let length = STATISTICS.with(|file| file.as_ref()?.read_at(&mut line, 0).ok());
-    let field = length.and_then(|length| str::from_utf8(&line[..length]).ok()?.split(' ').nth(1));
-    Duration::from_nanos(field.and_then(|field| field.parse().ok()).unwrap_or(0))
 }

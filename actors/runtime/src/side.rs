@@ -6,7 +6,7 @@ use actix_rt::{Arbiter, ArbiterHandle};
 use parking_lot::Mutex;
 
 use super::panics::mark_logged;
-use super::{Clock, blocking};
+use super::{Clock, blocking, os};
 
 /// A thread with its own event loop, separate from the cores that run the broker's actors. It exits
 /// on drop, or earlier through [`stop`](Self::stop).
@@ -24,10 +24,7 @@ impl SideThread {
     pub fn start(name: &'static str, clock: Clock) -> io::Result<Self> {
         let arbiter = Arbiter::try_with_tokio_rt(move || {
             mark_logged(true);
-            if let Ok(name) = std::ffi::CString::new(name) {
-                // Naming the thread is best effort.
-                _ = rustix::thread::set_name(&name);
-            }
+            os::name_thread(name);
             clock.enter();
             tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()
         })?;

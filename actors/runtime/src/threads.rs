@@ -7,10 +7,10 @@ use std::time::Duration;
 use actix_rt::Arbiter;
 use parking_lot::Mutex;
 
-use super::Clock;
 use super::cores::mark_core;
 use super::panics::mark_logged;
 use super::scheduler::Scheduler;
+use super::{Clock, os};
 
 /// The arbiters, one for each core.
 pub(super) struct Threads {
@@ -59,10 +59,11 @@ fn start_one(
     let arbiter = Arbiter::try_with_tokio_rt(move || {
         mark_core(Some(core));
         mark_logged(true);
-        name_thread(core);
+        // For `top -H`; actix would name the thread after its system.
+        os::name_thread(&format!("ottla-core-{core}"));
         clock.enter();
-        if pin {
-            pin_thread(core);
+        if pin && let Err(error) = os::pin_thread(core) {
+            tracing::warn!(core, %error, "cannot pin the core's thread to its CPU");
         }
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
@@ -71,20 +72,4 @@ fn start_one(
         Ok(runtime)
     })?;
     Ok((arbiter, handle.recv().map_err(io::Error::other)?))
-}
-
-/// Names the thread after its core, for `top -H`; actix would name it after its system.
-fn name_thread(core: usize) {
-    if let Ok(name) = std::ffi::CString::new(format!("ottla-core-{core}")) {
-        // Naming the thread is best effort.
-        _ = rustix::thread::set_name(&name);
-    }
-}
-
-fn pin_thread(core: usize) {
-    let mut cpus = rustix::thread::CpuSet::new();
-    cpus.set(core);
-    if let Err(error) = rustix::thread::sched_setaffinity(None, &cpus) {
-        tracing::warn!(core, %error, "cannot pin the core's thread to its CPU");
-    }
 }

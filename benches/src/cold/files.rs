@@ -2,14 +2,14 @@
 //! cache, and reading at full speed.
 
 use std::fs::File;
-use std::io::{self, IoSliceMut, Read};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustix::fs::{Advice, fadvise, statvfs};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::statvfs;
 
 use crate::error::BenchError;
+use crate::os;
 
 /// The size of each read.
 const CHUNK: usize = 256 * 1024;
@@ -47,7 +47,7 @@ impl Files {
             for path in &self.0 {
                 let file = File::open(path)?;
                 file.sync_all()?;
-                fadvise(&file, 0, None, Advice::DontNeed)?;
+                os::evict(&file)?;
             }
             cached = self.cached()?;
             if cached == Some(0.0) {
@@ -61,18 +61,12 @@ impl Files {
         let (mut there, mut all) = (0_u32, 0_u32);
         for path in &self.0 {
             let file = File::open(path)?;
-            // disable readahead, or probing one page would load its neighbours
-            fadvise(&file, 0, None, Advice::Random)?;
             let length = file.metadata()?.len();
             for place in 0..PROBES.min(length) {
-                let (mut byte, at) = ([0], length / PROBES * place);
-                let mut into = [IoSliceMut::new(&mut byte)];
-                match preadv2(&file, &mut into, at, ReadWriteFlags::NOWAIT) {
-                    Ok(_) => there += 1,
-                    Err(Errno::AGAIN) => {}
-                    Err(Errno::OPNOTSUPP) => return Ok(None),
-                    Err(error) => return Err(error.into()),
-                }
+                let Some(is_cached) = os::is_cached(&file, length / PROBES * place)? else {
+                    return Ok(None);
+                };
+                there += u32::from(is_cached);
                 all += 1;
             }
         }
@@ -118,6 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(all(target_os = "linux", not(ottla_posix)))]
     fn pages_of_a_file_are_dropped_and_read_again() {
         // use the test binary's directory: the temporary directory may be in memory, where nothing
         // is evicted

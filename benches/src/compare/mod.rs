@@ -202,7 +202,8 @@ pub struct Comparison {
 /// # Errors
 /// A broker fails to start, or the page cannot be written.
 pub async fn compare(options: &CompareOptions) -> Result<Comparison, BenchError> {
-    crate::raise_open_files();
+    crate::os::require_linux("bench compare")?;
+    ottla_runtime::raise_file_limit();
     let stop = Stop::listen();
     let scratch = Scratch::new(options.data.as_deref(), "compare")?;
     let mut lines = Vec::new();

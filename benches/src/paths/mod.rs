@@ -122,7 +122,8 @@ pub struct Paths {
 /// # Errors
 /// The broker fails to start, or a measurement ends without a result.
 pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Paths, BenchError> {
-    crate::raise_open_files();
+    crate::os::require_linux("bench paths")?;
+    ottla_runtime::raise_file_limit();
     let stop = Stop::listen();
     let scratch = Scratch::new(options.data.as_deref(), "paths")?;
     let mut lines = Vec::new();

@@ -7,5 +7,6 @@
 pub mod compaction;
 pub mod follower;
 pub mod mirror;
+mod os;
 pub mod partition;
 pub mod storage;

@@ -3,10 +3,10 @@
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use ottla_integration::binary;
 use ottla_integration::child::ChildProcess;
 use ottla_integration::ottla::OttlaProcess;
 use ottla_integration::wait::poll_until;
+use ottla_integration::{IS_LINUX, binary};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -38,12 +38,28 @@ fn result(output: &Output) -> Value {
 
 const SHORT: [&str; 5] = ["--seconds", "0.5", "--warmup", "0.1", "--json"];
 
+/// The option that measures the broker's process, where that works.
+fn measuring(pid: &str) -> Vec<&str> {
+    if IS_LINUX { vec!["--pid", pid] } else { Vec::new() }
+}
+
+#[test]
+#[cfg(any(not(target_os = "linux"), ottla_posix))]
+fn what_needs_linux_says_so() {
+    for words in ["bare", "engines", "idle --pid 1 --bootstrap-server 127.0.0.1:0"] {
+        let output = Command::new(binary::ottla()).arg("bench").args(words.split(' ')).output();
+        let output = output.expect("the binary runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains("works only on Linux"), "{said}");
+    }
+}
+
 #[test]
 fn acknowledged_records_are_stored() {
     let broker = OttlaProcess::with_defaults();
     let pid = broker.id().to_string();
     for more in [
-        &["--acks", "all", "--partitions", "3", "--pid", &pid][..],
+        &[&["--acks", "all", "--partitions", "3"], &measuring(&pid)[..]].concat()[..],
         &["--acks", "0", "--compression-type", "lz4"],
         &["--rate", "2000", "--batch-records", "1", "--parts-per-request", "2", "--prime"],
     ] {
@@ -60,12 +76,13 @@ fn acknowledged_records_are_stored() {
 fn an_application_reads_all_that_it_writes() {
     let broker = OttlaProcess::with_defaults();
     let pid = broker.id().to_string();
-    let load = ["--partitions", "3", "--rate", "2000", "--compression-type", "lz4", "--pid", &pid];
-    let arguments = [&["application"], &SHORT[..], &load].concat();
+    let load = ["--partitions", "3", "--rate", "2000", "--compression-type", "lz4"];
+    let arguments = [&["application"], &SHORT[..], &load, &measuring(&pid)].concat();
     let result = result(&bench(&arguments, &broker.bootstrap()));
     assert_eq!(result["delivered_ok"], true, "{result}");
     assert!(result["sent"].as_u64() > Some(0), "{result}");
-    assert!(result["brokers_cpu_us"].is_f64() && result["producer_cpu_us"].is_f64(), "{result}");
+    assert!(result["brokers_cpu_us"].is_f64() || !IS_LINUX, "{result}");
+    assert!(result["producer_cpu_us"].is_f64(), "{result}");
 }
 
 #[test]
@@ -107,6 +124,7 @@ fn produced_records_are_delivered() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn cold_read_runs_alternate_and_clean_up() {
     let broker = OttlaProcess::with_defaults();
     let dir = broker.data_dir();

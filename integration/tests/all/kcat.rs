@@ -175,6 +175,7 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
 /// broker bypasses the page cache for the first consumer and reads through it for the next.
 #[test]
 #[ignore = "gate"]
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn kcat_reads_old_records_that_are_on_disk_only() {
     let mut broker = Broker::start(&[("num.partitions", "3"), ("log.segment.bytes", "1048576")]);
     let kcat = Kcat { bootstrap: broker.bootstrap() };

@@ -88,12 +88,13 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "core/log/src/",
         path: "crate::",
-        modules: &["partition", "mirror", "follower", "storage", "compaction"],
+        modules: &["os", "partition", "mirror", "follower", "storage", "compaction"],
     },
     Layers {
         folder: "actors/broker/src/",
         path: "crate::",
         modules: &[
+            "os",
             "capped_list",
             "changes",
             "throttle",
@@ -151,6 +152,7 @@ const MODULES: [Layers; 5] = [
         folder: "tools/cli/src/",
         path: "crate::",
         modules: &[
+            "os",
             "build_profile",
             "called",
             "failure",

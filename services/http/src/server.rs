@@ -33,6 +33,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// How long the rest of a rejected body is discarded, so that its sender gets the response.
 const LINGER: Duration = Duration::from_secs(2);
 /// A peer that reads nothing of a response for this long is disconnected.
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 const STALL_MS: u32 = 60_000;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -150,7 +151,8 @@ async fn accept(socket: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
             Ok((stream, peer)) => {
                 // These fail only for a connection that is closed already.
                 _ = stream.set_nodelay(true);
-                _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MS);
+                #[cfg(all(target_os = "linux", not(ottla_posix)))]
+                let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MS);
                 return (stream, peer);
             }
             Err(error) => tracing::debug!(%error, "cannot accept an HTTP connection"),

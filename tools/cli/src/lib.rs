@@ -20,6 +20,7 @@ mod headings;
 mod library;
 mod log_targets;
 mod logging;
+mod os;
 mod output;
 mod own;
 mod server;

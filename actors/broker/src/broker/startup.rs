@@ -24,8 +24,8 @@ use super::newcomer::{self, Search};
 use super::transports::Transports;
 use super::watchdog::{self, WatchdogHandles};
 use super::{
-    Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, security,
-    start_server, takeover,
+    Broker, CorePlacement, StartError, StartOptions, error, make_node, security, start_server,
+    takeover,
 };
 use crate::controller::ControllerError;
 use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
@@ -285,7 +285,7 @@ impl Startup {
         let placement = CorePlacement::of(&settings, self.options.on_current_arbiter)?;
         log_panics();
         self.progress.set(StartupProgress::LOADING);
-        let files = limits::raise_file_limit();
+        let files = ottla_runtime::raise_file_limit();
         let joins = found.cluster.as_ref().is_some_and(|it| it.is_formed);
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;

@@ -16,7 +16,6 @@ use ottla_wire::base::{BrokerId, HashMap, HashSet, Offset, TopicName, TopicParti
 use tokio::time::Instant;
 
 use super::lag::{GroupLag, Lags};
-use super::process::Process;
 use super::queues::{self, QueueView};
 use super::replication::{ClusterView, PartitionState, QuorumView};
 use super::{Monitored, Phase, health};
@@ -25,6 +24,7 @@ use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
 use crate::mirror::MirrorReport;
 use crate::node::{ConnectorTask, Node};
+use crate::os::Process;
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
 use crate::tls::TlsView;

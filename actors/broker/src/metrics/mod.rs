@@ -17,14 +17,12 @@
 //! | `lag` | consumer lag, in records and in seconds |
 //! | `remote` | the same for partitions that other brokers lead |
 //! | `page` | names, labels and help texts |
-//! | `process` | process statistics from the operating system |
 
 mod gather;
 mod health;
 mod http;
 mod lag;
 mod page;
-mod process;
 mod queues;
 mod remote;
 mod replication;

@@ -9,8 +9,8 @@ use super::*;
 use crate::controller::EventTotals;
 use crate::metrics::gather::{Broker, PartitionProblem, TopicView};
 use crate::metrics::lag::GroupLag;
-use crate::metrics::process::Process;
 use crate::metrics::replication::{ClusterView, PartitionState, QuorumView};
+use crate::os::Process;
 use crate::partition::Totals;
 
 fn under_replicated(index: i32) -> PartitionState {

@@ -26,6 +26,7 @@ fn rig(path: &Path) -> Rig {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn logs_share_few_files_and_are_closed_in_order() {
     let dir = tempfile::tempdir().expect("a directory");
     actix_rt::System::new().block_on(async {

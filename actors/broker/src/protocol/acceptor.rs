@@ -13,7 +13,6 @@ use actix::prelude::*;
 use ottla_log::storage::ErrorClass;
 use ottla_runtime::{Cores, ExitNotice, ExitReason, monotonic_ms, sleep, tell};
 use rustix::io::Errno;
-use rustix::net::SocketFlags;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -23,6 +22,7 @@ use super::quotas::{AcceptRate, ConnectionPermit, ConnectionQuotas};
 use super::reset::reset_on_close;
 use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
+use crate::os::accept;
 use crate::tls::ListenerTls;
 
 /// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
@@ -221,21 +221,10 @@ fn warn_limit_reached(parts: &AcceptorParts, warned_ms: &mut Option<u64>) {
     );
 }
 
-/// Accepts a connection without registering it with this core's event loop, because it may be
-/// served elsewhere.
-fn accept(socket: &std::net::TcpListener) -> io::Result<(std::net::TcpStream, SocketAddr)> {
-    let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-    let (stream, peer) = rustix::net::acceptfrom_with(socket, flags)?;
-    let peer = peer.and_then(|peer| SocketAddr::try_from(peer).ok());
-    // A peer that has already disconnected has no address.
-    let peer = peer.ok_or(io::ErrorKind::ConnectionAborted)?;
-    Ok((stream.into(), peer))
-}
-
 /// Whether an accept error concerns only the pending connection: it was closed, or it has a pending
 /// network error, which Linux reports here (`accept(2)`).
 fn is_per_connection_error(error: &io::Error) -> bool {
-    const PER_CONNECTION: [Errno; 14] = [
+    const PER_CONNECTION: &[Errno] = &[
         Errno::CONNABORTED,
         Errno::CONNREFUSED,
         Errno::CONNRESET,
@@ -244,6 +233,7 @@ fn is_per_connection_error(error: &io::Error) -> bool {
         Errno::PROTO,
         Errno::NOPROTOOPT,
         Errno::HOSTDOWN,
+        #[cfg(target_os = "linux")]
         Errno::NONET,
         Errno::HOSTUNREACH,
         Errno::OPNOTSUPP,

@@ -18,7 +18,7 @@ use super::intake::Intake;
 use super::messages::{Adopt, Close, Closed, Drain, PendingInput};
 use super::outbox::{Outbox, PollEnd, RequestFailure};
 use super::quotas::ConnectionPermit;
-use super::reset::{reset, reset_on_close};
+use super::reset::reset_on_close;
 use super::socket::wake_behind_others;
 use super::transport::Transport;
 use super::writer::{Writer, Written};
@@ -26,6 +26,7 @@ use super::{
     ConnectionHandles, ConnectionHost, ConnectionInfo, Dispatcher, Hosts, RequestError, Stage,
 };
 use crate::login::ConnectionLogin;
+use crate::os::reset;
 
 /// The bytes of unsent responses in memory above which a connection stops reading requests.
 const UNSENT_BYTES: usize = 1024 * 1024;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::reset::reset;
 use super::transport::{Incoming, Transport};
+use crate::os;
 
 /// A connection that can be shut down from any thread.
 pub(super) trait Disconnect: Send + Sync {
@@ -18,20 +18,20 @@ pub(super) trait Disconnect: Send + Sync {
 
 impl Disconnect for Transport {
     fn disconnect(&self) {
-        self.tcp().into_iter().for_each(reset);
+        self.tcp().into_iter().for_each(os::disconnect);
         self.shut_down();
     }
 }
 
 impl Disconnect for TcpStream {
     fn disconnect(&self) {
-        reset(self);
+        os::disconnect(self);
     }
 }
 
 impl Disconnect for tokio::net::TcpStream {
     fn disconnect(&self) {
-        reset(self);
+        os::disconnect(self);
     }
 }
 

@@ -39,7 +39,6 @@ mod listener;
 mod messages;
 mod outbox;
 mod overrides;
-mod pipe;
 mod quotas;
 mod reset;
 mod server;
@@ -66,6 +65,6 @@ pub use server::Server;
 
 /// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.
 pub(crate) fn leave_thread() {
-    pipe::close_idle();
+    crate::os::close_idle_pipes();
     buffers::free_idle();
 }

@@ -5,7 +5,6 @@
 //! Sockets inherit the option from their listener, so it covers every way of dropping one, even the
 //! death of the process.
 
-use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -15,11 +14,4 @@ use socket2::SockRef;
 pub(super) fn reset_on_close(socket: &impl AsFd, resets: bool) {
     // This fails only for a descriptor that is no socket.
     _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
-}
-
-/// Resets the connection at once, from any thread, and wakes the tasks that wait for it.
-pub(super) fn reset(socket: &impl AsFd) {
-    // If these fail, the connection has ended already.
-    _ = rustix::net::connect_unspec(socket);
-    _ = SockRef::from(socket).shutdown(Shutdown::Both);
 }

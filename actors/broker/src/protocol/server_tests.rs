@@ -474,6 +474,7 @@ fn new_connections_are_paced() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn a_rejecting_server_resets_its_connections() {
     with_server(rules(), |address, _, server| async move {
         let mut client = TcpStream::connect(address).await.unwrap();

@@ -6,11 +6,12 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use futures_util::FutureExt;
-use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, sendmsg};
+use rustix::net::{RecvFlags, SendAncillaryBuffer, sendmsg};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+
+use crate::os::{NO_SIGNAL, has_hung_up};
 
 /// Reads from a shared socket.
 pub(super) struct ReadEnd<'a> {
@@ -85,7 +86,7 @@ impl AsyncWrite for SharedSocket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let (socket, flags) = (&*self.0, SendFlags::NOSIGNAL);
+        let (socket, flags) = (&*self.0, NO_SIGNAL);
         let send = || Ok(sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), flags)?);
         loop {
             ready!(socket.poll_write_ready(cx))?;
@@ -123,23 +124,6 @@ pub(super) fn await_more(stream: &TcpStream, cx: &mut Context<'_>) {
         // More arrived between the two calls.
         cx.waker().wake_by_ref();
     }
-}
-
-/// Resolves when the peer has closed its sending side or disconnected.
-pub(super) async fn hung_up(stream: &TcpStream) {
-    // Wait with `PRIORITY` interest, which ordinary data does not wake: of the events that it
-    // covers, only end of stream ever occurs.
-    while let Ok(ready) = stream.ready(Interest::PRIORITY).await {
-        if ready.is_read_closed() {
-            return;
-        }
-        tokio::task::yield_now().await;
-    }
-}
-
-/// Whether the peer has closed its sending side or disconnected.
-pub(super) fn has_hung_up(stream: &TcpStream) -> bool {
-    hung_up(stream).now_or_never().is_some()
 }
 
 /// Wakes the task after this core's other sockets have been polled. With a plain wake, tokio would

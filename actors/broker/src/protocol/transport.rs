@@ -1,13 +1,11 @@
 //! The transport of a connection, shared by its components.
 
 use std::io;
-use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::task::Context;
 
 use ottla_client::ByteStream;
-use socket2::SockRef;
 use tokio::net::TcpStream;
 
 use super::in_process::FrameChannel;
@@ -98,7 +96,7 @@ impl Transport {
     /// Resolves when the peer has closed its sending side or disconnected.
     pub(super) async fn hung_up(&self) {
         match self {
-            Self::Tcp(socket) => socket::hung_up(socket).await,
+            Self::Tcp(socket) => crate::os::hung_up(socket).await,
             Self::Stream(stream) => stream.ended().await,
             Self::InProcess(channel) => channel.hung_up().await,
         }
@@ -107,7 +105,7 @@ impl Transport {
     /// Whether the peer has closed its sending side or disconnected.
     pub(super) fn has_hung_up(&self) -> bool {
         match self {
-            Self::Tcp(socket) => socket::has_hung_up(socket),
+            Self::Tcp(socket) => crate::os::has_hung_up(socket),
             Self::Stream(stream) => stream.has_ended(),
             Self::InProcess(channel) => channel.has_hung_up(),
         }
@@ -116,8 +114,7 @@ impl Transport {
     /// Shuts the connection down, which wakes every task that still watches the peer.
     pub(super) fn shut_down(&self) {
         match self {
-            // If this fails, the connection has ended already.
-            Self::Tcp(socket) => _ = SockRef::from(socket).shutdown(Shutdown::Both),
+            Self::Tcp(socket) => crate::os::shut_down(socket),
             Self::Stream(stream) => stream.end(),
             Self::InProcess(channel) => channel.shut_down(),
         }

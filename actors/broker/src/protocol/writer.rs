@@ -1,7 +1,7 @@
 //! Writes responses: consecutive memory segments with one vectored send, and file ranges with
 //! `sendfile` or, if they are long, through a pipe.
 //!
-//! Nothing is copied here unless the transport is not a socket. A response stays queued until it is
+//! On Linux, nothing is copied here on the way to a socket. A response stays queued until it is
 //! written, and the memory reserved for its request is released after its last byte. A peer that
 //! never reads therefore keeps that memory reserved, and its connection stops reading requests.
 
@@ -21,9 +21,9 @@ use tokio::net::TcpStream;
 use super::Segment;
 use super::in_process::FrameChannel;
 use super::outbox::Finished;
-use super::pipe::Pipe;
 use super::stream::AnyStream;
 use super::transport::Transport;
+use crate::os::{self, ZeroCopy};
 
 /// The maximum segments per vectored send.
 const VECTOR: usize = 64;
@@ -66,7 +66,7 @@ pub(super) fn send_whole(stream: &TcpStream, segments: &mut [Segment]) -> bool {
         let Segment::Bytes(bytes) = segment else { return false };
         // An error can be ignored here: the connection's I/O future gets the unsent bytes, hits the
         // error again and closes the connection.
-        let sent = rustix::net::send(stream, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
+        let sent = rustix::net::send(stream, bytes, os::NO_SIGNAL | SendFlags::DONTWAIT);
         bytes.advance(sent.unwrap_or(0));
         bytes.is_empty()
     })
@@ -90,8 +90,7 @@ pub(super) struct Writer {
     /// The index of the first unsent segment of the first response.
     segment: usize,
     sent: u64,
-    /// Holds the next bytes of the file that is being sent.
-    pipe: Option<Pipe>,
+    zero_copy: ZeroCopy,
     /// The next chunk of the file being sent, if it cannot be sent zero-copy.
     copied: Bytes,
     /// Whether the stream may still buffer some of the written data.
@@ -224,9 +223,9 @@ impl Writer {
     fn send_bytes(&self, stream: &TcpStream) -> io::Result<usize> {
         let mut slots = [IoSlice::new(&[]); VECTOR];
         let (slices, bytes, is_before_file) = self.gather(&mut slots);
-        let mut flags = SendFlags::NOSIGNAL;
+        let mut flags = os::NO_SIGNAL;
         // Send a fetch response's header in the same packet as the records after it.
-        flags.set(SendFlags::MORE, is_before_file);
+        flags.set(os::MORE, is_before_file);
         if bytes > SMALL_FILE {
             fit_buffer(&self.fit_buffer, stream);
         }
@@ -241,36 +240,16 @@ impl Writer {
     fn send_file(&mut self, stream: &TcpStream) -> io::Result<usize> {
         let segment = self.queue.front().and_then(|reply| reply.segments.get(self.segment));
         let Some(Segment::File(slice)) = segment else { return Ok(0) };
-        let Some(file) = slice.fd() else {
-            // A file on a simulated test disk has no file descriptor.
-            copy_next(&mut self.copied, slice)?;
-            let sent = rustix::net::send(stream, &self.copied, SendFlags::NOSIGNAL)?;
-            self.copied.advance(sent);
-            return Ok(sent);
-        };
-        let length = usize::try_from(slice.length).unwrap_or(CALL_BYTES);
-        if self.pipe.is_none() && length > SMALL_FILE {
-            self.pipe = Pipe::borrow();
+        let is_long = slice.length as usize > SMALL_FILE;
+        if is_long {
             fit_buffer(&self.fit_buffer, stream);
         }
-        let mut position = slice.position;
-        let Some(pipe) = &mut self.pipe else {
-            let count = length.min(CALL_BYTES);
-            return check_not_truncated(rustix::fs::sendfile(
-                stream,
-                file,
-                Some(&mut position),
-                count,
-            )?);
-        };
-        if pipe.held() == 0 {
-            check_not_truncated(pipe.fill(file, position, length)?)?;
+        if let Some(sent) = self.zero_copy.send(stream, slice, is_long, CALL_BYTES)? {
+            return Ok(sent);
         }
-        let more = pipe.held() < length;
-        let sent = pipe.drain(stream, more)?;
-        if pipe.held() == 0 {
-            self.pipe = None;
-        }
+        copy_next(&mut self.copied, slice)?;
+        let sent = rustix::net::send(stream, &self.copied, os::NO_SIGNAL)?;
+        self.copied.advance(sent);
         Ok(sent)
     }
 
@@ -377,12 +356,6 @@ fn copy_next(copied: &mut Bytes, slice: &LogSlice) -> io::Result<()> {
         *copied = next.read_to_vec()?.into();
     }
     Ok(())
-}
-
-/// Fails if a transfer from a file range moved 0 bytes: the file was truncated, so the bytes that
-/// the response has declared cannot be sent.
-fn check_not_truncated(bytes: usize) -> io::Result<usize> {
-    if bytes == 0 { Err(io::Error::from(io::ErrorKind::UnexpectedEof)) } else { Ok(bytes) }
 }
 
 #[cfg(test)]

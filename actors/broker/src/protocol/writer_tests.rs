@@ -171,6 +171,7 @@ async fn buffer_after_a_file(mut writer: Writer) -> usize {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "expects Linux's buffer sizes")]
 fn the_socket_buffer_of_a_local_peer_is_tuned_unless_configured() {
     run(async {
         // The kernel doubles the requested size.
@@ -180,7 +181,9 @@ fn the_socket_buffer_of_a_local_peer_is_tuned_unless_configured() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn a_file_range_leaves_without_a_pipe_when_all_are_lent() {
+    use crate::os::pipe::Pipe;
     run(async {
         let lent: Vec<Pipe> = std::iter::from_fn(Pipe::borrow).take(1_000).collect();
         assert!(Pipe::borrow().is_none());

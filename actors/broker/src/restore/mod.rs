@@ -44,7 +44,7 @@ pub use self::access::{AccessChange, RestoredAccess};
 pub use self::damage::Gap;
 pub use self::need::{RestoreNeed, restore_need};
 use self::plan::Plan;
-use crate::broker::{fresh_id, raise_file_limit};
+use crate::broker::fresh_id;
 pub use crate::controller::cluster::RestoreSource;
 
 /// Why a node was not restored.
@@ -201,7 +201,7 @@ impl Restore {
         let Self { bucket, target, owner, plan, skips_damage } = self;
         let Plan { mut summary, image, voters, logs } = plan;
         Box::pin(async move {
-            raise_file_limit();
+            ottla_runtime::raise_file_limit();
             let opening = target.clone();
             let wanted: Vec<_> = logs.iter().map(|log| log.spec.partition.clone()).collect();
             let dirs = blocking(move || opening.begin(&owner, &wanted, fresh_id, now())).await??;

@@ -6,7 +6,6 @@ use std::{fmt, io};
 
 use futures_util::future::LocalBoxFuture;
 use hyper::{StatusCode, Uri};
-use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -19,6 +18,7 @@ use crate::transport::{ByteStream, Transport, connect_tcp};
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit of a proxy's response to CONNECT.
 const MAX_HEAD_BYTES: usize = 16 << 10;
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 const MAX_UNSENT_BYTES: u32 = 256 << 10;
 
 /// The scheme, host and port of a URL. It is displayed as `host:port`.
@@ -77,7 +77,8 @@ impl Transport for HttpTcp {
         Box::pin(async move {
             let stream = connect_tcp(host, port).await?;
             // Some sandboxes lack the option, and requests work without it.
-            _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+            #[cfg(all(target_os = "linux", not(ottla_posix)))]
+            let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }

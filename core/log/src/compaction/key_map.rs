@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::RangeInclusive;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 use ottla_wire::base::Offset;
 use siphasher::sip128::SipHasher13;
 
@@ -67,7 +67,7 @@ impl Table {
     fn new(slots: usize) -> io::Result<Self> {
         let memory = MmapMut::map_anon(slots * size_of::<Slot>())?;
         // Huge pages save a TLB miss on most lookups. The table also works without them.
-        drop(memory.advise(Advice::HugePage));
+        crate::os::advise_huge_pages(&memory);
         Ok(Self(memory))
     }
 

@@ -11,7 +11,9 @@ use std::sync::OnceLock;
 use std::{ptr, slice};
 
 use parking_lot::{Mutex, MutexGuard};
-use rustix::mm::{Advice, MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect};
+use rustix::mm::{MapFlags, MprotectFlags, ProtFlags, madvise, mmap_anonymous, mprotect};
+
+use crate::os;
 
 const PAGE_BYTES: usize = 2 << 20;
 const PAGES: usize = 32;
@@ -79,7 +81,7 @@ fn reserve() -> Option<usize> {
         let start =
             mmap_anonymous(ptr::null_mut(), len, ProtFlags::empty(), MapFlags::PRIVATE).ok()?;
         // This is only advice, which a kernel may not support.
-        _ = madvise(start, len, Advice::LinuxHugepage);
+        _ = madvise(start, len, os::HUGE_PAGES);
         start
     };
     Some(start.expose_provenance().next_multiple_of(PAGE_BYTES))
@@ -166,7 +168,7 @@ impl Drop for PooledBuffer {
                 // SAFETY: no buffer has a part of the page, and none gets one while it is marked as
                 // allocated.
                 unsafe {
-                    _ = madvise(start.cast(), PAGE_BYTES, Advice::LinuxDontNeed);
+                    _ = madvise(start.cast(), PAGE_BYTES, os::RELEASE_PAGES);
                     _ = mprotect(start.cast(), PAGE_BYTES, MprotectFlags::empty());
                 }
             });
@@ -195,6 +197,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(ottla_posix)))]
     fn only_used_and_idle_pages_count_against_the_data_limit() {
         static POOL: BufferPool = BufferPool::new();
         let first = POOL.acquire(1).unwrap();

@@ -87,7 +87,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     }
 
     /// The kernel's boot id, or `None` if unknown. It changes with every reboot, after which
-    /// unsynced writes may have been lost.
+    /// unsynced writes may have been lost. Without one, every start assumes a reboot.
     fn boot_id(&self) -> Option<String> {
         None
     }
@@ -175,7 +175,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn len(&self) -> io::Result<u64>;
     /// Truncates or extends the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Preallocates disk space past the end of the file without changing its size (`fallocate`).
+    /// Preallocates disk space (`fallocate`). Except on Linux that extends the file with zeros, so
+    /// it is not for segments.
     fn reserve(&self, from: u64, len: u64) -> io::Result<()> {
         let _ = (from, len);
         Ok(())

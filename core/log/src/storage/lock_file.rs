@@ -52,7 +52,7 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
 }
 
 /// Takes both the `fcntl` lock and the `flock` lock, or only the former on file systems where they
-/// are the same lock (NFS, SMB, 9P). Returns false if the file is locked by someone else.
+/// are the same lock (NFS, SMB, 9P, and all on macOS). Returns false if someone else has it.
 fn lock(file: &File) -> io::Result<bool> {
     let exclusive = FlockOperation::NonBlockingLockExclusive;
     let taken = |result| match result {
@@ -78,7 +78,7 @@ fn lock(file: &File) -> io::Result<bool> {
 impl DirLock for LockFile {
     fn sync_file_system(&self) -> io::Result<()> {
         match &self.file {
-            Some(file) => Ok(rustix::fs::syncfs(file)?),
+            Some(file) => crate::os::sync_file_system(file),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }

@@ -59,7 +59,6 @@ mod lock_file;
 mod log;
 mod metadata;
 pub mod names;
-mod page_cache;
 mod partition_log;
 mod pending;
 mod real_disk;

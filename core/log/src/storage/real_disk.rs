@@ -5,23 +5,20 @@
 )]
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{Advice, FallocateFlags, OFlags};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
 use super::names::METADATA_LOG_DIR;
 use super::shortage::retry_on_shortage;
-use super::{
-    DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file, page_cache,
-};
+use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file};
+use crate::os;
 
 /// The maximum number of slices passed to one `pwritev`.
 const MAX_SLICES: usize = 64;
@@ -33,10 +30,6 @@ const MAX_SLICES: usize = 64;
 /// chunks of this size. Larger folios save no more. They need larger free blocks of memory, which
 /// the host of a VM is more likely to have reclaimed and must then fault back in page by page.
 const WRITE_CHUNK: usize = 256 * 1024;
-
-/// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
-/// fetch response of old records usually takes one such read.
-const DIRECT_CHUNK: usize = 384 * 1024;
 
 /// The permissions of a file's group and of other users.
 const OTHERS_ACCESS: u32 = 0o077;
@@ -106,9 +99,7 @@ impl Disk for RealDisk {
         }
         let file = retry_on_shortage(|| options.open(path))?;
         if !matches!(mode, OpenMode::Read) {
-            // Even with `relatime`, each read that follows a write would update the inode. Only
-            // the file's owner may turn that off, so the flag cannot be passed to `open`.
-            _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+            os::skip_access_times(&file);
         }
         Ok(Arc::new(RealFile(file)))
     }
@@ -143,8 +134,7 @@ impl Disk for RealDisk {
     }
 
     fn boot_id(&self) -> Option<String> {
-        let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+        os::boot_id()
     }
 
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
@@ -171,8 +161,7 @@ impl Disk for RealDisk {
     }
 
     fn syncs_file_system(&self) -> bool {
-        let name = rustix::system::uname();
-        syncfs_reports_errors(&name.release().to_string_lossy())
+        os::syncs_file_system()
     }
 
     fn space(&self, path: &Path) -> Option<DiskSpace> {
@@ -184,11 +173,11 @@ impl Disk for RealDisk {
     }
 
     fn dirty_allowance(&self) -> u64 {
-        page_cache::allowance()
+        os::dirty_allowance()
     }
 
     fn thread_sleeps(&self) -> Option<u64> {
-        page_cache::thread_sleeps()
+        os::thread_sleeps()
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
@@ -216,16 +205,6 @@ impl Disk for RealDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
         lock_file::take(path)
-    }
-}
-
-/// Whether `syncfs` reports every failure on this Linux release. It reports data write-back errors
-/// since 5.8, and errors of the file system's own writes (its journal) since 5.17.
-fn syncfs_reports_errors(release: &str) -> bool {
-    let mut numbers = release.split(['.', '-', '+']).map(str::parse::<u32>);
-    match (numbers.next(), numbers.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (5, 17),
-        _ => false,
     }
 }
 
@@ -273,11 +252,11 @@ impl DiskFile for RealFile {
     }
 
     fn reserve(&self, from: u64, len: u64) -> io::Result<()> {
-        Ok(rustix::fs::fallocate(&self.0, FallocateFlags::KEEP_SIZE, from, len)?)
+        os::reserve(&self.0, from, len)
     }
 
     fn write_back(&self, from: u64, len: u64) -> io::Result<()> {
-        page_cache::write_back(self.0.as_fd(), from, len)
+        os::write_back(self.0.as_fd(), from, len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -289,45 +268,23 @@ impl DiskFile for RealFile {
     }
 
     fn is_resident(&self, position: u64) -> bool {
-        let mut byte = [0];
-        let mut bufs = [IoSliceMut::new(&mut byte)];
-        let read = rustix::io::preadv2(&self.0, &mut bufs, position, ReadWriteFlags::NOWAIT);
-        // Only `EAGAIN` means that the page is not cached. Any other error will be reported by the
-        // actual read.
-        !matches!(read, Err(Errno::AGAIN))
+        os::is_resident(&self.0, position)
     }
 
     fn read_direct(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        // Open the file a second time: `O_DIRECT` applies to a whole open file, and the existing
-        // handle also serves writes and `sendfile`, which must use the page cache.
-        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
-        let flag = i32::try_from(OFlags::DIRECT.bits()).unwrap_or(0);
-        let file = OpenOptions::new().read(true).custom_flags(flag).open(path)?;
-        let mut read = 0;
-        for chunk in buf.chunks_mut(DIRECT_CHUNK) {
-            let count = file.read_at(chunk, position + read as u64)?;
-            read += count;
-            if count < chunk.len() {
-                // End of file.
-                break;
-            }
-        }
-        Ok(read)
+        os::read_direct(&self.0, buf, position)
     }
 
     fn no_read_ahead(&self) {
-        // This is only advice, which a file system may not support.
-        _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Random);
+        os::no_read_ahead(&self.0);
     }
 
     fn evict(&self) {
-        _ = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed);
+        os::evict(&self.0);
     }
 
     fn will_need(&self, position: u64, len: u64) {
-        if let Some(len) = NonZeroU64::new(len) {
-            _ = rustix::fs::fadvise(&self.0, position, Some(len), Advice::WillNeed);
-        }
+        os::will_need(&self.0, position, len);
     }
 }
 

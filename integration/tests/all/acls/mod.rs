@@ -181,6 +181,7 @@ fn every_request_needs_exactly_its_rights_in_every_version() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn a_group_reveals_no_topic_that_the_caller_may_not_describe() {
     let (broker, mut admin) = start();
     populate(&broker, &mut admin);
@@ -224,6 +225,7 @@ fn a_change_of_settings_cannot_open_the_registry_to_wildcards() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
     let (mut broker, mut admin) = start();
     assert_eq!(admin.create_topic("t", 1).unwrap(), 0);
@@ -256,6 +258,7 @@ fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn a_right_does_not_reveal_more_than_it_covers() {
     let (broker, mut admin) = start();
     assert_eq!(admin.create_topic("hidden.one", 1).unwrap(), 0);
@@ -317,6 +320,7 @@ fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn the_logged_remedy_lets_a_producer_start() {
     let (broker, _) = start();
     let mut client = RawClient::connect_from(STRANGER, broker.port()).unwrap();
@@ -346,6 +350,7 @@ fn the_logged_remedy_lets_a_producer_start() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn a_hidden_transaction_does_not_seem_to_hang_to_one_who_could_abort_it() {
     let (broker, mut admin) = start();
     populate(&broker, &mut admin);
@@ -360,6 +365,7 @@ fn a_hidden_transaction_does_not_seem_to_hang_to_one_who_could_abort_it() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn naming_a_dead_letter_topic_needs_the_right_to_write_to_it() {
     let (broker, mut admin) = start();
     let rights = ["AlterConfigs Group g", "Write Topic dlq.own"];

@@ -15,6 +15,7 @@ use super::{STRANGER, WAIT, append, create, creation, start};
 use crate::cluster_faults::{command_output, wait_for_line};
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn internal_topics_need_create_and_dead_letters_need_write() {
     let (broker, mut admin) = start();
     assert_eq!(admin.create_topic("t", 1).unwrap(), 0);
@@ -35,6 +36,7 @@ fn internal_topics_need_create_and_dead_letters_need_write() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
 fn dead_letters_wait_until_whoever_named_their_topic_may_read_the_source() {
     let (broker, mut admin) = start();
     assert_eq!((admin.create_topic("t", 1).unwrap(), append(&mut admin, "t")), (0, 0));

@@ -144,6 +144,7 @@ const PRINTED: [(&str, i32); 13] = [
 ];
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn output_errors_fail_except_for_a_closed_pipe() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = |words: &str, to: Stdio| {

@@ -15,6 +15,8 @@ use super::rig::*;
 pub(super) fn receive(listener: &TcpListener) -> (TcpStream, String, String) {
     listener.set_nonblocking(true).unwrap();
     let (stream, _) = wait_for("a request", WAIT, || listener.accept().ok());
+    // On macOS it inherits the mode of the listener.
+    stream.set_nonblocking(false).unwrap();
     let (mut stream, mut head, mut body) = (BufReader::new(stream), String::new(), String::new());
     while stream.read_line(&mut head).unwrap() > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();

@@ -89,8 +89,10 @@ fn invalid_settings_are_named_and_leave_no_topic_or_thread() {
     assert_eq!((report.0, &report.1["error_count"]), (200, &json!(2)));
     assert_eq!(rest.call("GET", "/connectors", &Value::Null), (200, json!([])));
     assert!(!command_output("topics --list", &broker.bootstrap()).contains("connect"));
-    let mut threads = fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();
-    assert!(!threads.any(|it| content(&it.path().join("comm")).starts_with("ottla-connect")));
+    if cfg!(target_os = "linux") {
+        let mut threads = fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();
+        assert!(!threads.any(|it| content(&it.path().join("comm")).starts_with("ottla-connect")));
+    }
 }
 
 #[test]

@@ -154,6 +154,7 @@ fn samples_can_be_produced_and_plain_text_gets_a_warning() {
 }
 
 #[test]
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn recording_starts_without_a_visit_unless_there_is_no_topic() {
     let is_recording = |broker: &OttlaProcess| {
         let mut threads = fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();

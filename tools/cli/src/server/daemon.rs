@@ -53,8 +53,9 @@ impl Daemon<'_> {
     pub(super) fn start(self) -> Result<(), Stop> {
         let failed =
             |what: &str, error: std::io::Error| Stop::error(format!("cannot {what}: {error}"));
-        let program =
-            std::env::current_exe().map_err(|error| failed("locate the ottla binary", error))?;
+        // macOS reports the link that was called, whose name would select the command again.
+        let program = std::env::current_exe().and_then(fs::canonicalize);
+        let program = program.map_err(|error| failed("locate the ottla binary", error))?;
         let dir = own_log_dir();
         fs::create_dir_all(&dir)
             .map_err(|error| failed(&format!("create {}", dir.display()), error))?;

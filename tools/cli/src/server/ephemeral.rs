@@ -51,6 +51,7 @@ pub(super) fn run(overrides: &[String], port: Option<u16>) -> Result<(), Failure
     let directory = ScratchDir::create(path).map_err(|source| Failure::Write { what, source })?;
     actix::System::new().block_on(async {
         let signals = Signals::new()?;
+        crate::os::announce(&super::here::directories(&settings));
         let engine = (Library::get().start_disposable_engine)(settings).await;
         let engine = engine.map_err(|error| Failure::Start { error, hints: Vec::new() })?;
         let outcome = serve(&*engine, directory.path(), signals, parent).await;

@@ -161,7 +161,7 @@ impl LocalBroker {
         let text = match &self.holder {
             Holder::Nobody | Holder::Broker(_) => return None,
             Holder::Other(pid, name) => {
-                format!("{place} is in use by process {pid} ({name}), which is not `ottla start`")
+                format!("{place} is in use by process {pid} ({name}), {}", crate::os::NOT_A_BROKER)
             }
             Holder::Hidden => {
                 format!(

@@ -76,7 +76,7 @@ impl Source {
     /// Resolves where a broker's stdout is redirected to.
     fn of_stdout(broker: &Process) -> Self {
         let pid = broker.pid;
-        let Ok(to) = fs::read_link(broker.proc_path("fd/1")) else {
+        let Some(to) = broker.handle.stdout() else {
             let why = format!("cannot read the stdout of process {pid}: try sudo, or {ADVICE}");
             return Self::Elsewhere(why);
         };
@@ -110,7 +110,7 @@ const ADVICE: &str = "`journalctl -u ottla` for a service, `docker logs` for a c
 
 /// Returns the command that prints the broker's journal.
 fn journal(broker: &Process) -> String {
-    let groups = fs::read_to_string(broker.proc_path("cgroup")).unwrap_or_default();
+    let groups = broker.handle.cgroups().unwrap_or_default();
     let last = groups.lines().filter_map(|line| line.rsplit('/').next());
     match last.filter_map(|name| name.strip_suffix(".service")).next() {
         Some(unit) => format!("journalctl -u {unit}"),

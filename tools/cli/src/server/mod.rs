@@ -1,6 +1,5 @@
 //! Commands that start, find and stop server processes on this machine.
 
-pub(super) mod code_pages;
 mod connect_access;
 pub(super) mod connect_worker;
 pub(super) mod daemon;

@@ -1,31 +1,22 @@
 //! Local broker processes: which one has a data directory open, what it was started with, and how
 //! to signal it.
 
-use std::collections::BTreeSet;
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::ffi::OsString;
+use std::fs::File;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use ottla_config::Loaded;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fd::OwnedFd;
-use rustix::process::{
-    Flock, FlockType, Pid, PidfdFlags, Signal, fcntl_getlk, getpid, pidfd_open, pidfd_send_signal,
-};
+use rustix::process::{Pid, Signal, getpid};
 
 use super::{server_start, start};
 use crate::called::Invocation;
 use crate::failure::Failure;
+use crate::os::{self, LOCK, ProcessHandle, holder};
 use crate::settings::ProcessEnv;
-
-/// The file that a process keeps locked while it has a data directory open.
-const LOCK: &str = ".lock";
 
 /// The process that has a data directory open.
 #[derive(Debug)]
@@ -52,7 +43,7 @@ impl Holder {
             let Some(id) = holder(&file)? else { return Ok(Self::Nobody) };
             let Some(id) = id else { return Ok(Self::Hidden) };
             let process = Process::of(id.as_raw_pid());
-            // The lock holder may have exited and its pid been reused before the pidfd was opened.
+            // The lock holder may have exited and its pid been reused before the handle was opened.
             // Check that the same pid still holds the lock, and retry if not.
             if holder(&file)? != Some(Some(id)) {
                 continue;
@@ -60,8 +51,7 @@ impl Holder {
             return Ok(match process {
                 Some(process) if process.arguments().is_some() => Self::Broker(process),
                 _ => {
-                    let name = fs::read_to_string(format!("/proc/{}/comm", id.as_raw_pid()));
-                    let name = name.map_or_else(|_| "unknown".to_owned(), |it| it.trim().into());
+                    let name = os::program_name(id).unwrap_or_else(|| "unknown".to_owned());
                     Self::Other(id.as_raw_pid(), name)
                 }
             });
@@ -69,62 +59,34 @@ impl Holder {
     }
 }
 
-/// Returns the process that holds the lock. The inner value is `None` if it has no pid here, for
-/// example because it runs in another container.
-fn holder(file: &File) -> io::Result<Option<Option<Pid>>> {
-    let wanted = Flock::from(FlockType::WriteLock);
-    Ok(fcntl_getlk(file, &wanted)?.map(|lock| lock.pid))
-}
-
-/// A running instance of this program. The pidfd keeps referring to the same process even if it
+/// A running instance of this program. The handle keeps referring to the same process even if it
 /// exits and its pid is reused.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) pid: i32,
-    handle: OwnedFd,
-    words: Vec<String>,
+    pub(super) handle: ProcessHandle,
 }
 
 impl Process {
-    /// The ids of all processes.
+    /// The ids of the processes that may be servers.
     pub(crate) fn ids() -> impl Iterator<Item = i32> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        os::process_ids()
     }
 
-    /// Opens the process if it runs this program. The pidfd is opened before the process is
-    /// inspected, to guard against pid reuse.
+    /// Opens the process if it runs this program.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         let id = Pid::from_raw(pid).filter(|id| *id != getpid())?;
-        let handle = pidfd_open(id, PidfdFlags::empty()).ok()?;
-        let dir = Self::dir_of(pid);
-        let words = words(&fs::read(dir.join("cmdline")).ok()?);
-        // `/proc/PID/exe` is unreadable for another user's process, so fall back to the first word
-        // of its command line.
-        let program = fs::read_link(dir.join("exe")).ok();
-        let program = program.or_else(|| words.first().map(PathBuf::from))?;
-        let own = std::env::current_exe().ok()?;
-        let is_ours = file_name(&program)? == file_name(&own)?;
-        is_ours.then_some(Self { pid, handle, words })
-    }
-
-    fn dir_of(pid: i32) -> PathBuf {
-        PathBuf::from(format!("/proc/{pid}"))
-    }
-
-    /// Returns the path of one of the process's files in `/proc`.
-    pub(crate) fn proc_path(&self, name: &str) -> PathBuf {
-        Self::dir_of(self.pid).join(name)
+        Some(Self { pid, handle: ProcessHandle::open(id)? })
     }
 
     /// Returns the id of the owning user.
     pub(crate) fn user(&self) -> Option<u32> {
-        Some(fs::metadata(self.proc_path("")).ok()?.uid())
+        self.handle.user()
     }
 
     /// Returns how the process was invoked.
     pub(crate) fn invocation(&self) -> Invocation {
-        Invocation::of(self.words.iter().map(OsString::from))
+        Invocation::of(self.handle.words.iter().map(OsString::from))
     }
 
     /// Returns the broker's start arguments, or `None` if the process is not a broker.
@@ -134,10 +96,10 @@ impl Process {
 
     /// Returns the process's environment and working directory.
     pub(crate) fn process_env(&self) -> ProcessEnv {
-        let environment = words(&fs::read(self.proc_path("environ")).unwrap_or_default());
+        let environment = self.handle.environment();
         let pairs = environment.iter().filter_map(|pair| pair.split_once('='));
         ProcessEnv {
-            dir: fs::read_link(self.proc_path("cwd")).unwrap_or_default(),
+            dir: self.handle.working_dir(),
             environment: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         }
     }
@@ -151,23 +113,17 @@ impl Process {
             return Err(Failure::LocalBroker(format!("process {} is not a broker", self.pid)));
         };
         // In this process, such a path would name its own input, and reading it might block.
-        if self.words.iter().any(|word| word == "/dev/stdin" || word.starts_with("/dev/fd/")) {
+        if self.handle.words.iter().any(|word| word == "/dev/stdin" || word.starts_with("/dev/fd/"))
+        {
             let why = format!("process {} read its settings from a pipe", self.pid);
             return Err(Failure::LocalBroker(why));
         }
         arguments.load(&self.process_env())
     }
 
-    /// Returns the targets of the process's file descriptors; empty for another user's process.
-    fn open_files(&self) -> impl Iterator<Item = PathBuf> {
-        let open = fs::read_dir(self.proc_path("fd")).into_iter().flatten().flatten();
-        open.filter_map(|entry| fs::read_link(entry.path()).ok())
-    }
-
     /// Returns the directories that the process has locked; empty for another user's process.
     pub(crate) fn data_dirs(&self) -> Vec<PathBuf> {
-        let locks = self.open_files().filter(|path| path.file_name() == Some(OsStr::new(LOCK)));
-        let mut dirs: Vec<PathBuf> = locks.filter_map(|it| Some(it.parent()?.to_owned())).collect();
+        let mut dirs = self.handle.locked_dirs();
         dirs.sort();
         dirs
     }
@@ -182,13 +138,7 @@ impl Process {
 
     /// Returns the addresses that the process listens on; empty for another user's process.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let sockets = self.open_files().map(|path| path.to_string_lossy().into_owned());
-        let sockets: BTreeSet<String> = sockets.collect();
-        let tables = ["net/tcp", "net/tcp6"].map(|name| fs::read_to_string(self.proc_path(name)));
-        let lines: Vec<String> = tables.into_iter().flatten().collect();
-        let found = lines.iter().flat_map(|table| table.lines()).filter_map(listening);
-        let own = found.filter(|(inode, _)| sockets.contains(&format!("socket:[{inode}]")));
-        own.map(|(_, address)| address).collect()
+        self.handle.addresses()
     }
 
     /// Sends a signal. Succeeds if the process has already exited.
@@ -196,7 +146,7 @@ impl Process {
     /// # Errors
     /// Fails if the process belongs to another user.
     pub(crate) fn send(&self, signal: Signal) -> io::Result<()> {
-        match pidfd_send_signal(&self.handle, signal) {
+        match self.handle.send(signal) {
             Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -204,9 +154,7 @@ impl Process {
 
     /// Waits up to `limit` for the process to exit, and returns whether it did.
     pub(crate) fn wait_for_exit(&self, limit: Duration) -> io::Result<bool> {
-        let limit = Timespec::try_from(limit).map_err(io::Error::other)?;
-        let mut ended = [PollFd::new(&self.handle, PollFlags::IN)];
-        Ok(poll(&mut ended, Some(&limit))? > 0)
+        Ok(os::is_readable(&self.handle.exit, limit)?)
     }
 }
 
@@ -222,35 +170,6 @@ fn arguments(call: &Invocation, there: &ProcessEnv) -> Option<start::Arguments> 
         }
         _ => None,
     }
-}
-
-/// Returns the inode and address of a listening socket from its line in `/proc`.
-fn listening(line: &str) -> Option<(&str, SocketAddr)> {
-    /// The TCP state of a listening socket.
-    const LISTEN: &str = "0A";
-    let mut words = line.split_whitespace().skip(1);
-    let (host, port) = words.next()?.rsplit_once(':')?;
-    let state = words.nth(1)?;
-    let inode = words.nth(5)?;
-    // The kernel prints an address as 32-bit words in the machine's byte order.
-    let word =
-        |at: usize| u32::from_str_radix(host.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-    let bytes = (0..host.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
-    let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
-    let ip = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
-    (state == LISTEN).then_some((inode, SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
-}
-
-/// Returns an executable's file name, even if the file was replaced while running.
-fn file_name(path: &Path) -> Option<String> {
-    let name = path.file_name()?.to_string_lossy().into_owned();
-    Some(name.strip_suffix(" (deleted)").map_or(name.clone(), str::to_owned))
-}
-
-/// Splits NUL-terminated strings.
-fn words(bytes: &[u8]) -> Vec<String> {
-    let words = bytes.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-    words.map(|word| OsStr::from_bytes(word).to_string_lossy().into_owned()).collect()
 }
 
 #[cfg(test)]
@@ -288,14 +207,5 @@ mod tests {
         let own = i32::try_from(std::process::id()).expect("an id");
         assert!(Process::of(own).is_none());
         assert!(Process::of(1).is_none());
-    }
-
-    #[test]
-    fn the_socket_table_identifies_listeners() {
-        let line = "   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
-                    1000        0 41234 1 0000000000000000 100 0 0 10 0";
-        assert_eq!(listening(line).map(|(inode, at)| (inode, at.port())), Some(("41234", 9092)));
-        assert_eq!(listening(&line.replace(" 0A ", " 01 ")), None);
-        assert_eq!(listening("  sl  local_address rem_address   st tx_queue rx_queue tr"), None);
     }
 }

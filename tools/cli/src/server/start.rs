@@ -173,6 +173,7 @@ pub(super) fn log_notices(notices: &[Notice]) {
 
 async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
+    crate::os::announce(&here::directories(&settings));
     let alone = |voters: &[Voter]| matches!(voters, [one] if one.id == settings.node_id);
     let waits_for_others = settings.quorum.as_ref().is_some_and(|it| !alone(&it.voters));
     let data = listed(&here::directories(&settings));
@@ -226,7 +227,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         begun.elapsed().as_millis()
     );
     logging::set_serving(true);
-    super::code_pages::release();
+    crate::os::release_code_pages();
     // Write the port file last: a process that waits for it may immediately read the broker's log
     // or measure its memory.
     if let Some(path) = &arguments.port_file {
@@ -332,7 +333,7 @@ impl Signals {
         Ok(Self {
             terminate: on(SignalKind::terminate())?,
             interrupt: on(SignalKind::interrupt())?,
-            hangup: (!ignores_hangup()).then(|| on(SignalKind::hangup())).transpose()?,
+            hangup: (!crate::os::ignores_hangup()).then(|| on(SignalKind::hangup())).transpose()?,
         })
     }
 
@@ -366,13 +367,4 @@ impl Signals {
             _ = self.interrupt.recv() => INTERRUPT,
         }
     }
-}
-
-/// Whether this process was started with SIGHUP ignored.
-fn ignores_hangup() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // Bit 0 is signal 1 (SIGHUP).
-    ignored.is_some_and(|mask| mask & 1 != 0)
 }

@@ -92,6 +92,7 @@ fn load(file: &Path) -> Result<Config, Stop> {
 
 async fn serve(config: Config, port_file: Option<PathBuf>, begun: Instant) -> Result<(), Stop> {
     let mut signals = Signals::new().map_err(failed)?;
+    crate::os::announce(&[]);
     let data = config.data_dir.display().to_string();
     let mut server = Server::start(config, Arc::new(RealDisk)).map_err(failed)?;
     let (address, ms) = (server.address(), begun.elapsed().as_millis());
@@ -99,7 +100,7 @@ async fn serve(config: Config, port_file: Option<PathBuf>, begun: Instant) -> Re
     if let Some(path) = &port_file {
         write_port_file(path, &format!("ZOOKEEPER {address}\n")).map_err(failed)?;
     }
-    super::code_pages::release();
+    crate::os::release_code_pages();
     let failure = tokio::select! {
         _ = signals.next() => None,
         why = server.failure() => Some(why),
@@ -139,7 +140,7 @@ fn is_server(process: &Process, file: Option<&Path>) -> bool {
     }
     let Ok(given) = START.parse(START.name, &call.args) else { return false };
     let is_file = |named: &String| {
-        let named = fs::canonicalize(process.proc_path("cwd").join(named)).ok();
+        let named = fs::canonicalize(process.process_env().dir.join(named)).ok();
         file.is_none_or(|file| named.as_deref() == Some(file))
     };
     !given.has("daemon") && given.positional().iter().any(is_file)

@@ -48,6 +48,11 @@ impl Binary {
     pub(super) fn of(given: &ParsedArgs) -> Result<Self, Stop> {
         let chosen = given.value("binary")?.map(PathBuf::from);
         let is_own = chosen.is_none();
+        if is_own && !cfg!(target_os = "linux") {
+            return Err(Stop::error(
+                "the hosts must run Linux: name a Linux build of ottla with --binary",
+            ));
+        }
         let path = chosen.map_or_else(std::env::current_exe, Ok).map_err(Stop::error)?;
         let bytes = std::fs::read(&path)
             .map_err(|error| Stop::error(format!("cannot read {}: {error}", path.display())))?;

@@ -10,7 +10,7 @@ const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// How many bytes may be dirty before the kernel throttles writers, less a margin for other
 /// processes.
-pub(super) fn allowance() -> u64 {
+pub(crate) fn dirty_allowance() -> u64 {
     let system = rustix::system::sysinfo();
     let memory = system.totalram.saturating_mul(system.mem_unit.into());
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -46,7 +46,7 @@ fn limits(own: &str, read: impl Fn(&Path) -> Option<String>) -> impl Iterator<It
 
 /// Writes a range of a file back to the disk and waits for completion. Does nothing where that is
 /// unsupported; the kernel then writes it later.
-pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+pub(crate) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (Ok(from), Ok(len)) = (from.try_into(), len.try_into()) else { return Ok(()) };
     // Start the write-back and wait for it in two separate calls. Write-back that is started and
     // awaited in one call would take priority over reads from the disk.
@@ -69,7 +69,7 @@ pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Resul
 }
 
 /// The voluntary context switches of this thread.
-pub(super) fn thread_sleeps() -> Option<u64> {
+pub(crate) fn thread_sleeps() -> Option<u64> {
     // SAFETY: `rusage` holds numbers only, so zeros are valid, and the call writes nowhere else.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
@@ -96,7 +96,7 @@ mod tests {
         // Inside a container, the process sees its own cgroup as the root.
         assert_eq!(limits("0::/\n", files).min(), Some(3000));
         assert_eq!(limits("3:memory:/docker/1\n", files).min(), None);
-        assert!(allowance() > 0);
+        assert!(dirty_allowance() > 0);
     }
 
     #[test]

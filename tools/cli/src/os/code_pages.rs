@@ -10,7 +10,7 @@ use rustix::mm::{Advice, madvise};
 /// back in from the page cache, 64 KiB at a time. Most of the code (command line, settings, log
 /// recovery) runs only at startup and stays out, which about halves the memory of a mostly idle
 /// broker.
-pub(crate) fn release() {
+pub(crate) fn release_code_pages() {
     if let Err(error) = unmap_code() {
         // A failure is harmless: it only leaves the process's reported memory usage higher.
         tracing::debug!(%error, "cannot unmap the code pages");

@@ -2,24 +2,10 @@
 
 use std::fs;
 
-/// A sample of the process statistics. Values that the system does not provide are `None`.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Process {
-    /// CPU time, in seconds.
-    pub(super) cpu: Option<f64>,
-    pub(super) resident: Option<u64>,
-    pub(super) threads: Option<u64>,
-    pub(super) open_files: Option<u64>,
-    pub(super) max_files: Option<u64>,
-    /// Bytes read from and written to storage devices.
-    pub(super) disk_read: Option<u64>,
-    pub(super) disk_written: Option<u64>,
-    /// The process start time, in seconds since the Unix epoch.
-    pub(super) started: Option<f64>,
-}
+use super::Process;
 
 impl Process {
-    pub(super) fn sample() -> Self {
+    pub(crate) fn sample() -> Self {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
         let fields = fields(&stat);
         let field = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok());

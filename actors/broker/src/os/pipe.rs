@@ -49,7 +49,7 @@ impl Ends {
 /// A pipe borrowed from its core's pool. On drop, it returns to the pool if empty and is closed
 /// otherwise.
 #[derive(Debug)]
-pub(super) struct Pipe {
+pub(crate) struct Pipe {
     ends: Option<Ends>,
     held: usize,
 }
@@ -57,7 +57,7 @@ pub(super) struct Pipe {
 impl Pipe {
     /// Borrows a pipe from this core's pool. Returns `None` if too many are in use or the OS
     /// provides none.
-    pub(super) fn borrow() -> Option<Self> {
+    pub(crate) fn borrow() -> Option<Self> {
         POOL.with_borrow_mut(|pool| {
             if pool.in_use >= pool.max_in_use {
                 return None;
@@ -105,7 +105,7 @@ impl Pipe {
 }
 
 /// Closes this core's idle pipes.
-pub(super) fn close_idle() {
+pub(crate) fn close_idle_pipes() {
     // The thread-local may already be destroyed if the thread is exiting.
     _ = POOL.try_with(|pool| {
         let mut pool = pool.borrow_mut();
