@@ -17,6 +17,7 @@ AREAS = {
     "monitoring": "alerts|monitoring|metrics|doctor|::logs::",
     "packages": "packages|helm_chart|container_images|workflow|semver|single_features",
     "performance": "bench|::costs::|performance_limits|allocation",
+    "platforms": "platform|::os::",
     "replication": "^sim|cluster|replica|repair|quorum|metadata|membership|rolling|faults|runbook",
     "security": "acl|sasl|tls|quota|fail_closed|security|fuzz",
     "storage": "core/log|storage|compaction|corruption|crash|data_dirs|relocation|resource_limits",
@@ -50,6 +51,10 @@ CHECKS = [
     check("clippy_and_rustdoc", "gate", "nice -n 5 .ci/lint-rust"),
     check("doctests", "default", "cargo test --locked --doc"),
     check("single_features", "full", "nice .ci/single-features"),
+    check("platform_macos", "full", "nice .ci/platforms macos"),
+    check("platform_windows", "full", "nice .ci/platforms windows"),
+    check("platform_kills", "full", ".ci/platforms kills"),
+    Test("checks::platform_posix", [".ci/platforms", "posix"], "full", "alone", timeout_seconds=HOUR),
     check("semver", "full", "nice .ci/semver"),
     check(
         "fuzz_targets_compile",
