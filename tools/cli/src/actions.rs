@@ -124,8 +124,7 @@ mod tests {
         assert_declared(&[], &crate::Cli::command());
         for tool in TOOLS.iter().chain(SHORT) {
             let spec = tool.full_spec();
-            let verbs =
-                spec.verbs.iter().map(|verb| format!("--{}", spec.option(verb).unwrap().names[0]));
+            let verbs = spec.verbs.iter().map(|verb| format!("--{verb}"));
             for words in verbs.chain(spec.commands.iter().map(|it| it.0.to_owned())) {
                 assert!(tool.actions.iter().any(|it| it.words == words), "{} {words}", tool.name);
             }

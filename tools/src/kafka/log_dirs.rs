@@ -17,7 +17,7 @@ use crate::kit::{
 pub const TOOL: Tool = Tool {
     name: "log-dirs",
     about: "Show the disk usage of the brokers' log directories",
-    actions: &[Action::reads("--describe")],
+    actions: &[Action::reads(""), Action::reads("--list")],
     spec,
     run,
 };

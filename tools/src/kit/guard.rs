@@ -173,6 +173,13 @@ impl ParsedArgs {
 
     /// Like [`CommandLine::guard`], for a [`Tool`](super::Tool).
     pub(super) fn guard(&mut self, actions: &[Action]) -> Result<(), Stop> {
+        // An empty shell variable can turn `--dry-run` into the value of the option before it.
+        let values = self.levels().flat_map(Self::in_order).map(|(_, value)| value);
+        let is_misplaced =
+            values.chain(self.positional.iter().map(String::as_str)).any(|it| it == "--dry-run");
+        if is_misplaced && actions.iter().any(|it| it.effect >= Effect::Changes) {
+            return Err(self.usage("--dry-run stands where a value is expected"));
+        }
         let addressed = self.levels().find(|it| it.spec.position("bootstrap-server").is_some());
         let given = addressed.or(self.levels().last()).unwrap_or(self);
         let context = matches!(given.origin, Origin::Context(_)).then(|| given.cluster_label());

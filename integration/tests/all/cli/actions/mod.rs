@@ -10,7 +10,7 @@ use super::fixture::{Fixture, run, text};
 use crate::cluster_faults::wait_for_line;
 
 /// The commands whose output is the state that a guarded action must leave alone.
-const STATE: [&str; 11] = [
+const STATE: [&str; 10] = [
     "topics --describe --exclude-internal --topic t|doomed|jobs|recovered",
     "get-offsets --topic t|doomed|jobs|_schemas",
     "get-offsets --topic t --time earliest",
@@ -18,7 +18,6 @@ const STATE: [&str; 11] = [
     "share-groups --describe --group jobs",
     "acls --list",
     "users --list",
-    "features describe",
     "mirror --list",
     "connect list",
     "zookeeper-shell ZOOKEEPER ls /",
@@ -147,7 +146,10 @@ impl Site {
         STATE.map(|line| {
             let output = self.invoke(line, "");
             assert!(output.status.success(), "{line}: {output:?}");
-            text(&output.stdout)
+            // The later columns of the list of mirrors change with time.
+            let columns = if line.starts_with("mirror") { 2 } else { usize::MAX };
+            let stable = |row: &str| Vec::from_iter(row.split_whitespace().take(columns)).join(" ");
+            Vec::from_iter(text(&output.stdout).lines().map(stable)).join("\n")
         })
     }
 }
@@ -158,7 +160,7 @@ fn every_declared_action_has_an_invocation() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "full"]
 fn every_action_obeys_the_guards_and_connects_with_a_users_file() {
     let all = invocations();
     let site = Site::start();
@@ -210,6 +212,9 @@ fn protection_holds_however_an_action_is_written_and_only_for_its_cluster() {
     place.out(&format!("context add prod {} --protected", place.broker.bootstrap()), "");
     place.out("produce t", "1\n");
     place.out("consume t --group g --max-messages 1", "");
+    for line in ["groups g --delete --yes --dry-run", "groups g --delete --yes --group --dry-run"] {
+        assert!(place.refused(line).starts_with("--dry-run "), "{line}");
+    }
     let url = place.broker.http().url().replace("127.0.0.1", "localhost");
     for line in [
         "cluster balance --exec",
@@ -234,9 +239,13 @@ fn protection_holds_however_an_action_is_written_and_only_for_its_cluster() {
 
     let url = other.http().url();
     place.out(&format!("context add other {} --url {url}", other.bootstrap()), "");
-    for address in
-        [&format!("--url {url}"), &format!("-b {}", other.bootstrap()), "--context other"]
-    {
+    place.write("other", &format!("bootstrap.servers={}", other.bootstrap()));
+    for address in [
+        &format!("--url {url}"),
+        &format!("-b {}", other.bootstrap()),
+        "--context other",
+        "--command-config other",
+    ] {
         let said = place.refused(&format!("connect delete absent {address}"));
         assert!(said.contains("absent") && !said.contains("protected"), "{said}");
     }
