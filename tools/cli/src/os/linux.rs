@@ -10,12 +10,13 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 pub(crate) use code_pages::release_code_pages;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use super::{LOCK, numbered_entries};
+use super::{LOCK, is_readable, numbered_entries};
 
 /// What is known about a process that was not recognised as a broker.
 pub(crate) const NOT_A_BROKER: &str = "which is not `ottla start`";
@@ -35,7 +36,7 @@ pub(crate) fn program_name(id: Pid) -> Option<String> {
 #[derive(Debug)]
 pub(crate) struct ProcessHandle {
     /// Becomes readable when the process exits.
-    pub(crate) exit: OwnedFd,
+    exit: OwnedFd,
     /// The command line.
     pub(crate) words: Vec<String>,
     /// The directory in `/proc`.
@@ -98,6 +99,10 @@ impl ProcessHandle {
         let found = lines.iter().flat_map(|table| table.lines()).filter_map(listening);
         let own = found.filter(|(inode, _)| sockets.contains(&format!("socket:[{inode}]")));
         own.map(|(_, address)| address).collect()
+    }
+
+    pub(crate) fn wait_for_exit(&self, limit: Duration) -> Result<bool, Errno> {
+        is_readable(&self.exit, limit)
     }
 
     pub(crate) fn send(&self, signal: Signal) -> Result<(), Errno> {

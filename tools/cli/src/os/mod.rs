@@ -29,7 +29,7 @@ pub(crate) fn holder(file: &File) -> io::Result<Option<Option<Pid>>> {
 }
 
 /// Waits up to `limit` for a descriptor to become readable, and returns whether it did.
-pub(crate) fn is_readable(fd: &OwnedFd, limit: Duration) -> Result<bool, Errno> {
+fn is_readable(fd: &OwnedFd, limit: Duration) -> Result<bool, Errno> {
     let limit = Timespec::try_from(limit).map_err(|_| Errno::INVAL)?;
     Ok(poll(&mut [PollFd::new(fd, PollFlags::IN)], Some(&limit))? > 0)
 }

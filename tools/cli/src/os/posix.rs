@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use rustix::io::Errno;
@@ -29,6 +29,8 @@ pub(crate) const NOT_A_BROKER: &str = "which is suspended, another user's, or no
 /// How long either end waits for the other, which may be suspended.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+const EXIT_GRACE: Duration = Duration::from_secs(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_CLIENTS: usize = 256;
 const MAX_DESCRIPTION_BYTES: u64 = 16 << 20;
 /// The descriptors that are tried even if `/dev/fd` does not list them.
@@ -139,7 +141,7 @@ pub(crate) fn program_name(id: Pid) -> Option<String> {
 
 #[derive(Debug)]
 pub(crate) struct ProcessHandle {
-    pub(crate) exit: OwnedFd,
+    exit: OwnedFd,
     pub(crate) words: Vec<String>,
     id: Pid,
     description: Value,
@@ -186,6 +188,19 @@ impl ProcessHandle {
 
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         list(&self.description["addresses"])
+    }
+
+    pub(crate) fn wait_for_exit(&self, limit: Duration) -> Result<bool, Errno> {
+        if !is_readable(&self.exit, limit)? {
+            return Ok(false);
+        }
+        // The kernel may still be closing the ports and locks of the process. Its pid goes only
+        // when its parent has waited for it, which may be never.
+        let closed = Instant::now();
+        while test_kill_process(self.id).is_ok() && closed.elapsed() < EXIT_GRACE {
+            thread::park_timeout(EXIT_POLL_INTERVAL);
+        }
+        Ok(true)
     }
 
     pub(crate) fn send(&self, signal: Signal) -> Result<(), Errno> {

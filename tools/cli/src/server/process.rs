@@ -154,7 +154,7 @@ impl Process {
 
     /// Waits up to `limit` for the process to exit, and returns whether it did.
     pub(crate) fn wait_for_exit(&self, limit: Duration) -> io::Result<bool> {
-        Ok(os::is_readable(&self.handle.exit, limit)?)
+        Ok(self.handle.wait_for_exit(limit)?)
     }
 }
 
