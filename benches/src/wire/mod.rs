@@ -12,6 +12,7 @@ mod produce;
 
 pub(crate) use client::{Client, Stream, connect, connect_tcp};
 pub(crate) use fetch::{FetchLimits, FetchStream, Fetched, fetch_request};
+#[cfg(all(target_os = "linux", not(ottla_posix)))]
 pub(crate) use fields::{Fields, Truncated, close_frame, put_length, put_string};
 pub(crate) use messages::{Api, EARLIEST, LATEST, Topic};
 pub(crate) use produce::{Frame, frames, parse_produce_response};

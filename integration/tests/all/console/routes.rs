@@ -1,6 +1,5 @@
 //! The cluster routes: what a restricted user sees, resets, users, clients and samples.
 
-use std::fs;
 use std::time::Duration;
 
 use kafka_protocol::messages::DescribeClusterRequest;
@@ -157,9 +156,11 @@ fn samples_can_be_produced_and_plain_text_gets_a_warning() {
 #[cfg(all(target_os = "linux", not(ottla_posix)))]
 fn recording_starts_without_a_visit_unless_there_is_no_topic() {
     let is_recording = |broker: &OttlaProcess| {
-        let mut threads = fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();
+        let mut threads =
+            std::fs::read_dir(format!("/proc/{}/task", broker.id())).unwrap().flatten();
         threads.any(|it| {
-            fs::read_to_string(it.path().join("comm")).is_ok_and(|name| name.contains("history"))
+            std::fs::read_to_string(it.path().join("comm"))
+                .is_ok_and(|name| name.contains("history"))
         })
     };
     let unused = OttlaOptions::default().with_http().start();
