@@ -86,7 +86,8 @@ fn command_line(mut matches: &ArgMatches) -> CommandLine {
     let mut line = CommandLine::default();
     while let Some((name, inner)) = matches.subcommand().filter(|_| line.subcommands != [BENCH]) {
         line.subcommands.push(name.to_owned());
-        let ids = inner.ids().map(clap::Id::as_str);
+        // clap also lists the global options of a subcommand here, but does not let them be read.
+        let ids = inner.ids().map(clap::Id::as_str).filter(|id| inner.try_contains_id(id).is_ok());
         for id in ids.filter(|id| inner.value_source(id) == Some(ValueSource::CommandLine)) {
             let values = inner.get_raw(id).into_iter().flatten().map(|it| it.to_string_lossy());
             line.options.push((id.replace('_', "-"), Vec::from_iter(values).join(", ")));
@@ -116,6 +117,16 @@ mod tests {
         assert!(!has("dry-run") || rows.iter().any(|it| it.has_preview), "{path:?}");
         for inner in command.get_subcommands() {
             assert_declared(&[path, &[inner.get_name()]].concat(), inner);
+        }
+    }
+
+    #[test]
+    fn the_options_of_a_nested_subcommand_are_seen() {
+        let words = "ottla backup --yes recover t -b a:1 --dry-run".split(' ');
+        let line = command_line(&crate::Cli::command().try_get_matches_from(words).unwrap());
+        assert_eq!(line.subcommands, ["backup", "recover"]);
+        for option in ["yes", "bootstrap-server", "dry-run"] {
+            assert!(line.options.iter().any(|(name, _)| name == option), "{option}");
         }
     }
 
