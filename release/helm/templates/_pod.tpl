@@ -111,7 +111,11 @@ volumeMounts:
 {{/* Runs ottla with the settings that differ between pods. It omits their number, so that scaling restarts none. */}}
 {{- define "ottla.script" -}}
 set -e
-if [ "$OTTLA_NODE_ID" -ge 3 ]; then export OTTLA_PROCESS_ROLES=broker; fi
+if [ "$OTTLA_NODE_ID" -ge 3 ]; then
+  export OTTLA_PROCESS_ROLES=broker
+  export OTTLA_LISTENERS={{ (include "ottla.fixedSettings" . | fromYaml).listeners | replace "CONTROLLER://:9093," "" }}
+  OTTLA_ADVERTISED_LISTENERS=${OTTLA_ADVERTISED_LISTENERS/CONTROLLER:*:9093,/}
+fi
 {{- if include "ottla.rackImage" . }}
 read -r OTTLA_BROKER_RACK < /tmp/rack
 : "${OTTLA_BROKER_RACK:?this machine lacks the label {{ include "ottla.rackKey" . }}}"
