@@ -99,7 +99,7 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         None
     }
 
-    /// The canonical path, with symbolic links resolved.
+    /// The canonical path, with symbolic links resolved. Its end need not exist.
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(path.to_owned())
     }

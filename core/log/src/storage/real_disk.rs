@@ -138,7 +138,13 @@ impl Disk for RealDisk {
     }
 
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
-        fs::canonicalize(path)
+        let path = std::path::absolute(path)?;
+        let resolved = path.ancestors().find_map(|existing| {
+            let mut real = fs::canonicalize(existing).ok()?;
+            real.extend(path.strip_prefix(existing).ok()?);
+            Some(real)
+        });
+        Ok(resolved.unwrap_or(path))
     }
 
     fn mounted_at(&self, path: &Path) -> Option<PathBuf> {

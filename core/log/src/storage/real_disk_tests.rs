@@ -52,3 +52,12 @@ fn mount_points_are_read_from_the_systems_table() {
     // The root is always mounted, as is the file system of any existing directory.
     assert_eq!(RealDisk.awaits_mount(Path::new("/")), None);
 }
+
+#[test]
+fn links_are_resolved_in_the_path_of_a_missing_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let real = dir.path().canonicalize().unwrap();
+    std::os::unix::fs::symlink(&real, real.join("link")).unwrap();
+    assert_eq!(RealDisk.real_path(&real.join("link/a/b")).unwrap(), real.join("a/b"));
+    assert_eq!(RealDisk.real_path(&real.join("link")).unwrap().as_os_str(), real.as_os_str());
+}

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use ottla_broker::broker::read_tls;
 use ottla_client::{ClientConfig, Security};
 use ottla_config::{SecurityProtocol, Settings};
-use ottla_log::storage::RealDisk;
+use ottla_log::storage::{Disk, RealDisk};
 use ottla_tools::kit::{absolute, listed};
 use ottla_wire::base::host_and_port;
 
@@ -180,9 +180,11 @@ fn starting_broker(dirs: &[PathBuf]) -> Option<Process> {
     let brokers = Process::ids().filter_map(Process::of).filter(|it| it.arguments().is_some());
     // Another user's process shows neither its open files nor its working directory.
     let mut starting = brokers.filter(|it| it.data_dirs().is_empty() && !it.ports().is_empty());
+    let resolve = |dir: PathBuf| RealDisk.real_path(&dir).unwrap_or(dir);
+    let dirs: Vec<PathBuf> = dirs.iter().cloned().map(resolve).collect();
     starting.find(|broker| {
         let base = broker.process_env().dir;
-        let is_wanted = |dir: &PathBuf| dirs.contains(&absolute(base.join(dir)));
+        let is_wanted = |dir: &PathBuf| dirs.contains(&resolve(base.join(dir)));
         broker.settings().is_ok_and(|loaded| loaded.settings.log_dirs.iter().any(is_wanted))
     })
 }
