@@ -21,10 +21,16 @@ pub(crate) fn resolve(mut call: Invocation) -> Invocation {
         "config" if Path::new(first).exists() => {}
         "config" if is_about_cluster(&call.args) => call.name = "configs".to_owned(),
         "config" if first == "list" => _ = call.args.remove(0),
-        "context" if first.is_empty() => call.args.push("list".to_owned()),
+        "context" if call.args.iter().all(|word| is_output_option(word)) => {
+            call.args.insert(0, "list".to_owned())
+        }
         _ => {}
     }
     Invocation { program: format!("ottla {}", call.name), ..call }
+}
+
+fn is_output_option(word: &str) -> bool {
+    word.starts_with("--output") || matches!(word, "json" | "table")
 }
 
 /// Whether arguments of `config`, which reads a node's own settings, are those of `configs`.
@@ -88,6 +94,7 @@ mod tests {
             ("connect --user add describe remove", "connect --user add explain remove"),
             ("config --topic orders", "configs --topic orders"),
             ("config list --all --output json", "config --all --output json"),
+            ("context --output json", "context list --output json"),
             ("help topics", "topics --help"),
         ] {
             let call = Invocation::of(format!("ottla {typed}").split(' ').map(Into::into));
