@@ -1,5 +1,6 @@
 //! The calls through which a source sends records and offsets.
 
+use std::borrow::Cow;
 use std::mem::take;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::signals::Signals;
 use super::topics::Rules;
 use super::writer::Outlet;
 use crate::task::{Stages, Task, ensure_topic};
-use crate::{Error, Progress, Record, Result, State, Text};
+use crate::{Error, Progress, Record, Result, State, Text, Value};
 
 /// An upper bound on what a batch adds to a record or to one of its headers.
 const FRAMING: usize = 32;
@@ -300,8 +301,10 @@ impl SourceContext {
         key: Option<&[u8]>,
         value: Option<&[u8]>,
     ) -> Result<()> {
-        let encoded =
-            Vec::from_iter(record.headers.iter().map(|(name, it)| (name, it.view().to_plain())));
+        let encoded = Vec::from_iter(record.headers.iter().map(|(name, it)| match &it.value {
+            Value::String(text) => (name, Some(Cow::Borrowed(text.as_bytes()))),
+            _ => (name, it.view().to_plain().map(Cow::Owned)),
+        }));
         let headers = Vec::from_iter(encoded.iter().map(|(name, it)| (&***name, it.as_deref())));
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let of_headers = headers.iter().map(|(name, it)| FRAMING + name.len() + length(*it));

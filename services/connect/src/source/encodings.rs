@@ -1,15 +1,18 @@
 //! Adds the header with the encodings to those records of a source that a sink could misread.
 
+use std::rc::Rc;
+
 use ottla_wire::base::HashMap;
 
 use crate::encodings::{HEADER, row_fields, row_position};
 use crate::{Config, Data, FieldEncoding, Record, RowEncodings, Schema, Text, Value};
 
-/// The most topics whose layouts are kept.
-const MAX_TOPICS: usize = 5000;
+/// The most layouts that are kept.
+const MAX_LAYOUTS: usize = 10_000;
 
 /// What one schema of a topic says about encodings.
 struct Layout {
+    topic: Text,
     schema: Schema,
     header: Text,
     /// The positions of the rows in a change event; none for a plain row.
@@ -41,7 +44,7 @@ fn is_ambiguous(value: &Value, encoding: FieldEncoding, is_event: bool) -> bool 
 }
 
 impl Layout {
-    fn new(topic: &str, schema: &Schema, binary: FieldEncoding) -> Self {
+    fn new(topic: &Text, schema: &Schema, binary: FieldEncoding) -> Self {
         let after = row_position(schema);
         let fields = row_fields(schema).iter().map(|field| {
             let encoding = FieldEncoding::of(&field.schema);
@@ -49,6 +52,7 @@ impl Layout {
             (encoding, default.is_some_and(|it| is_ambiguous(it, encoding, after.is_some())))
         });
         Self {
+            topic: topic.clone(),
             schema: schema.clone(),
             header: RowEncodings::new(schema, binary).to_header(topic),
             rows: after.into_iter().chain(after.and(schema.position("before"))).collect(),
@@ -79,10 +83,10 @@ impl Layout {
 
 pub(super) struct EncodingHeaders {
     binary: FieldEncoding,
-    /// By topic, for its last row.
-    rows: HashMap<Text, Layout>,
-    /// By topic, for the key of its last tombstone.
-    keys: HashMap<Text, Layout>,
+    /// By topic, and by whether they describe the key of a tombstone.
+    layouts: HashMap<(Text, bool), Rc<Layout>>,
+    /// The layout of the last record, which the next one usually shares.
+    last: Option<Rc<Layout>>,
 }
 
 impl EncodingHeaders {
@@ -92,8 +96,8 @@ impl EncodingHeaders {
         let schemas = config.string("value.converter.schemas.enable").trim();
         (schemas.eq_ignore_ascii_case("false") || binary != "bytes").then(|| Self {
             binary: FieldEncoding::of_binary_mode(binary),
-            rows: HashMap::default(),
-            keys: HashMap::default(),
+            layouts: HashMap::default(),
+            last: None,
         })
     }
 
@@ -116,15 +120,19 @@ impl EncodingHeaders {
             return is_needed
                 .then(|| RowEncodings::new(schema, self.binary).to_header(&record.topic));
         }
-        let layouts = if is_tombstone { &mut self.keys } else { &mut self.rows };
-        let layout = match layouts.get(&record.topic) {
-            Some(known) if known.schema.is_same(schema) => known,
+        let layout = match &self.last {
+            Some(last) if last.schema.is_same(schema) && last.topic == record.topic => last,
             _ => {
-                if layouts.len() > MAX_TOPICS {
-                    layouts.clear();
+                if self.layouts.len() > MAX_LAYOUTS {
+                    self.layouts.clear();
                 }
-                let new = Layout::new(&record.topic, schema, self.binary);
-                layouts.entry(record.topic.clone()).insert_entry(new).into_mut()
+                let build = || Rc::new(Layout::new(&record.topic, schema, self.binary));
+                let key = (record.topic.clone(), is_tombstone);
+                let known = self.layouts.entry(key).or_insert_with(build);
+                if !known.schema.is_same(schema) {
+                    *known = build();
+                }
+                self.last.insert(Rc::clone(known))
             }
         };
         (is_forced || layout.needs_header(value)).then(|| layout.header.clone())
