@@ -89,6 +89,11 @@ fn is_filled(cell: &str) -> bool {
     !cell.trim().is_empty()
 }
 
+/// The number of cells without the empty ones at the end.
+fn filled_width(row: &Row) -> usize {
+    (0..row.width()).rfind(|it| is_filled(row.cell(*it))).map_or(0, |last| last + 1)
+}
+
 impl Sample {
     fn read(head: &str, delimiter: u8, first_line: usize) -> Self {
         let mut input = head.as_bytes();
@@ -117,7 +122,9 @@ impl Sample {
         let row = &self.rows[index];
         let title = self.rows[..index].last();
         let below = &self.rows[index + 1..];
-        let fitting = below.iter().filter(|it| it.width() == row.width()).count();
+        let named = filled_width(row);
+        let fits = |other: &Row| other.width() >= named && filled_width(other) <= row.width();
+        let fitting = below.iter().filter(|it| fits(it)).count();
         let fit_percent = 100 * fitting / below.len().max(1);
         let is_table =
             index <= MAX_TITLE_ROWS && fit_percent > 50 || title.is_none_or(|it| it.width() > 1);
