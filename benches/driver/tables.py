@@ -3,9 +3,10 @@
 import itertools
 import os
 import time
+from contextlib import suppress
 from functools import partial
 
-from . import tools
+from . import tools, usage
 from .cluster import Cluster, Setup
 from .run import Figures, Run
 
@@ -22,17 +23,25 @@ def load_csv(run: Run, rows: int = 1_000_000) -> None:
         topic = f"table-{next(numbers)}"
         cluster.call(f"topics --create --topic {topic} --partitions 6")
         options = ["--file", file, "--key-field", "id", "-b", cluster.address]
+        peak = 0.0
+        before = os.times()
         began = time.monotonic()
         with tools.process(run.ottla, "produce", topic, *options) as child:
-            _, status, used = os.wait4(child.pid, 0)
-            child.returncode = os.waitstatus_to_exitcode(status)
+            # The peak in a child's resource usage would include that of this process.
+            while (status := child.poll()) is None:
+                # A process that has just ended has no memory figures.
+                with suppress(ValueError):
+                    peak = usage.megabytes(child.pid)
+                time.sleep(0.02)
+        after = os.times()
         seconds = time.monotonic() - began
         ends = cluster.call(f"get-offsets --topic {topic}").split()
         stored = sum(int(it.rpartition(":")[2]) for it in ends)
         tools.require(status == 0 and stored == count, f"{stored} of {count} rows were loaded")
         cluster.call(f"topics --delete --topic {topic} --yes")
-        cpu = used.ru_utime + used.ru_stime
-        return {"seconds": seconds, "cpu_s": cpu, "peak_mb": used.ru_maxrss * 1024 / 1e6}
+        cpu = after.children_user - before.children_user
+        cpu += after.children_system - before.children_system
+        return {"seconds": seconds, "cpu_s": cpu, "peak_mb": peak}
 
     with run.cluster(Setup()) as cluster:
         for count in (it for it in (rows, 10 * rows) if run.wants(f"{it}-rows")):
