@@ -1,7 +1,8 @@
 //! Finds out where and as whom the systemd unit `ottla.service` runs a properties file.
 //!
 //! A relative `log.dirs`, as in the file of earlier packages, is below the unit's working
-//! directory. A restore below the operator's would leave the service to form an empty cluster.
+//! directory. `doctor` looks there. `restore` only warns, because it cannot know whether the
+//! service or a broker in the operator's directory will follow.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,6 +39,11 @@ impl Service {
         let user = values.get("User").copied().filter(|user| !matches!(*user, "" | "root"));
         (working_dir.is_absolute() && is_wanted_file(&working_dir.join(file)))
             .then(|| Self { working_dir, user: user.map(str::to_owned) })
+    }
+
+    /// Whether `settings` name other directories for the service than for a process in `here`.
+    pub(crate) fn uses_other_dirs(&self, settings: &Settings, here: &Path) -> bool {
+        has_relative_dirs(settings) && !self.working_dir.canonicalize().is_ok_and(|it| it == here)
     }
 
     /// The overrides that turn the relative directories of `settings` into the service's.
@@ -105,6 +111,13 @@ mod tests {
         ] {
             assert_eq!(parse(&format!("{UNIT}{line}")), None, "{line}");
         }
+    }
+
+    #[test]
+    fn a_relative_directory_is_the_services_only_in_its_working_directory() {
+        let service = Service { working_dir: "/".into(), user: None };
+        assert!(service.uses_other_dirs(&Settings::defaults(), Path::new("/home")));
+        assert!(!service.uses_other_dirs(&Settings::defaults(), Path::new("/")));
     }
 
     #[test]

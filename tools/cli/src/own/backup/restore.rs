@@ -60,7 +60,7 @@ enum Outcome {
 /// Restores the node, and says what to do next.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sources = arguments.settings.with_data(arguments.data.as_deref());
-    let loaded = sources.load_for_service()?;
+    let loaded = sources.load()?;
     // A misspelt key could turn a restore into a drill, or a drill into a restore.
     for notice in loaded.notices.iter().filter(|notice| notice.not_needed().is_none()) {
         eprintln!("warning: {notice}");
@@ -122,14 +122,23 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 fn start_warnings(sources: &crate::settings::Arguments, settings: &Settings) -> Vec<String> {
     let directories = directories(settings).join(" ");
     let mut warnings = Vec::new();
-    if sources.file().is_some() && has_relative_dirs(settings) {
+    let service = sources.service();
+    let here = std::env::current_dir().unwrap_or_default();
+    if let Some(service) = service.as_ref().filter(|it| it.uses_other_dirs(settings, &here)) {
+        warnings.push(format!(
+            "ottla.service would not find this data, and could start empty: the file has a \
+             relative path, and the service runs in {0}. For the service, move the data there, or \
+             repeat this command after `cd {0}`",
+            service.working_dir.display()
+        ));
+    } else if sources.file().is_some() && has_relative_dirs(settings) {
         warnings.push(format!(
             "the data directory is a relative path, so a broker or service that starts in another \
              directory would be empty. Start it here, or put the absolute path into the file: \
              {directories}"
         ));
     }
-    if let Some(user) = sources.service().and_then(|service| service.user)
+    if let Some(user) = service.and_then(|service| service.user)
         && rustix::process::geteuid().is_root()
     {
         warnings.push(format!(
