@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode, Uri};
 use ottla_runtime::{blocking, timeout};
@@ -159,6 +159,8 @@ impl HttpEndpoint {
         let request = request
             .uri(target)
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
+            // Web application firewalls reject a request without this header.
+            .header(USER_AGENT, "ottla")
             .header(ACCEPT, "application/json");
         let exchange = async { self.exchange(request.body(body)?, max_bytes).await };
         let response = timeout(self.timeout, exchange).await.ok_or("no response in time")?;

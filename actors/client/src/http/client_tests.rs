@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
 use super::connector::{Connector, Origin};
 use super::proxy::Proxy;
-use super::{HttpClient, HttpProgress};
+use super::{HttpClient, HttpEndpoint, HttpProgress};
 use crate::{BoxError, ByteStream, Transport};
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
@@ -142,4 +142,17 @@ fn a_refusal_names_the_proxy_without_its_login() {
             assert!(network.heads.lock()[0].starts_with(line));
         });
     }
+}
+
+#[test]
+fn an_endpoint_sends_a_user_agent() {
+    let network =
+        Arc::new(Network { responses: vec![OK], hosts: Mutex::default(), heads: Arc::default() });
+    let mut endpoint = HttpEndpoint::new("url", "http://private.test", &[]).unwrap();
+    let origin = Origin::of(&endpoint.uri);
+    let proxy = Proxy::select(&origin, &|_: &str| None);
+    let connector = Connector::new(origin, &[], proxy, network.clone()).unwrap();
+    endpoint.client = HttpClient::with_connector(connector);
+    actix_rt::System::new().block_on(endpoint.get()).unwrap();
+    assert!(network.heads.lock()[0].to_lowercase().contains("user-agent: ottla"));
 }

@@ -228,11 +228,24 @@ impl Provider {
 /// A client's `Authorization` header, in which both parts are form-encoded (RFC 6749, 2.3.1).
 fn basic(id: &str, secret: &str) -> String {
     let encode = |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
-    format!("Basic {}", BASE64_STANDARD.encode([id, secret].map(encode).join(":")))
+    // Not every provider decodes the parts. A plain `~`, as in Entra ID's secrets, suits them all.
+    let credentials = [id, secret].map(encode).join(":").replace("%7E", "~");
+    format!("Basic {}", BASE64_STANDARD.encode(credentials))
 }
 
 fn unusable(url: &str, reason: impl ToString) -> ApiError {
     // The errors of TLS name the setting as a Kafka client has it.
     let reason = reason.to_string().replace("ssl.truststore.location", super::TRUSTSTORE);
     ApiError::unavailable(format!("cannot use the identity provider at {url}: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_encoded_except_for_unreserved_characters() {
+        let expected = BASE64_STANDARD.encode("a%3Ab:~.-_%2B%257E");
+        assert_eq!(basic("a:b", "~.-_+%7E"), format!("Basic {expected}"));
+    }
 }
