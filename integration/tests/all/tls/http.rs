@@ -45,6 +45,7 @@ fn a_connector_worker_applies_or_refuses_each_protection() {
     let base = format!("security.protocol=SSL\n{}", stores(""));
     for (line, cure) in [
         ("rest.extension.classes=BasicAuthSecurityRestExtension", "remove it"),
+        ("ottla.http.oidc.issuer=https://127.0.0.1", "only a broker has single sign-on"),
         ("listeners.https.ssl.client.auth=required", "listeners=https://"),
         ("listeners=https://127.0.0.1:0\nlisteners.https.ssl.protocol=TLSv1.3", "key store"),
     ] {

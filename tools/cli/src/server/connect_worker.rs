@@ -267,6 +267,7 @@ impl WorkerFile<'_> {
                  cluster's administrators, by their passwords",
             ),
             ("response.http.headers.config", "a worker sets its own headers: remove it"),
+            ("ottla.http.oidc.issuer", "only a broker has single sign-on: remove it"),
         ] {
             self.get(key).map_or(Ok(()), |_| Err(failed(key, advice)))?;
         }
