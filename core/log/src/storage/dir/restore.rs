@@ -51,14 +51,14 @@ impl RestoreTarget {
         self.log_dirs.iter().chain(separate)
     }
 
-    /// What `dir` holds beyond the contents of a new volume.
+    /// What `dir` holds beyond the contents of a new volume, and the file of macOS's Finder.
     fn contents(&self, dir: &Path) -> Result<Vec<DirEntry>, StorageError> {
         let mut entries = match self.disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(|error| StorageError::io("list", dir, error))?,
         };
         entries.retain(|entry| {
-            ![LOCK, "lost+found"].contains(&entry.name.as_str())
+            ![LOCK, "lost+found", ".DS_Store"].contains(&entry.name.as_str())
                 && (entry.is_dir || !entry.name.starts_with(MARK))
                 && !self.dirs().any(|other| other.starts_with(dir.join(&entry.name)))
         });
@@ -174,6 +174,8 @@ mod tests {
         let new_id = || Uuid::from_u128(next_id.replace(next_id.get() + 1));
         let begin = || target.begin(&owner, &[], new_id, Tick::default()).map(drop);
         let file = first.join("records");
+        std::fs::create_dir(&first).unwrap();
+        std::fs::write(first.join(".DS_Store"), "").unwrap();
 
         // This restore ends between the removals of its two marks.
         begin().unwrap();
