@@ -92,6 +92,12 @@ impl Login<'_> {
         // After a timeout either password may be the valid one, so the old files are kept too.
         let backup = |path: &Path| path.with_added_extension("old");
         let old: Vec<_> = self.files.paths(self.dir).into_iter().filter(|it| it.exists()).collect();
+        if let Some(other) = old.iter().find_map(|path| in_another_case(path)) {
+            return Err(Stop::error(format!(
+                "this disk ignores case, so {} would be replaced: name another --directory",
+                other.display()
+            )));
+        }
         for path in &old {
             fs::hard_link(path, backup(path)).map_err(|error| {
                 Stop::error(format!("cannot create {}: {error}", backup(path).display()))
@@ -137,6 +143,15 @@ impl Login<'_> {
     fn remove_files(&self) {
         self.files.paths(self.dir).iter().for_each(|path| drop(fs::remove_file(path)));
     }
+}
+
+/// The file that has the name of `path` in another case, unless one has exactly that name.
+fn in_another_case(path: &Path) -> Option<PathBuf> {
+    let name = path.file_name()?;
+    let entries = fs::read_dir(path.with_file_name(".")).ok()?.flatten();
+    let similar = entries.map(|it| it.file_name()).filter(|it| it.eq_ignore_ascii_case(name));
+    let closest = similar.max_by_key(|it| it == name)?;
+    (closest != name).then(|| path.with_file_name(closest))
 }
 
 /// The security protocol and the bootstrap servers for the user's files.
@@ -193,5 +208,20 @@ impl Trust {
             java.extend(keys.into_iter().filter_map(|key| Some((key, get(key)?))));
         }
         Self { java, ca_path: is_pem.then_some(path), certificates }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_of_a_user_in_another_case_is_recognised() {
+        let dir = tempfile::tempdir().unwrap();
+        let [own, twin] = ["app.conf", "App.conf"].map(|name| dir.path().join(name));
+        fs::write(&own, "").unwrap();
+        assert_eq!(in_another_case(&twin).as_ref(), Some(&own));
+        fs::write(&twin, "").unwrap();
+        assert_eq!(in_another_case(&own), None);
     }
 }
