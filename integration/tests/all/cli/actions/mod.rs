@@ -212,7 +212,7 @@ fn protection_holds_however_an_action_is_written_and_only_for_its_cluster() {
     place.out(&format!("context add prod {} --protected", place.broker.bootstrap()), "");
     place.out("produce t", "1\n");
     place.out("consume t --group g --max-messages 1", "");
-    for line in ["groups g --delete --yes --dry-run", "groups g --delete --yes --group --dry-run"] {
+    for line in ["groups g --delete --yes --dry-run", "groups --delete --yes --group --dry-run"] {
         assert!(place.refused(line).starts_with("--dry-run "), "{line}");
     }
     let url = place.broker.http().url().replace("127.0.0.1", "localhost");
