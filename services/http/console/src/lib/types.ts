@@ -113,6 +113,7 @@ export interface Schemas {
   OpenTransaction?: OpenTransaction;
   PlanRequest?: PlanRequest;
   ProxyHeader?: ProxyHeader;
+  ProxyHeaderInput?: ProxyHeaderInput;
   ProxyInput?: ProxyInput;
   ProxyOffsets?: ProxyOffsets;
   ProxyOutcome?: ProxyOutcome;
@@ -569,8 +570,19 @@ export interface GroupPartition {
   topic: string;
 }
 export interface HeaderInput {
+  /**
+   * Also accepted as `key`.
+   */
   name: string;
+  /**
+   * The bytes of a name that is not UTF-8.
+   */
+  name_base64?: string | null;
   value?: unknown;
+  /**
+   * The bytes of the value, if they are not its text.
+   */
+  value_base64?: string | null;
 }
 /**
  * A log directory.
@@ -743,8 +755,16 @@ export interface NewRecords {
  * responses, or other JSON, which is stored as it is.
  */
 export interface RecordInput {
+  /**
+   * Ignored like `offset`.
+   */
+  deliveryCount?: number | null;
   headers?: HeaderInput[];
   key?: unknown;
+  /**
+   * The bytes of the key, if they are not its text.
+   */
+  key_base64?: string | null;
   /**
    * Ignored, so that a record that was read can be written again.
    */
@@ -754,7 +774,15 @@ export interface RecordInput {
    * Milliseconds since the Unix epoch; by default, now.
    */
   timestamp?: number | null;
+  /**
+   * Ignored like `offset`.
+   */
+  topic?: string | null;
   value?: unknown;
+  /**
+   * The bytes of the value, if they are not its text.
+   */
+  value_base64?: string | null;
 }
 /**
  * A topic to recover from the backup.
@@ -814,11 +842,15 @@ export interface ProxyHeader {
   name: string;
   value?: string | null;
 }
+export interface ProxyHeaderInput {
+  name: string;
+  value?: unknown;
+}
 export interface ProxyInput {
   /**
    * Values are in base64.
    */
-  headers?: HeaderInput[] | null;
+  headers?: ProxyHeaderInput[] | null;
   key?: unknown;
   offset?: number | null;
   partition?: number | null;
@@ -914,6 +946,9 @@ export interface QueueCreation {
   };
   topic: string;
 }
+/**
+ * A decoded record.
+ */
 export interface Record {
   headers: RecordHeader[];
   key?: RecordData | null;
@@ -930,6 +965,10 @@ export interface Record {
 }
 export interface RecordHeader {
   name: string;
+  /**
+   * The bytes of a name that is not UTF-8.
+   */
+  name_base64?: string | null;
   value?: RecordData | null;
 }
 /**
@@ -1246,7 +1285,7 @@ export interface StreamedRecord {
   /**
    * Values are in base64.
    */
-  headers?: HeaderInput[] | null;
+  headers?: ProxyHeaderInput[] | null;
   key?: StreamedData | null;
   partition_id?: number | null;
   /**
