@@ -142,8 +142,14 @@ async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions
 #[test]
 fn a_table_is_loaded_whole_or_not_at_all() {
     let place = fixture();
-    place.out("topics --create --topic t --partitions 1 --config cleanup.policy=compact", "");
-    for (last, cause) in [("2", "line 2002: the header"), (";b", "line 2002: it has no key")] {
+    let settings = "--config cleanup.policy=compact --config max.message.bytes=500";
+    place.out(&format!("topics --create --topic t --partitions 1 {settings}"), "");
+    let large = format!("2;{}", "b".repeat(500));
+    for (last, cause) in [
+        ("2", "line 2002: the header"),
+        (";b", "line 2002: it has no key"),
+        (large.as_str(), "line 2002: it exceeds"),
+    ] {
         let table = format!("id;name\n{}{last}\n", "1;a\n".repeat(2000));
         let refused = place.run("produce t --format csv --key-field id", &table);
         assert!(!refused.status.success() && text(&refused.stderr).contains(cause), "{refused:?}");

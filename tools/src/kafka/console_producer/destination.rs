@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_client::admin::ResourceKind;
 use ottla_client::{Admin, ClientConfig, NewRecord, ProduceError, ProducerConfig};
+use ottla_wire::record::Compression;
 
 use crate::clients::producing::now_ms;
 use crate::kit;
@@ -13,9 +14,13 @@ use crate::kit;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Assumed for a topic that is new, or whose settings the user may not see.
 const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
+/// The least that a batch of one record takes beside its key and value.
+const MIN_BATCH_OVERHEAD: usize = 68;
 
 pub(super) struct Destination {
     max_record_bytes: usize,
+    /// `None` also with compression, which decides whether a record fits.
+    max_batch_bytes: Option<usize>,
     partition_count: Option<i32>,
     is_compacted: bool,
     /// Retention deletes records with an earlier timestamp. `None` after the warning.
@@ -39,8 +44,11 @@ impl Destination {
         let retention_ms = settings.get("retention.ms").and_then(|it| it.parse().ok());
         let retention_ms = retention_ms.unwrap_or(DEFAULT_RETENTION_MS);
         let expires = policy.contains("delete") && retention_ms >= 0;
+        let is_compressed = !matches!(config.batching.compression, Compression::None);
+        let max_batch_bytes = settings.get("max.message.bytes").filter(|_| !is_compressed);
         Self {
             max_record_bytes: config.batching.max_request_size,
+            max_batch_bytes: max_batch_bytes.and_then(|it| it.parse().ok()),
             partition_count,
             is_compacted: policy.contains("compact"),
             retained_since: expires.then(|| now_ms() - retention_ms),
@@ -52,6 +60,10 @@ impl Destination {
         let size = record.weight();
         if size > self.max_record_bytes {
             return Err(ProduceError::TooLarge { size, limit: self.max_record_bytes }.to_string());
+        }
+        let payload: usize = record.key.iter().chain(&record.value).map(|it| it.len()).sum();
+        if let Some(limit) = self.max_batch_bytes.filter(|it| payload + MIN_BATCH_OVERHEAD > *it) {
+            return Err(format!("it exceeds the topic's max.message.bytes of {limit}"));
         }
         if self.is_compacted && record.key.is_none() {
             return Err("it has no key, which a compacted topic needs: see --key-field".to_owned());
