@@ -125,7 +125,7 @@ fn option<'a>(
         return Err(given.conflict(option.name(), rival.name()));
     }
     if option.kind == Kind::Flag {
-        given.push(at, "");
+        given.push_flag(at, value.as_deref());
         return Ok(());
     }
     let Some(value) = value.or_else(|| rest.next().cloned()) else {

@@ -11,6 +11,8 @@ use super::{ParsedArgs, Spec, Stop, block_on, usage};
 
 /// Stands for a command line that selects no declared action, so that the guard fails closed.
 const UNDECLARED: Action = Action::changes("", "Run this command");
+/// The flags that allow a command to do more harm than it would without them.
+const CONSENT_FLAGS: [&str; 4] = ["yes", "execute", "force", "permanent"];
 
 /// A parsed command line, from any of the parsers. Abbreviations, verbs and defaults have been
 /// resolved.
@@ -126,6 +128,10 @@ impl CommandLine {
     }
 }
 
+fn means_no(word: &str) -> bool {
+    ["false", "no", "n", "0"].iter().any(|it| it.eq_ignore_ascii_case(word))
+}
+
 fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
@@ -171,6 +177,37 @@ impl ParsedArgs {
         }
     }
 
+    /// Records a flag. Kafka's parsers ignore its value, but `--yes=false` must not confirm.
+    pub(super) fn push_flag(&mut self, at: usize, value: Option<&str>) {
+        let is_consent =
+            self.spec.options.get(at).is_some_and(|it| CONSENT_FLAGS.contains(&it.name()));
+        let is_withheld = value.is_some_and(|it| it.is_empty() || means_no(it));
+        if !(self.is_native() && is_consent && is_withheld) {
+            self.push(at, "");
+        }
+    }
+
+    /// Scripts may pass stray words, but not one that was meant to hold a change back: `dry-run`
+    /// with wrong dashes, or the `false` of `--execute false`.
+    pub(super) fn check_stray_words(&self, actions: &[Action]) -> Result<(), Stop> {
+        let line = self.command_line();
+        let acts = actions.iter().any(|it| it.effect > Effect::Reads && line.selects(it));
+        if !acts || line.has("dry-run") {
+            return Ok(());
+        }
+        let follows_consent = |word: &str| {
+            let mut pairs = self.args.windows(2).filter(|pair| pair[1] == word);
+            pairs.any(|pair| CONSENT_FLAGS.contains(&pair[0].trim_start_matches('-')))
+        };
+        for word in self.positional.iter().skip(self.spec.max_positionals) {
+            let letters = word.replace(|it: char| !it.is_alphabetic(), "");
+            if letters == "dryrun" || self.is_native() && means_no(word) && follows_consent(word) {
+                return Err(self.usage(&format!("'{word}' is not an option, so nothing was done")));
+            }
+        }
+        Ok(())
+    }
+
     /// Like [`CommandLine::guard`], for a [`Tool`](super::Tool).
     pub(super) fn guard(&mut self, actions: &[Action]) -> Result<(), Stop> {
         // An empty shell variable can turn `--dry-run` into the value of the option before it.
@@ -180,6 +217,7 @@ impl ParsedArgs {
         if is_misplaced && actions.iter().any(|it| it.effect >= Effect::Changes) {
             return Err(self.usage("--dry-run stands where a value is expected"));
         }
+        self.check_stray_words(actions)?;
         let addressed = self.levels().find(|it| it.spec.position("bootstrap-server").is_some());
         let given = addressed.or(self.levels().last()).unwrap_or(self);
         let context = matches!(given.origin, Origin::Context(_)).then(|| given.cluster_label());

@@ -45,7 +45,7 @@ fn take<'a>(
     let Some(option) = given.spec.options.get(at) else { return Ok(()) };
     let kind = option.kind;
     match (kind, value) {
-        (Kind::Flag, _) => given.push(at, ""),
+        (Kind::Flag, _) => given.push_flag(at, value),
         (_, Some(value)) => given.push(at, value),
         (_, None) if option.optional => {
             let default = option.default.unwrap_or_default();

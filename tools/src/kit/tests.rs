@@ -1,7 +1,7 @@
 //! Tests of the two parsers: what they accept and how they report errors.
 
 use super::argparse::{parse, parse_str};
-use super::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
+use super::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -54,6 +54,24 @@ fn joptsimple_takes_every_spelling() {
     assert_eq!(given.value("topic"), Ok(Some("--list")));
     assert!(!given.has("list"));
     assert_eq!(given.positional(), ["-", "rest", "--list"]);
+}
+
+#[test]
+fn a_word_that_withholds_consent_is_never_ignored() {
+    const ACTIONS: &[Action] = &[Action::reads("--list"), Action::changes("--execute", "Do it")];
+    let parsed = |words: &str| {
+        let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
+        let spec = spec().flag("execute", "Act.").flag("yes", "Confirm.");
+        super::joptsimple::parse("ottla tool", &words, spec).expect("understood")
+    };
+    assert!(!parsed("--yes=False").has("yes") && !parsed("--execute=").has("execute"));
+    assert!(parsed("--yes=true").has("yes"));
+    for words in ["--execute false", "--execute --yes no", "--execute \u{2013}dry-run"] {
+        assert!(parsed(words).check_stray_words(ACTIONS).is_err(), "{words}");
+    }
+    for words in ["--execute true", "0 --execute", "--list dry-run", "--execute --topic dry-run"] {
+        assert!(parsed(words).check_stray_words(ACTIONS).is_ok(), "{words}");
+    }
 }
 
 #[test]
