@@ -64,7 +64,7 @@ async fn no_column_is_dropped() {
         (",value,note\n0,a,", r#"={"column_1":"0","value":"a","note":""}"#),
         (",name\n0,a", r#"={"column_1":"0","name":"a"}"#),
         ("timestamp,value\n1,2", r#"={"timestamp":"1","value":"2"}"#),
-        ("key,value,unit\na,2,m", r#"a={"key":"a","value":"2","unit":"m"}"#),
+        ("key,value,unit\na,2,m", "a=2 unit=m"),
         ("key,vaule\na,value", r#"={"key":"a","vaule":"value"}"#),
         ("key,value,timestamp,\na,b,1,c", "a=b timestamp=1 column_4=c"),
         ("offset,value,value_format,Note\n1,a,text,b", "=a Note=b"),
@@ -72,6 +72,16 @@ async fn no_column_is_dropped() {
         assert_eq!(texts(&csv(), file), [expected]);
     }
     assert_eq!(texts(&csv(), "a\nvalue\nb"), [r#"={"a":"value"}"#, r#"={"a":"b"}"#]);
+}
+
+#[tokio::test]
+async fn a_table_of_records_keeps_its_values_with_fewer_or_more_columns() {
+    assert_eq!(texts(&csv(), "partition,offset,timestamp,key,value\n0,1,5,a,b"), ["a=b"]);
+    assert_eq!(texts(&csv(), "partition,offset,value\n0,1,b"), ["=b"]);
+    let keeping = Import { keep_timestamps: Some(true), ..csv() };
+    let file = b"timestamp,value,note\n5,b,c";
+    assert_eq!(texts(&keeping, file), ["=b note=c"]);
+    assert_eq!(records(&keeping, file).unwrap()[0].timestamp, Some(5));
 }
 
 #[tokio::test]

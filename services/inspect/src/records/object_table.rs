@@ -37,7 +37,7 @@ impl ObjectColumns {
             Some(name) => Some(position(name).ok_or_else(|| {
                 invalid(format!("no column is named {name}: there are {}", listed(columns)))
             })?),
-            // A further column must not cost a table of keys and values its keys.
+            // A schema must not cost a table of keys and values its keys.
             None => position("value").and(position("key")),
         };
         let fields = columns.iter().map(|Column { name, is_named }| {

@@ -108,19 +108,22 @@ impl RecordColumns {
     pub(super) fn of(columns: &[Column], import: &Import) -> Result<Option<Self>> {
         let names: Vec<String> = columns.iter().map(|column| normalized(&column.name)).collect();
         let has = |name: &str| names.iter().any(|it| it == name);
-        let is_export = has("value_format") || has("key_format");
+        // An export may have lost its formats in a spreadsheet.
+        let is_export =
+            has("value_format") || has("key_format") || has("partition") && has("offset");
         let is_wanted = |name: &str| match name {
             "partition" => import.keep_partitions,
             // Spreadsheets save timestamps as 1.8E+12, which matters only if they are kept.
             "timestamp" => import.keep_timestamps.unwrap_or(is_export),
             _ => name != "offset",
         };
-        let is_part = |name: &str| {
-            COLUMNS.contains(&name) && (has("key") || has("headers") || is_wanted(name))
-        };
+        let is_part = |name: &str| COLUMNS.contains(&name) && (has("headers") || is_wanted(name));
         let has_only_parts =
             columns.iter().zip(&names).all(|(column, name)| !column.is_named || is_part(name));
-        let holds_records = is_export || has_only_parts && import.value_schema.is_none();
+        // A row that became an object would lose the partition or timestamp that is to be kept.
+        let has_kept_part = ["partition", "timestamp"].iter().any(|it| has(it) && is_wanted(it));
+        let names_parts = has("key") || has_only_parts || has_kept_part;
+        let holds_records = is_export || names_parts && import.value_schema.is_none();
         if !has("value") || !holds_records || import.key_field.is_some() {
             return Ok(None);
         }
