@@ -29,10 +29,22 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
     let samples: Vec<_> = delimiters.iter().map(|it| Sample::read(head, *it, first_line)).collect();
     let known = normalized(key_column.unwrap_or("value"));
     let with_known = samples.iter().filter_map(|sample| sample.header_with(&known));
-    if let Some(header) = with_known.min_by_key(|header| header.line) {
+    let mut candidates: Vec<_> = samples.iter().filter_map(Sample::candidate).collect();
+    // Commas find a column `value` even in `Value, EUR;Name`.
+    let has_rival = |header: &HeaderRow| {
+        let mut others = candidates.iter().filter(|it| it.delimiter != header.delimiter);
+        header.delimiter == b','
+            && others.any(|it| it.row.line == header.line && it.fit_percent >= 50)
+    };
+    if let Some(header) = with_known.min_by_key(|header| header.line)
+        && (key_column.is_some() || !has_rival(&header))
+    {
         return Ok(header);
     }
-    let mut candidates: Vec<_> = samples.iter().filter_map(Sample::candidate).collect();
+    // Unlike the other delimiters, tabs are not part of the text of every row.
+    if candidates.iter().any(|it| it.delimiter == b'\t' && it.fit_percent == 100) {
+        candidates.retain(|it| it.delimiter == b'\t');
+    }
     candidates.sort_by_key(|it| (Reverse(it.fit_percent), it.row.line, Reverse(it.row.width())));
     match &candidates[..] {
         [] => {
@@ -41,8 +53,9 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
             let delimiter = padded.map_or(delimiters[0], |sample| sample.delimiter);
             Ok(HeaderRow { delimiter, line: first_line })
         }
-        [best, next, ..] if next.fit_percent == 100 && next.row.line == best.row.line => {
-            let [one, other] = [best, next].map(|it| char::from(it.delimiter));
+        [best, next, ..] if next.rivals(best) => {
+            let pair = if next.delimiter == b',' { [next, best] } else { [best, next] };
+            let [one, other] = pair.map(|it| char::from(it.delimiter));
             Err(format!(
                 "line {}: both {one:?} and {other:?} could separate the columns: add a first line \
                  such as sep={other}",
@@ -55,6 +68,11 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
             title.line,
             row.line,
             row.width()
+        )),
+        [Candidate { later_header: Some(later), row, .. }, ..] => Err(format!(
+            "line {} names fewer columns than line {} fills: remove the lines above the header, \
+             or else name all columns",
+            row.line, later.line
         )),
         [best, ..] => Ok(HeaderRow { delimiter: best.delimiter, line: best.row.line }),
     }
@@ -83,6 +101,29 @@ struct Candidate<'a> {
     doubtful_title: Option<&'a Row>,
     /// How many of the rows below it have its width.
     fit_percent: usize,
+    /// A row below that may be the header, if this one is a title of several cells.
+    later_header: Option<&'a Row>,
+}
+
+impl Candidate<'_> {
+    /// Whether this delimiter is as likely as that of `best`. Decimal commas can fit every row,
+    /// while the true delimiter misses a ragged one.
+    fn rivals(&self, best: &Self) -> bool {
+        let enough_percent = if best.delimiter == b',' { 50 } else { 100 };
+        self.row.line == best.row.line && self.fit_percent >= enough_percent
+    }
+}
+
+/// The first row that fills the padding of `rows[0]`, unless it just has a remark at its end.
+fn later_header(rows: &[Row]) -> Option<&Row> {
+    let first = rows.first()?;
+    let named = filled_width(first);
+    let pair = rows.windows(2).find(|pair| filled_width(&pair[1]) > named)?;
+    let row = &pair[1];
+    let width = filled_width(row);
+    let follows_blank = pair[0].line + 1 < row.line;
+    let is_full = width <= first.width() && row.cells().take(width).all(is_filled);
+    (is_full && (follows_blank || width > named + 1)).then_some(row)
 }
 
 fn is_filled(cell: &str) -> bool {
@@ -135,6 +176,7 @@ impl Sample {
             row,
             doubtful_title,
             fit_percent,
+            later_header: later_header(&self.rows[index..]),
         })
     }
 }

@@ -63,6 +63,8 @@ async fn no_column_is_dropped() {
     for (file, expected) in [
         (",value,note\n0,a,", r#"={"column_1":"0","value":"a","note":""}"#),
         (",name\n0,a", r#"={"column_1":"0","name":"a"}"#),
+        ("a,b,\n1,2,late", r#"={"a":"1","b":"2","column_3":"late"}"#),
+        ("id\tValue, EUR\na\t1,5", r#"={"id":"a","Value, EUR":"1,5"}"#),
         ("timestamp,value\n1,2", r#"={"timestamp":"1","value":"2"}"#),
         ("key,value,unit\na,2,m", "a=2 unit=m"),
         ("key,vaule\na,value", r#"={"key":"a","vaule":"value"}"#),
@@ -100,6 +102,11 @@ async fn a_doubtful_file_is_refused_with_the_cause() {
         (b"name\nAnn\nLee, Bo", "line 3: the header has 1"),
         (b"Orders\nid;n\n1;2", "line 1 names one column"),
         (b"name;price,net\na;1,5", "could separate"),
+        (b"Value, EUR;Name\n1,5;a", "such as sep=;"),
+        (b"id;price,net;city\na;1,5;b", "such as sep=;"),
+        (b"name;price,net\na;1,5\nb;2,5;", "such as sep=;"),
+        (b"Report,May,\n,,\nid,name,city\n1,a,b", "line 1 names fewer columns than line 3"),
+        (b"Report,May,,\nid,name,city,zip\n1,a,b,c", "line 1 names fewer columns than line 2"),
         (b"1,Ann\n2,Bo", "must name the columns"),
     ] {
         let error = records(&csv(), file).unwrap_err();
