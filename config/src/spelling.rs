@@ -161,9 +161,11 @@ fn size_with_unit(text: &str) -> Option<i64> {
 pub fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
     let text = text.trim();
     let age = if text == "now" { Some(0) } else { duration_ms(text).ok() };
+    // `31-01-26` would be a day in the year 31, and so select all records.
+    let has_full_year = text.find('-') == Some(4);
     age.map(|age| now_ms.saturating_sub(age))
         .or_else(|| digits(text).filter(|ms| *ms == 0 || text.len() == UNIX_MS_DIGITS))
-        .or_else(|| date_ms(text))
+        .or_else(|| date_ms(text).filter(|_| has_full_year))
         .ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30:00Z"))
 }
 

@@ -20,7 +20,7 @@ fn omitted_time_parts_have_defaults() {
     ] {
         assert_eq!(time_ms(text, 10 * DAY), Ok(ms), "{text}");
     }
-    for wrong in ["", "d", "-7d", "soon", "7", "7w", "1970-13-01", "1970-01-03T25:00"] {
+    for wrong in ["", "d", "-7d", "soon", "7", "7w", "31-01-26", "1970-13-01", "1970-01-03T25:00"] {
         assert!(time_ms(wrong, 0).is_err(), "{wrong}");
     }
 }
