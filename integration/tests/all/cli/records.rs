@@ -137,6 +137,9 @@ async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions
     ] {
         assert_eq!(consume(options), expected, "{options}");
     }
+    place.out("produce late --format records", "{\"timestamp\":3000}\n{\"timestamp\":1000}\n");
+    let stopped = place.run("consume late --until 1970-01-01T00:00:02Z", "");
+    assert!(text(&stopped.stderr).contains("--until misses records"), "{stopped:?}");
 }
 
 #[test]

@@ -30,12 +30,13 @@ pub(super) struct Bounds {
     ends: BTreeMap<TopicPartition, Offset>,
     pub(super) has_end_offsets: bool,
     is_grouped: bool,
+    has_warned_of_order: bool,
 }
 
 impl Bounds {
     pub(super) fn new(limit: Limit, partitions: &[TopicPartition], is_grouped: bool) -> Self {
         let ends = partitions.iter().map(|at| (at.clone(), Offset(i64::MAX))).collect();
-        Self { limit, ends, has_end_offsets: false, is_grouped }
+        Self { limit, ends, has_end_offsets: false, is_grouped, has_warned_of_order: false }
     }
 
     fn end(&self, partition: &TopicPartition) -> Offset {
@@ -59,6 +60,7 @@ impl Bounds {
             return Ok(None);
         }
         let mut records = consumer.poll(wait.min(CHECK_INTERVAL)).await?;
+        self.warn_if_out_of_order(&records);
         let mut first_unwanted = BTreeMap::new();
         records.retain(|record| {
             let partition = record.topic_partition();
@@ -76,6 +78,24 @@ impl Bounds {
             consumer.pause(&[partition])?;
         }
         Ok(Some(records))
+    }
+
+    /// Says once if a fetched record within the time limit lies behind one that ends its partition.
+    fn warn_if_out_of_order(&mut self, records: &[ConsumerRecord]) {
+        let until = self.limit.until;
+        let missed = records.windows(2).find(|pair| {
+            pair[0].timestamp > until
+                && pair[1].timestamp <= until
+                && pair[0].topic_partition() == pair[1].topic_partition()
+        });
+        if let Some(pair) = missed.filter(|_| !self.has_warned_of_order) {
+            self.has_warned_of_order = true;
+            eprintln!(
+                "WARN the timestamps of {} are out of order, so --until misses records: use \
+                 --to-end --filter 'timestamp <= {until}'",
+                pair[1].topic_partition()
+            );
+        }
     }
 
     pub(super) fn is_reached(&self, consumer: &Consumer) -> bool {
