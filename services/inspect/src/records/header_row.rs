@@ -41,8 +41,10 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
     {
         return Ok(header);
     }
-    // Unlike the other delimiters, tabs are not part of the text of every row.
-    if candidates.iter().any(|it| it.delimiter == b'\t' && it.fit_percent == 100) {
+    // A tab in every row is the delimiter, unless it only aligns the cells after another one.
+    let is_aligned = |row: &Row| row.cell(0).ends_with([',', ';', '|']);
+    let tabbed = candidates.iter().find(|it| it.delimiter == b'\t');
+    if tabbed.is_some_and(|it| it.fit_percent == 100 && !is_aligned(it.row)) {
         candidates.retain(|it| it.delimiter == b'\t');
     }
     candidates.sort_by_key(|it| (Reverse(it.fit_percent), it.row.line, Reverse(it.row.width())));

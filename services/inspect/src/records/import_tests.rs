@@ -69,6 +69,7 @@ async fn no_column_is_dropped() {
         ("key,value,unit\na,2,m", "a=2 unit=m"),
         ("key,vaule\na,value", r#"={"key":"a","vaule":"value"}"#),
         ("key,value,timestamp,\na,b,1,c", "a=b timestamp=1 column_4=c"),
+        ("partition,offset,key,value,n\n0,1,a,b,c", "a=b partition=0 offset=1 n=c"),
         ("offset,value,value_format,Note\n1,a,text,b", "=a Note=b"),
     ] {
         assert_eq!(texts(&csv(), file), [expected]);
@@ -107,6 +108,7 @@ async fn a_doubtful_file_is_refused_with_the_cause() {
         (b"name;price,net\na;1,5\nb;2,5;", "such as sep=;"),
         (b"Report,May,\n,,\nid,name,city\n1,a,b", "line 1 names fewer columns than line 3"),
         (b"Report,May,,\nid,name,city,zip\n1,a,b,c", "line 1 names fewer columns than line 2"),
+        (b"a,\tb\n1,\t2", "could separate"),
         (b"1,Ann\n2,Bo", "must name the columns"),
     ] {
         let error = records(&csv(), file).unwrap_err();

@@ -109,8 +109,9 @@ impl RecordColumns {
         let names: Vec<String> = columns.iter().map(|column| normalized(&column.name)).collect();
         let has = |name: &str| names.iter().any(|it| it == name);
         // An export may have lost its formats in a spreadsheet.
-        let is_export =
-            has("value_format") || has("key_format") || has("partition") && has("offset");
+        let has_others = names.iter().any(|it| !it.is_empty() && !COLUMNS.contains(&it.as_str()));
+        let is_trimmed_export = has("partition") && has("offset") && !has_others;
+        let is_export = has("value_format") || has("key_format") || is_trimmed_export;
         let is_wanted = |name: &str| match name {
             "partition" => import.keep_partitions,
             // Spreadsheets save timestamps as 1.8E+12, which matters only if they are kept.
