@@ -56,6 +56,8 @@ fn with_clock<F: Future<Output = ()>>(
     settings: &[(&str, &str)],
     test: impl FnOnce(SocketAddr, Arc<Node>, Arc<Server>) -> F,
 ) {
+    // Some tests open more sockets than the 256 that macOS starts with.
+    ottla_runtime::raise_file_limit();
     actix::System::new().block_on(async {
         let node = node_with_clock(clock, 2, Settings::with(settings.iter().copied()).unwrap());
         let sockets = SocketOptions {
