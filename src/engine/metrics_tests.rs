@@ -327,8 +327,8 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
         ]);
         if cfg!(any(not(target_os = "linux"), ottla_posix)) {
             there.extend([
-                "kafka_server_kafkaserver_linux_disk_read_bytes_total",
-                "kafka_server_kafkaserver_linux_disk_write_bytes_total",
+                "kafka_server_kafkaserver_linux_disk_read_bytes",
+                "kafka_server_kafkaserver_linux_disk_write_bytes",
                 "process_resident_memory_bytes",
                 "process_start_time_seconds",
                 "process_threads",
