@@ -44,7 +44,7 @@ fn a_thread_that_is_left_keeps_no_pipe() {
     let lent = Pipe::borrow().unwrap();
     drop(Pipe::borrow().unwrap());
     assert!(kept() > 0);
-    close_idle();
+    close_idle_pipes();
     assert_eq!(kept(), 0);
     // A pipe that was in use still returns to the pool.
     drop(lent);

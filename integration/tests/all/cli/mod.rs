@@ -9,6 +9,7 @@
 //! need only mention the same facts ([`Sentences`]). Only the first line of stderr is compared,
 //! since it carries the message.
 
+#[cfg(test)]
 mod actions;
 mod cat;
 mod cluster;
@@ -27,6 +28,7 @@ mod on_kafka;
 mod placement;
 mod producers;
 mod queues;
+#[cfg(test)]
 mod records;
 mod server;
 mod share_groups;

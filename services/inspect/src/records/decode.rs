@@ -323,7 +323,7 @@ impl Decoder {
             Format::Protobuf => DataFormat::Protobuf,
             _ => DataFormat::JsonSchema,
         };
-        Ok((format, schema.decode(&framed, style).map_err(|error| invalid(error))?))
+        Ok((format, schema.decode(&framed, style).map_err(invalid)?))
     }
 
     pub(super) fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
