@@ -10,7 +10,7 @@
 //! use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 //!
 //! pub const TOOL: Tool =
-//!     Tool { name: "log-dirs", about: "Show how much …", actions: &[Action::reads("")], spec, run };
+//!     Tool { name: "log-dirs", about: "Show …", actions: &[Action::reads("")], spec, run };
 //!
 //! fn spec() -> Spec {
 //!     Spec::joptsimple()

@@ -1,7 +1,7 @@
 //! Log directories on a file system that ignores case, as those of macOS and Windows do.
 //!
-//! There `orders-0` and `Orders-0` are one directory. It belongs to the partition that had it first,
-//! and does not exist for the other, which can therefore neither open nor remove that log.
+//! There `orders-0` and `Orders-0` are one directory. It belongs to the partition that had it
+//! first, and does not exist for the other, which can therefore neither open nor remove that log.
 
 use std::path::Path;
 
