@@ -239,3 +239,18 @@ fn partitions_are_recreated_on_a_replaced_disk() {
     assert!(lost.iter().all(|line| counts.contains(line)), "{counts}");
     broker.stop();
 }
+
+#[test]
+fn a_disk_that_ignores_case_refuses_a_topic_in_another_case() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = OttlaOptions::default().data_dir(dir.path()).with_http();
+    drop(options.clone().start());
+    // Where case matters, this file misleads the broker's probe.
+    let probed = dir.path().join("META.properties");
+    fs::File::options().create(true).append(true).open(probed).unwrap();
+    let broker = options.start();
+    let create = |name| broker.http().post("/api/topics", &serde_json::json!({"name": name}));
+    create("orders").ok();
+    let refusal = create("Orders").body;
+    assert!(refusal.contains("only in case"), "{refusal}");
+}
