@@ -8,7 +8,7 @@ use ottla_client::Tcp;
 use ottla_runtime::timeout;
 
 use crate::client::{Ensemble, Session};
-use crate::layout::{self, BROKER_IDS, BROKER_SEQUENCE, child};
+use crate::layout::{self, BROKER_IDS, BROKER_SEQUENCE, Listeners, child};
 use crate::machine::{Newcomer, Start, View};
 use crate::znode::{Op, Read, Value, ZkError};
 
@@ -61,7 +61,11 @@ pub async fn generate_broker_id(session: &Session, reserved: i32) -> Result<i32,
 ///
 /// # Errors
 /// The value is invalid, or no server has answered within `limit`.
-pub async fn find_brokers(connect: &str, limit: Duration) -> Result<Vec<String>, ZkError> {
+pub async fn find_brokers(
+    connect: &str,
+    wanted: Listeners,
+    limit: Duration,
+) -> Result<Vec<String>, ZkError> {
     let find = async {
         let session = Ensemble::new(connect, limit, Arc::new(Tcp)).connect().await?;
         let listed = session.read(&Read::Children(BROKER_IDS.to_owned()), false).await?;
@@ -71,11 +75,23 @@ pub async fn find_brokers(connect: &str, limit: Duration) -> Result<Vec<String>,
         for id in ids {
             if let Value::Data(it) = session.read(&Read::Data(child(BROKER_IDS, id)), false).await?
             {
-                found.extend(layout::parse_broker(&it.data).into_iter().flatten());
+                found.extend(layout::parse_broker(&it.data, wanted).into_iter().flatten());
             }
         }
         session.close().await;
         Ok(found)
     };
     timeout(limit, find).await.unwrap_or(Err(ZkError::Unreachable))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secured_listeners_are_found_only_on_request() {
+        let znode = br#"{"endpoints": ["SSL://a:1", "PLAINTEXT://a:2"]}"#;
+        assert_eq!(layout::parse_broker(znode, Listeners::Plaintext).unwrap(), ["a:2"]);
+        assert_eq!(layout::parse_broker(znode, Listeners::All).unwrap(), ["a:1", "a:2"]);
+    }
 }

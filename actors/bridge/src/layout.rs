@@ -130,20 +130,29 @@ pub(crate) fn broker(it: &Registration<'_>) -> String {
     fields.to_string()
 }
 
-/// The `host:port` of each plaintext listener in a child of [`BROKER_IDS`].
+/// Which of a broker's listeners are wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listeners {
+    /// Those that need neither TLS nor a login.
+    Plaintext,
+    /// Those of any security protocol.
+    All,
+}
+
+/// The `host:port` of each wanted listener in a child of [`BROKER_IDS`].
 #[must_use]
-pub fn parse_broker(data: &[u8]) -> Option<Vec<String>> {
+pub fn parse_broker(data: &[u8], wanted: Listeners) -> Option<Vec<String>> {
     let fields = parse(data)?;
     let Some(endpoints) = fields["endpoints"].as_array() else {
         let port = u16::try_from(fields["port"].as_u64()?).ok()?;
         return Some(vec![host_and_port(fields["host"].as_str()?, port)]);
     };
-    let plain = |endpoint: &Value| {
+    let address = |endpoint: &Value| {
         let (name, address) = endpoint.as_str()?.split_once("://")?;
         let protocol = fields["listener_security_protocol_map"][name].as_str().unwrap_or(name);
-        (protocol == "PLAINTEXT").then(|| address.to_owned())
+        (wanted == Listeners::All || protocol == "PLAINTEXT").then(|| address.to_owned())
     };
-    Some(endpoints.iter().filter_map(plain).collect())
+    Some(endpoints.iter().filter_map(address).collect())
 }
 
 pub(crate) fn parse_broker_epoch(data: &[u8]) -> Option<i64> {

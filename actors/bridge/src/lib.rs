@@ -32,6 +32,7 @@ pub use actor::{BridgeHandle, Host};
 pub use client::{Acl, CreateMode, Ensemble, RequestError, Session, Stat};
 pub use command::Command;
 pub use discovery::{find_brokers, generate_broker_id, survey};
+pub use layout::Listeners;
 pub use machine::{Identity, Newcomer, Start, Status};
 pub use offsets::{ConsumerOffsets, OffsetAccess, OffsetResults};
 pub use takeover::{KafkaBroker, KafkaLog, Role, Takeover, UNPROTECT};

@@ -18,7 +18,8 @@ pub(super) fn resolve(given: &mut ParsedArgs) -> Result<(), Stop> {
     }
     given.exclude("zookeeper", &["bootstrap-server"])?;
     let address = given.value("zookeeper")?.unwrap_or_default();
-    let why = match actix::System::new().block_on(ottla_bridge::find_brokers(address, TIMEOUT)) {
+    let search = ottla_bridge::find_brokers(address, ottla_bridge::Listeners::Plaintext, TIMEOUT);
+    let why = match actix::System::new().block_on(search) {
         Ok(brokers) if !brokers.is_empty() => {
             given.add("bootstrap-server", &brokers.join(","));
             return Ok(());

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use ottla_bridge::{Ensemble, Op, Read, Session, Value, ZkError, find_brokers};
+use ottla_bridge::{Ensemble, Listeners, Op, Read, Session, Value, ZkError, find_brokers};
 use ottla_client::Tcp;
 use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for};
@@ -96,7 +96,9 @@ impl Tree {
     }
 
     fn brokers(&self) -> Vec<String> {
-        actix::System::new().block_on(find_brokers(&self.0, SESSION)).expect("a response")
+        actix::System::new()
+            .block_on(find_brokers(&self.0, Listeners::Plaintext, SESSION))
+            .expect("a response")
     }
 
     fn controller(&self) -> usize {

@@ -77,7 +77,8 @@ async fn guard(given: &ParsedArgs, address: &str, command: &Command) -> Result<(
     );
     let targets = move || {
         let brokers_at = |root: &String| {
-            let brokers = block_on(ottla_bridge::find_brokers(root, zookeeper::TIMEOUT));
+            let wanted = ottla_bridge::Listeners::All;
+            let brokers = block_on(ottla_bridge::find_brokers(root, wanted, zookeeper::TIMEOUT));
             Ok(Target::Addresses(brokers.map_err(Stop::error)?.join(",")))
         };
         roots.iter().map(brokers_at).collect()
