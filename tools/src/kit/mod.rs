@@ -100,6 +100,7 @@ mod stop;
 pub mod times;
 mod tool;
 mod units;
+mod upgraded_file;
 mod usage;
 pub mod verbs;
 pub(crate) mod zookeeper;
@@ -130,6 +131,7 @@ pub use spec::{Kind, Spec};
 pub(crate) use stale::{warn_if_held_back, warn_if_stale};
 pub use stop::Stop;
 pub use tool::Tool;
+pub use upgraded_file::former_data_override;
 
 #[cfg(test)]
 mod tests;
