@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::postgres::database::Database;
 
-/// Each node takes three ports, and each procedure at most one new cluster.
+/// Each node takes three ports, and each procedure at most two new clusters.
 const PORTS: usize = 100;
 
 /// Runs the named procedures, or without names those that the seed chooses.
@@ -58,6 +58,12 @@ fn seeded_sequences_lose_only_what_was_announced() {
         Ok(seed) => run(seed.parse().unwrap(), &procedures),
         Err(_) => (1..=20).for_each(|seed| run(seed, "")),
     }
+}
+
+#[test]
+#[ignore = "full"]
+fn a_restore_before_every_start_happens_only_once() {
+    run(2, "restore_before_every_start");
 }
 
 #[test]

@@ -7,15 +7,17 @@ run throughout, and an audit follows.
 """
 
 import json
+import re
 import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from applications import new_key
 from audit import PRODUCED_TOPICS, read
-from cluster import Cluster, eventually, expect, kill
+from cluster import Cluster, Node, eventually, expect, kill
 from confluent_kafka import KafkaException
 from shop import BRISK, Shop
 
@@ -101,6 +103,52 @@ def total_loss(shop: Shop) -> None:
     point = shop.random.choice(["", max(shop.saved)])
     shop.work()
     resume_on(shop, lose_cluster(shop), point)
+
+
+@procedure()
+def restore_before_every_start(shop: Shop) -> None:
+    """The Helm chart's procedure, after which the confirmation stays in the values."""
+
+    def command(node: Node, options: str) -> str:
+        return f"restore {shop.url} {node.file} --if-needed {options} --output json"
+
+    def prepare(node: Node, options: str) -> Any:
+        return json.loads(shop.host.run(command(node, options)))
+
+    def requested_confirmation(node: Node, options: str) -> str:
+        result = shop.host.attempt(command(node, options))
+        request = re.search(r"--confirm \d+", result.stderr)
+        assert result.returncode != 0 and request and not any(node.data.glob("*")), result
+        return request[0]
+
+    shop.work()
+    replacement = lose_cluster(shop)
+    confirmation = requested_confirmation(replacement.nodes[0], "")
+    shop.sql("ALTER ROLE sink CONNECTION LIMIT 0")
+    points = set()
+    # The third node comes when the others already run.
+    for nodes in replacement.nodes[:2], replacement.nodes[2:]:
+        for node in nodes:
+            report = prepare(node, confirmation)
+            shop.accept_rollback(report)
+            points.add(report["point"]["time"])
+            node.launch()
+        for node in nodes:
+            eventually(node.expect_started)
+    assert len(points) == 1, points
+    shop.move_after_loss(replacement, lambda: shop.sql("ALTER ROLE sink CONNECTION LIMIT -1"))
+    shop.save()
+    eventually(lambda: expect(not replacement.complaints(), "the cluster is not healthy yet"))
+
+    assert requested_confirmation(shop.new_cluster("empty").nodes[0], confirmation) != confirmation
+    node = shop.random.choice(replacement.nodes)
+    node.stop()
+    assert prepare(node, confirmation)["skipped"] == "it has its data"
+    if len(replacement.nodes) > 1:
+        shutil.rmtree(node.data)
+        assert prepare(node, confirmation)["skipped"] == "its cluster is running"
+    node.launch()
+    eventually(node.expect_started)
 
 
 @procedure()
