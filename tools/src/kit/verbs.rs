@@ -47,13 +47,21 @@ pub(crate) fn list_by_default(given: &ParsedArgs) -> Added {
     Vec::from_iter((!has_verb(given)).then(|| ("list", String::new())))
 }
 
-/// Removes the flag `--version` if `words` mean the version of something else. The command would
-/// otherwise print Kafka's release and succeed without having acted.
+/// Removes the flag `--version` if `words` mean the version of something that they name, as in
+/// `delete NAME --version 2`. The command would otherwise print Kafka's release and succeed without
+/// having acted. Anywhere else the flag takes no value, whatever follows it.
 pub(super) fn release_version(spec: &mut Spec, words: &[String]) {
-    let has_value = words.iter().any(|word| word.starts_with("--version="))
-        || words.windows(2).any(|pair| pair[0] == "--version" && !pair[1].starts_with('-'));
+    let words = words.iter().flat_map(|word| word.splitn(2, '='));
+    let words = Vec::from_iter(words.map(|word| word.trim_start_matches('-')));
+    let is_version = |word: &str| word == "latest" || word.parse::<u32>().is_ok();
+    let has_value = words.windows(2).any(|pair| pair[0] == "version" && is_version(pair[1]));
     let is_alias = spec.options.iter().any(|option| option.hidden.contains(&"version"));
-    if spec.style == Style::Joptsimple && (has_value || is_alias && words.len() > 1) {
+    let verbs = Vec::from_iter(words.iter().filter_map(|word| find(word, spec.verbs)));
+    let names_object = words.len() > 2 && verbs != ["list"];
+    if spec.style == Style::Joptsimple
+        && names_object
+        && (has_value || is_alias && !verbs.is_empty())
+    {
         spec.options.retain(|option| option.name() != "version");
     }
 }

@@ -58,7 +58,18 @@ fn nouns_list_and_take_verbs() {
     }
     fixture.out("schemas delete s --version 2", "");
     assert_eq!(fixture.json("schemas")[0]["versions"], json!([1]));
-    assert_eq!(fixture.out("schemas --version", ""), "4.3.0\n");
+    for line in [
+        "schemas --version",
+        "schemas --version list",
+        "schemas list --version",
+        "schemas --version --context prod",
+        "topics --version list",
+        "topics --version=1",
+        "consume --version jobs",
+    ] {
+        assert_eq!(fixture.out(line, ""), "4.3.0\n", "{line}");
+    }
+    fixture.refused("schemas delete s --version");
     assert!(fixture.refused("topics delete jobs --version 2").contains("unknown option"));
 }
 
