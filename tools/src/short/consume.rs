@@ -75,7 +75,13 @@ fn spec() -> Spec {
         .ottla_only()
         .value("since", Kind::Text, "time", "Start at an age (30m, 2h, 7d) or a UTC time.")
         .ottla_only()
-        .value("until", Kind::Text, "time", "Stop each partition at its first later record.")
+        .value(
+            "until",
+            Kind::Text,
+            "time",
+            "Stop each partition at its first later record, even if older ones follow.",
+        )
+        .more("To get those too, use --to-end --filter 'timestamp <= MILLISECONDS' instead.")
         .ottla_only()
         .flag("to-end", "Exit after the records that exist now.")
         .ottla_only()

@@ -140,6 +140,7 @@ async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions
     place.out("produce late --format records", "{\"timestamp\":3000}\n{\"timestamp\":1000}\n");
     let stopped = place.run("consume late --until 1970-01-01T00:00:02Z", "");
     assert!(text(&stopped.stderr).contains("--until misses records"), "{stopped:?}");
+    assert_eq!(place.json("consume late --to-end --filter timestamp<=2000")["offset"], 1);
 }
 
 #[test]
