@@ -14,6 +14,7 @@ use super::Stop;
 
 /// The address of a broker with default settings.
 pub const DEFAULT_ADDRESS: &str = "localhost:9092";
+const FILE: &str = "contexts.json";
 
 /// The connection details of a named cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Contexts {
     /// # Errors
     /// Fails if the file cannot be read or is malformed.
     pub fn load() -> Result<Self, String> {
-        let Some(path) = path() else { return Ok(Self::default()) };
+        let Some(path) = config_path(FILE) else { return Ok(Self::default()) };
         match ottla_config::read_text(&path) {
             Ok(text) => Self::parse(&text)
                 .ok_or_else(|| format!("{} is not a valid contexts file", path.display())),
@@ -95,26 +96,31 @@ impl Contexts {
         format!("{:#}\n", json!({"current": self.current, "contexts": contexts}))
     }
 
-    /// Writes the file under a temporary name and renames it.
+    /// Writes the file.
     ///
     /// # Errors
     /// Fails if the file cannot be written, or no home directory is set.
     pub fn save(&self) -> Result<(), String> {
-        let path = path().ok_or("neither XDG_CONFIG_HOME nor HOME is set")?;
-        let cannot = |error| format!("cannot write {}: {error}", path.display());
-        if let Some(dir) = path.parent() {
-            fs::create_dir_all(dir).map_err(cannot)?;
-        }
-        let unfinished = path.with_extension(format!("{}", std::process::id()));
-        let written = fs::write(&unfinished, self.text());
-        written.and_then(|()| fs::rename(&unfinished, &path)).map_err(cannot)
+        write_config(FILE, &self.text())
     }
 }
 
-fn path() -> Option<PathBuf> {
+/// Writes a file of the configuration directory under a temporary name, and renames it.
+pub(super) fn write_config(file: &str, text: &str) -> Result<(), String> {
+    let path = config_path(file).ok_or("neither XDG_CONFIG_HOME nor HOME is set")?;
+    let cannot = |error| format!("cannot write {}: {error}", path.display());
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir).map_err(cannot)?;
+    }
+    let unfinished = path.with_extension(format!("{}", std::process::id()));
+    let written = fs::write(&unfinished, text);
+    written.and_then(|()| fs::rename(&unfinished, &path)).map_err(cannot)
+}
+
+pub(super) fn config_path(file: &str) -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
-    Some(config.join("ottla/contexts.json"))
+    Some(config.join("ottla").join(file))
 }
 
 /// Returns the named context, or else the current one if there is one, together with its name.

@@ -4,7 +4,8 @@
 use std::io::{self, IsTerminal, Write};
 
 use super::action::{Action, Effect};
-use super::contexts::Contexts;
+use super::contexts::{self, Contexts};
+use super::identity::Identity;
 use super::native::Origin;
 use super::protection::{self, Protection, Target};
 use super::{ParsedArgs, Spec, Stop, block_on, usage};
@@ -61,16 +62,19 @@ impl CommandLine {
         Ok(riskiest)
     }
 
-    /// Replaces each `{option}` with that option's values.
+    /// Replaces each `{option}` with that option's values, or with its name if it is a flag.
     fn fill_in(&self, question: &str) -> String {
         let mut words = Vec::new();
         for word in question.split(' ') {
             let Some(option) = word.strip_prefix('{').and_then(|it| it.strip_suffix('}')) else {
-                words.push(word);
+                words.push(word.to_owned());
                 continue;
             };
             let given = self.options.iter().filter(|(name, _)| name == option);
-            words.extend(given.map(|(_, value)| value.as_str()));
+            words.extend(given.map(|(name, value)| match value.is_empty() {
+                true => format!("(--{name})"),
+                false => value.clone(),
+            }));
         }
         words.join(" ")
     }
@@ -221,6 +225,15 @@ impl ParsedArgs {
         let addressed = self.levels().find(|it| it.spec.position("bootstrap-server").is_some());
         let given = addressed.or(self.levels().last()).unwrap_or(self);
         let context = matches!(given.origin, Origin::Context(_)).then(|| given.cluster_label());
+        // A context that was saved offline or by an earlier release is identified at its first use.
+        if let Origin::Context(name) = &given.origin
+            && let Ok(Some((_, saved))) = contexts::resolve(Some(name))
+            && saved.protected
+            && Identity::remembered(&saved).is_none()
+        {
+            // The command itself reports a cluster that it cannot reach.
+            _ = saved.identify();
+        }
         let targets = |action: &Action| match action.targets {
             Some(find) => find(given),
             None => Ok(vec![given.brokers_target()?]),
@@ -275,6 +288,9 @@ mod tests {
         assert!(action("alter delete").unwrap().question.is_some());
         let question = action("alter").unwrap().question.unwrap();
         assert_eq!(line("ottla t", "alter").fill_in(question), "Alter x");
+        let options = vec![("permanent".to_owned(), String::new())];
+        let flagged = CommandLine { options, ..CommandLine::default() };
+        assert_eq!(flagged.fill_in("Delete {permanent}"), "Delete (--permanent)");
     }
 
     #[test]

@@ -88,6 +88,26 @@ impl HttpServer {
         }
         outcome
     }
+
+    /// The addresses of the brokers behind the server. Only a broker's own HTTP listener has them.
+    pub(super) async fn brokers(&self) -> Vec<String> {
+        let get = async |path| -> Value {
+            let (_, body) = self.request("GET", path, String::new()).await.unwrap_or_default();
+            serde_json::from_slice(&body).unwrap_or_default()
+        };
+        let cluster = get("/api/cluster").await;
+        let Some(nodes) = cluster["nodes"].as_array() else { return Vec::new() };
+        let addresses = nodes.iter().filter_map(|node| node["address"].as_str());
+        let mut brokers = Vec::from_iter(addresses.map(str::to_owned));
+        let listeners = get("/api/listeners").await;
+        for listener in listeners.as_array().into_iter().flatten() {
+            let Some((_, host, port)) = listener.as_str().and_then(origin) else { continue };
+            brokers.push(format!("{host}:{port}"));
+            // The broker may not know the name by which its host was reached.
+            brokers.extend(origin(&self.url).map(|(_, host, _)| format!("{host}:{port}")));
+        }
+        brokers
+    }
 }
 
 /// The `Authorization` header for `NAME:PASSWORD`.
@@ -139,15 +159,6 @@ pub fn origin(url: &str) -> Option<(&str, &str, &str)> {
     let (host, port) = authority.rsplit_once(':').unwrap_or((authority, ""));
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     Some((scheme, if address.is_ok_and(|it| it.is_loopback()) { "localhost" } else { host }, port))
-}
-
-/// The `host:port` that a URL is served at.
-pub(super) fn socket_address(url: &str) -> Option<String> {
-    Some(match origin(url)? {
-        ("https", host, "") => format!("{host}:443"),
-        (_, host, "") => format!("{host}:80"),
-        (_, host, port) => format!("{host}:{port}"),
-    })
 }
 
 /// Whether no network can read a password that is sent to `url`.

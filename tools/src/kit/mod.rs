@@ -81,6 +81,7 @@ pub mod exception;
 mod formats;
 mod guard;
 pub mod http_access;
+mod identity;
 pub mod java;
 mod joptsimple;
 mod json_file;

@@ -35,10 +35,11 @@ pub const TOOL: Tool = Tool {
         Action::changes("--import", "Import the schemas and their settings")
             .previews()
             .aimed_at(connection::targets),
-        Action::deletes("--delete", "Delete the subject {subject}").aimed_at(connection::targets),
+        Action::deletes("--delete", "Delete the subject {subject} {permanent}")
+            .aimed_at(connection::targets),
         Action::deletes(
             "--delete --schema-version",
-            "Delete version {schema-version} of {subject}",
+            "Delete version {schema-version} of {subject} {permanent}",
         )
         .aimed_at(connection::targets),
     ],

@@ -100,6 +100,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     contexts.save().map_err(Failure::Context)?;
     // The confirmation goes to stderr, because scripts rely on stdout being empty.
     eprintln!("{done}");
+    if let Action::Add { name, .. } = &arguments.action
+        && let Some(context) = contexts.all.get(name).filter(|it| it.protected)
+        && let Err(why) = context.identify()
+    {
+        eprintln!("WARN {name} may not be recognised at other addresses until it responds: {why}");
+    }
     arguments.output.print("", &json(&contexts))
 }
 

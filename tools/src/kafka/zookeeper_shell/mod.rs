@@ -6,6 +6,7 @@ mod execute;
 use std::io::{self, BufRead, Read, Write};
 
 use ottla_bridge::Session;
+use serde_json::Value;
 
 use self::command::{Command, Operation};
 use crate::kit::{Action, Out, ParsedArgs, Spec, Stop, Target, Tool, block_on, zookeeper};
@@ -75,17 +76,26 @@ async fn guard(given: &ParsedArgs, address: &str, command: &Command) -> Result<(
     let roots = Vec::from_iter(
         ends.map(|end| format!("{}{}", address.trim_end_matches('/'), &path[..end])),
     );
-    let targets = move || {
-        let brokers_at = |root: &String| {
-            let wanted = ottla_bridge::Listeners::All;
-            let brokers = block_on(ottla_bridge::find_brokers(root, wanted, zookeeper::TIMEOUT));
-            Ok(Target::Addresses(brokers.map_err(Stop::error)?.join(",")))
-        };
-        roots.iter().map(brokers_at).collect()
-    };
+    let targets = move || roots.iter().map(|root| block_on(cluster_at(root))).collect();
     // Ask on another thread, so that the session keeps sending pings meanwhile.
     let asked = actix_rt::task::spawn_blocking(move || line.guard(TOOL.actions, targets));
     asked.await.map_err(Stop::error)?
+}
+
+/// The cluster whose chroot is `root`: its brokers, or its id while none of them is running.
+async fn cluster_at(root: &str) -> Result<Target, Stop> {
+    let search = ottla_bridge::find_brokers(root, ottla_bridge::Listeners::All, zookeeper::TIMEOUT);
+    let brokers = search.await.map_err(Stop::error)?;
+    if brokers.is_empty() {
+        let session = zookeeper::connect(root).await?;
+        let znode = session.get_data("/cluster/id").await;
+        session.close().await;
+        let json = znode.ok().and_then(|(data, _)| serde_json::from_slice::<Value>(&data).ok());
+        if let Some(id) = json.unwrap_or_default()["id"].as_str() {
+            return Ok(Target::ClusterId(id.to_owned()));
+        }
+    }
+    Ok(Target::Addresses(brokers.join(",")))
 }
 
 /// Runs one command for each line of input. The exit code is that of the last command.

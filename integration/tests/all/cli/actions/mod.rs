@@ -1,5 +1,8 @@
 //! Walks every declared action against a broker that requires a login.
 
+#[cfg(test)]
+mod recognition;
+
 use std::process::Output;
 
 use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess};
