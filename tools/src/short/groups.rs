@@ -8,15 +8,7 @@ use crate::kit::{Action, Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 pub const TOOL: Tool = Tool {
     name: "groups",
     about: "Show groups and queues, their members and their lag",
-    actions: &[
-        Action::reads(""),
-        Action::reads("--list"),
-        Action::reads("--describe"),
-        Action::reads("--reset-offsets"),
-        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
-        Action::deletes_matches("--delete"),
-        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
-    ],
+    actions: &consumer_groups::actions::common_and::<7>(&[Action::reads("")]),
     spec,
     run,
 };

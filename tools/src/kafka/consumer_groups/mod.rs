@@ -5,6 +5,7 @@
 //! The exit code is 1 for a usage error or an unreachable broker, and for any failure when invoked
 //! as `ottla consumer-groups`.
 
+pub(crate) mod actions;
 pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod leaving;
@@ -34,15 +35,7 @@ use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on, exception, warn_
 pub const TOOL: Tool = Tool {
     name: "consumer-groups",
     about: "List, describe and delete consumer groups, and reset their offsets",
-    actions: &[
-        Action::reads("--validate-regex"),
-        Action::reads("--list"),
-        Action::reads("--describe"),
-        Action::reads("--reset-offsets"),
-        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
-        Action::deletes_matches("--delete"),
-        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
-    ],
+    actions: &actions::common_and::<7>(&[Action::reads("--validate-regex")]),
     spec: options::spec,
     run,
 };

@@ -12,22 +12,13 @@ use serde_json::json;
 use super::options::{self, Numbers};
 use super::{ActionError, admin, delete, error, listing, report_outcome, selected_groups};
 use crate::kit::java::{hash_order, string_hash};
-use crate::kit::{
-    Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, warn_if_stale, widest,
-};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, warn_if_stale, widest};
 
 /// The definition of `ottla share-groups`, also run as `kafka-share-groups`.
 pub const TOOL: Tool = Tool {
     name: "share-groups",
     about: "List, describe and delete share groups, and reset their offsets",
-    actions: &[
-        Action::reads("--list"),
-        Action::reads("--describe"),
-        Action::reads("--reset-offsets"),
-        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
-        Action::deletes_matches("--delete"),
-        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
-    ],
+    actions: &super::actions::COMMON,
     spec,
     run,
 };

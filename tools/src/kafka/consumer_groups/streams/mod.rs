@@ -15,13 +15,7 @@ use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, warn
 pub const TOOL: Tool = Tool {
     name: "streams-groups",
     about: "List, describe and delete streams groups, and reset their offsets",
-    actions: &[
-        Action::reads("--list"),
-        Action::reads("--describe"),
-        Action::reads("--reset-offsets"),
-        Action::changes("--reset-offsets --execute", "Reset the offsets of the groups {group}"),
-        Action::deletes_matches("--delete"),
-        Action::deletes("--delete-offsets", "Delete committed offsets of {group}"),
+    actions: &super::actions::common_and::<8>(&[
         Action::deletes(
             "--execute --delete-internal-topic",
             "Reset the offsets and delete {delete-internal-topic}",
@@ -30,7 +24,7 @@ pub const TOOL: Tool = Tool {
             "--execute --delete-all-internal-topics",
             "Reset the offsets and delete all internal topics",
         ),
-    ],
+    ]),
     spec,
     run,
 };
