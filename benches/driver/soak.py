@@ -1,6 +1,7 @@
 """A mixed load on three brokers, whose use of resources must not grow."""
 
 import itertools
+import math
 import os
 import subprocess
 import time
@@ -23,8 +24,9 @@ from confluent_kafka import (
 
 from . import usage
 from .cluster import Cluster, Setup
+from .footprint import Footprint, low_percentile, show_growth
 from .run import Figures, Run, median
-from .tools import call, process, require
+from .tools import Failure, call, process, require
 
 # With 50 partitions each, the internal topics would go on opening files for many minutes.
 # A partition of the share state is pruned only after 1 MiB, and keeps its segments until then.
@@ -127,15 +129,23 @@ class Load:
     def replay(self) -> None:
         """Reads the newest events that are only in the bucket, and on into the local log."""
         settings = {**self.client, "group.id": "replay", "enable.auto.commit": False}
+        settings["auto.offset.reset"] = "error"
         for _ in self.steps(5):
             local_start = self.event_offset("earliest-local")
             start = max(self.event_offset("earliest"), local_start - self.rate)
-            expected = list(range(start, local_start + 1))
             with closing(Consumer(settings)) as consumer:
                 consumer.assign([TopicPartition("events", 0, start)])
-                offsets = [record.offset() for record in consumer.consume(len(expected), 60)]
-            require(offsets == expected, f"the events from offset {start} on were not all read")
-            self.received[TIERED] += local_start - start
+                for offset in range(start, local_start + 1):
+                    if (record := consumer.poll(60)) is None:
+                        raise Failure(f"event {offset} did not arrive in a minute")
+                    if error := record.error():
+                        # On a slow machine, retention can overtake the reader.
+                        is_reset = error.name() == "_AUTO_OFFSET_RESET"
+                        has_expired = is_reset and offset < self.event_offset("earliest")
+                        require(has_expired, f"cannot read event {offset}: {error}")
+                        break
+                    require(record.offset() == offset, f"got event {record.offset()} for {offset}")
+                    self.received[TIERED] += offset < local_start
 
     def transact(self) -> None:
         """Updates and deletes a fixed set of keys, and aborts every tenth transaction."""
@@ -205,21 +215,20 @@ def p99(values: list[float]) -> float:
     return sorted(values)[len(values) * 99 // 100] if values else float("inf")
 
 
-def sample(run: Run, cluster: Cluster, load: Load, seconds: float) -> Figures:
-    """Waits, and returns what all brokers hold together. Memory leaves out mapped files."""
+def sample(footprint: Footprint, load: Load, duration: float) -> Figures:
+    """Reads the footprint every second. Returns its low percentile, and the clients' times."""
     stolen = usage.stolen_seconds()
-    time.sleep(seconds)
-    require(not cluster.exited(), f"brokers exited: {cluster.exited()}")
+    began = time.monotonic()
+    count = math.ceil(duration)
+    readings = []
+    for index in range(1, count + 1):
+        time.sleep(max(began + duration * index / count - time.monotonic(), 0))
+        require(not load.cluster.exited(), f"brokers exited: {load.cluster.exited()}")
+        readings.append(footprint.read())
+    seconds = time.monotonic() - began
     latencies, delays, load.latencies, load.delays = load.latencies, load.delays, [], []
     return {
-        "memory_mb": sum(usage.megabytes(pid, "RssAnon") for pid in cluster.pids),
-        # Not judged, because workers come and go, but each one holds memory.
-        "threads": sum(int(usage.field(f"/proc/{it}/status", "Threads")) for it in cluster.pids),
-        "descriptors": usage.descriptors(*cluster.pids).total(),
-        "disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]")),
-        # Not judged, because these logs shrink a segment at a time, but the total would hide them.
-        "internal_disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]/_*")),
-        "bucket_mb": usage.disk_megabytes(run.scratch / "bucket"),
+        **low_percentile(readings),
         "produce_p99_ms": p99(latencies),
         "delivery_p99_ms": p99(delays),
         "us_per_event": seconds * 1e6 / max(len(delays), 1),
@@ -227,7 +236,7 @@ def sample(run: Run, cluster: Cluster, load: Load, seconds: float) -> Figures:
     }
 
 
-def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figures]:
+def observe(run: Run, quarters: list[Footprint], load: Load, minutes: float) -> list[Figures]:
     """Runs the clients, and adds each sample. The failure of a client ends the run."""
     samples = []
     clients = [load.write, load.transact, load.read, load.work, load.work, load.churn]
@@ -236,28 +245,34 @@ def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figu
         stack.callback(load.stopped.set)
         futures = [pool.submit(it) for it in clients]
         for index in range(1, SAMPLES + 1):
-            samples.append(sample(run, cluster, load, minutes * 60 / SAMPLES))
+            quarter = quarters[(index - 1) * 4 // SAMPLES]
+            samples.append(sample(quarter, load, minutes * 60 / SAMPLES))
             run.show("sample", "ottla", f"minute {index * minutes / SAMPLES:.1f}", samples[-1])
             for future in filter(lambda it: it.done(), futures):
                 future.result()
             if index % (SAMPLES // 4) == 0:
                 received, load.received = load.received, Counter()
                 run.show("count", "ottla", "received in this quarter", dict(received))
-                run.show("count", "ottla", "descriptors", dict(usage.descriptors(*cluster.pids)))
+                descriptors = usage.descriptors(*load.cluster.pids)
+                run.show("count", "ottla", "descriptors", dict(descriptors))
                 stalled = [it for it in [*OUTPUTS, TIERED] if not received[it]]
                 require(not stalled, f"nothing arrived in {stalled}")
     return samples
 
 
-def judge(run: Run, samples: list[Figures]) -> None:
-    """Compares the medians of the second and the last quarter."""
-    quarter = SAMPLES // 4
-    early, late = median(samples[quarter : 2 * quarter]), median(samples[-quarter:])
-    run.show("median", "ottla", "second quarter", early)
-    run.show("median", "ottla", "last quarter", late)
-    grown = [name for name, limit in ALLOWED_GROWTH.items() if not late[name] < early[name] * limit]
-    require(not grown, f"not flat: {', '.join(grown)}")
-    run.say(f"flat: {', '.join(ALLOWED_GROWTH)}")
+def grown_figures(run: Run, quarters: list[Footprint], samples: list[Figures]) -> list[str]:
+    """Compares the second quarter with the last, and returns the figures beyond their limits."""
+
+    def level(name: str, index: int) -> Figures:
+        medians = median(samples[index * SAMPLES // 4 : (index + 1) * SAMPLES // 4])
+        held = low_percentile(quarters[index].readings)
+        run.show("median", "ottla", name, medians | median(quarters[index].readings))
+        run.show("p10", "ottla", name, held)
+        return medians | held
+
+    early = level("second quarter", 1)
+    late = level("last quarter", 3)
+    return [name for name, limit in ALLOWED_GROWTH.items() if not late[name] < early[name] * limit]
 
 
 def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
@@ -265,8 +280,11 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
 
     The load has retention, compaction, transactions, a queue with dead letters, a stream job, a
     connector, backup to a directory, tiered storage and a mirror, while topics and clients come
-    and go. Retention times are cut to a minute, so that the steady state begins early. The second
-    quarter of the run is compared with the last.
+    and go. Retention times are cut to a minute, so that the steady state begins early.
+
+    The second quarter of the run is compared with the last: resources by the 10th percentile of
+    one reading per second, and times by their median. The lines `mean` attribute the change to
+    nodes, topics and kinds of file.
 
     --rate  the most events per second
     """
@@ -292,9 +310,15 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
             --set connector.class=FileStreamSource --set value.converter=StringConverter
             --set topic=lines --set file={log_file}"""
         call(run.ottla, *connector.split())
+        # These topics override the brokers' setting, and would grow for their first hour.
+        for topic in ("__connect-offsets", "__connect-status"):
+            cluster.call(f"configs --alter --topic {topic} --add-config delete.retention.ms=60000")
+        quarters = [Footprint(cluster, bucket) for _ in range(4)]
         # The example runs until its standard input ends.
         with process(word_count, cluster.address, stdin=subprocess.PIPE):
-            samples = observe(run, cluster, load, minutes)
+            samples = observe(run, quarters, load, minutes)
+        show_growth(run, quarters)
+        grown = grown_figures(run, quarters, samples)
         run.say(cluster.call("mirror verify source").strip())
         cluster.call("backup now")
         run.say(call(run.ottla, "backup", "verify", bucket.as_uri()).strip())
@@ -302,4 +326,5 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
             log = cluster.log(node).read_text("utf-8", "replace").splitlines()
             problems = [it for it in log if " WARN " in it or " ERROR " in it]
             run.say("\n".join([f"node {node}: {len(problems)} warnings or errors", *problems[-5:]]))
-    judge(run, samples)
+    require(not grown, f"not flat: {', '.join(grown)}")
+    run.say(f"flat: {', '.join(ALLOWED_GROWTH)}")

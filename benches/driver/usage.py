@@ -51,6 +51,11 @@ def disk_megabytes(*directories: Path) -> float:
     return blocks * 512 / 1e6
 
 
+def descriptor_count(*pids: int) -> int:
+    """The number of open descriptors of processes."""
+    return sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)
+
+
 def descriptors(*pids: int) -> Counter[str]:
     """The open descriptors of processes: files by topic, and others by kind."""
     counts: Counter[str] = Counter()
