@@ -67,7 +67,7 @@ PUBLISHED = [
     ("librdkafka-transactions", "librdkafka-transactions --warmup 90", 5),
     ("groups", "groups --warmup 60 --delayed 0 --only queue|share", 4),
     ("tls", "tls --warmup 60", 5),
-    ("failover", "failover", 2),
+    ("failover", "failover", 4),
     ("replicated", "replicated --without-kafka", 1),
     ("many-partitions", "many-partitions --without-kafka", 2),
     ("cold", "cold --fill 2e9", 2),

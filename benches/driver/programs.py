@@ -42,7 +42,8 @@ def cold(run: Run, fill: float = 8e9) -> None:
 def failover(run: Run, of_kafka: bool = False) -> None:
     """The write outage after each fault of integration/scripts/faults. Most faults need root.
 
-    --of-kafka  measures Kafka instead
+    --of-kafka               measures Kafka instead
+    --session-timeout-ms MS  replaces the default of broker.session.timeout.ms
     """
     command = [tools.librdkafka(), tools.ROOT / "integration/scripts/faults", "--ottla", run.ottla]
     tools.require(not of_kafka or run.kafka, "--of-kafka needs Kafka")
