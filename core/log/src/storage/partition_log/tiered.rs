@@ -23,10 +23,11 @@ pub struct LocalTier {
 }
 
 /// The offset from which a log keeps its leader epochs. Consumers validate their positions in both
-/// tiers (KIP-320).
+/// tiers (KIP-320). Local records keep their epochs even below the tiered range, which may start
+/// beyond the end of a replica that lags.
 pub(super) fn epochs_start(log: &Log) -> Offset {
     let local_start = log.log_start_offset();
-    log.config().tiered.map_or(local_start, |range| range.log_start(local_start))
+    log.config().tiered.map_or(local_start, |range| range.log_start(local_start).min(local_start))
 }
 
 impl PartitionLog {

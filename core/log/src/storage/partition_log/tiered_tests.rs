@@ -11,9 +11,43 @@ use crate::storage::crash::CrashDisk;
 use crate::storage::{LogConfig, LogState, Owner, TruncationReason};
 
 fn open_tiered(disk: &CrashDisk, end: i64) -> PartitionLog {
-    let tiered = Some(TieredRange { start: Offset::ZERO, end: Offset(end) });
+    open_with_range(disk, TieredRange { start: Offset::ZERO, end: Offset(end) })
+}
+
+fn open_with_range(disk: &CrashDisk, range: TieredRange) -> PartitionLog {
+    let tiered = Some(range);
     let config = LogConfig { tiered, retention_ms: 1_000, ..LogConfig::default() };
     open_with(disk, LogState::default(), Arc::new(config))
+}
+
+#[test]
+fn a_replica_behind_the_tiered_range_keeps_the_epochs_of_its_records() {
+    for (start, end) in [(3, 3), (3, 9), (4, 4), (7, 7), (7, 9)] {
+        let (disk, mut log) = fresh();
+        append(&mut log, 1, batch(7, 0, 0, 2)).unwrap();
+        append(&mut log, 2, batch(7, 0, 2, 2)).unwrap();
+        drop(log);
+        let range = TieredRange { start: Offset(start), end: Offset(end) };
+        let mut log = open_with_range(&disk, range);
+        for local_start in [Offset(0), Offset(1)] {
+            log.advance_log_start(local_start).unwrap();
+            log.validate_state();
+            assert_eq!(log.epochs.epoch_for_offset(local_start), Some(LeaderEpoch(1)));
+            assert_eq!(log.last_epoch(), Some(LeaderEpoch(2)));
+        }
+    }
+}
+
+#[test]
+fn a_checkpointed_epoch_beyond_the_end_is_dropped() {
+    let (disk, mut log) = fresh();
+    append(&mut log, 1, batch(7, 0, 0, 2)).unwrap();
+    log.epochs.truncate_from_start(Offset(7));
+    log.write_epochs().unwrap();
+    drop(log);
+    let log = open_with_range(&disk, TieredRange::empty_at(Offset(7)));
+    log.validate_state();
+    assert_eq!(log.unreached_tiered_end(), Some(Offset(7)));
 }
 
 #[test]
