@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::{LocalBoxFuture, join_all};
-use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, sleep, timeout};
+use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, sleep, timeout, watch};
 use ottla_wire::base::BrokerId;
-use tokio::sync::watch;
 
 use crate::acl_znodes;
 use crate::client::{Ensemble, Session};

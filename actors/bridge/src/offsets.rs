@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_runtime::timeout;
+use ottla_runtime::{timeout, watch};
 use ottla_wire::base::TopicPartition;
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::client::{RequestError, Session};
 use crate::znode::{Op, ZkError};

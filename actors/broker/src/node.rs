@@ -60,7 +60,7 @@ pub struct Node {
     /// The cluster metadata: immutable, replaced atomically.
     pub image: Arc<ArcSwap<MetadataImage>>,
     /// Signals each replacement of `image`.
-    pub image_changes: tokio::sync::watch::Sender<()>,
+    pub image_changes: ottla_runtime::watch::Sender<()>,
     /// The metadata that was on disk at the start, until the node has registered.
     pub previous_image: Arc<arc_swap::ArcSwapOption<MetadataImage>>,
     /// The cores: the actix arbiters that the broker's actors run on.

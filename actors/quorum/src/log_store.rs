@@ -17,11 +17,10 @@ use ottla_log::storage::{
     OpenLog, RecoveryProgress, StorageError, TruncationReason, drop_corrupt_prefix,
 };
 use ottla_metadata::{CLUSTER_METADATA, decode_entry, encode_entry};
-use ottla_runtime::{blocking, now};
+use ottla_runtime::{blocking, now, watch};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, BatchIter};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::checkpoint::CheckpointWriter;
 use super::chunks::CHUNK_BYTES;

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::storage::StorageError;
-use ottla_runtime::BlockingError;
-use tokio::sync::watch;
+use ottla_runtime::{BlockingError, watch};
 
 /// The first backoff; it doubles with each retry, up to [`MAX_BACKOFF`].
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);

@@ -11,10 +11,10 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use ottla_metadata::{ApplyError, MetadataImage, SnapshotContent, decode_snapshot};
-use ottla_runtime::{blocking, now};
+use ottla_runtime::{blocking, now, watch};
 use ottla_wire::base::Offset;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use super::retry::{Retrier, Shutdown, flatten};
 use super::snapshots::{SnapshotId, Snapshots, Stored};

@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use ottla_runtime::{monotonic_ms, random};
 use ottla_wire::base::BrokerId;

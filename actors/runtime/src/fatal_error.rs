@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use super::watch;
 
 /// Holds a broker's fatal error, once there is one. Clones share the same state.
 #[derive(Clone, Debug)]

@@ -2,12 +2,19 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::world::is_simulated;
+
+/// The limit of a simulated machine.
+const SIMULATED_LIMIT: usize = 65_536;
 /// What macOS always grants. Its hard limit is usually infinite, which no process really gets.
 const OPEN_MAX: u64 = 10_240;
 
 /// Raises the file descriptor limit to the hard limit, as Java does: every segment and connection
 /// needs one. Returns the resulting limit.
 pub fn raise_file_limit() -> usize {
+    if is_simulated() {
+        return SIMULATED_LIMIT;
+    }
     let limit = getrlimit(Resource::Nofile);
     for wanted in higher_limits(limit) {
         match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }) {

@@ -17,14 +17,14 @@ use std::time::Duration;
 
 use actix_rt::Arbiter;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 
-use super::Clock;
 use super::clock::ClockGuard;
 use super::cores::mark_core;
 use super::panics::mark_logged;
 use super::workers::Workers;
+use super::{Clock, watch};
 
 /// The index of the only core.
 const CORE: usize = 0;

@@ -1,14 +1,13 @@
 //! Actor addresses by key, published by the supervisor and read by every core.
 
-use std::hash::{BuildHasher, Hash};
+use std::hash::Hash;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Actor, Addr};
-use dashmap::DashMap;
-use foldhash::fast::FixedState;
-use ottla_wire::base::SeededState;
+
+use super::{ConcurrentMap, concurrent_map};
 
 /// The incarnation number of an actor; incremented each time its supervisor starts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,12 +48,11 @@ pub struct Route<A: Actor> {
 
 /// Actor addresses (`Route`s) by key. A caller that finds its actor stopped looks the key up again,
 /// since a restarted actor has a new address.
-pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, FixedState>);
+pub struct Registry<K: Eq + Hash, A: Actor>(ConcurrentMap<K, Arc<Route<A>>>);
 
 impl<K: Eq + Hash, A: Actor> Default for Registry<K, A> {
     fn default() -> Self {
-        // Every request looks up a route, so use a fast hash, seeded by the broker.
-        Self(DashMap::with_hasher(FixedState::with_seed(SeededState::default().hash_one(0))))
+        Self(concurrent_map())
     }
 }
 

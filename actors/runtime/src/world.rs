@@ -55,6 +55,12 @@ pub(super) fn work_time() -> Option<Duration> {
     simulated(|rng| Duration::from_micros(rng.u64(10..MAX_WORK_US) * times()))
 }
 
+/// Whether this thread is in a simulation, which the real machine must not affect.
+#[must_use]
+pub fn is_simulated() -> bool {
+    simulated(|_| ()).is_some()
+}
+
 fn simulated<T>(draw: impl FnOnce(&mut fastrand::Rng) -> T) -> Option<T> {
     // If the thread is exiting and its thread-local is destroyed, it counts as not being in a
     // simulation.

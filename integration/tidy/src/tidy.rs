@@ -143,6 +143,41 @@ fn only_the_runtime_spawns_past_the_core_it_is_on() {
     fail_on(problems);
 }
 
+/// Libraries draw random numbers and count CPUs where a simulation cannot control it.
+#[test]
+fn simulated_code_does_not_depend_on_the_process_or_the_machine() {
+    let exempt = [
+        "actors/runtime/src/watch.rs",
+        "actors/runtime/src/concurrent_map.rs",
+        // The simulator replaces these two.
+        "actors/remote/src/s3/",
+        "actors/zookeeper/src/server/connection.rs",
+    ];
+    let mut problems = Vec::new();
+    for (path, text) in rust_sources() {
+        let is_simulated =
+            path.starts_with("sim/") || path.starts_with("actors/") && !path.ends_with("tests.rs");
+        if !is_simulated || exempt.iter().any(|it| path.starts_with(it)) {
+            continue;
+        }
+        let after = |word: &'static str| text.split(word).skip(1);
+        let names_watch = |rest: &str| match rest.strip_prefix('{') {
+            Some(list) => list.split(';').next().is_some_and(|it| it.contains("watch")),
+            None => rest.starts_with("watch"),
+        };
+        if after("tokio::sync::").any(names_watch) {
+            problems.push(format!("{path}: use runtime::watch, which wakes receivers in order"));
+        }
+        if after("select! {").any(|rest| !rest.trim_start().starts_with("biased;")) {
+            problems.push(format!("{path}: start each select! with `biased;`"));
+        }
+        if text.contains("dashmap::") {
+            problems.push(format!("{path}: use runtime::concurrent_map"));
+        }
+    }
+    fail_on(problems);
+}
+
 #[test]
 fn the_message_map_names_every_handler() {
     let page = "docs/internals/messages.md";

@@ -14,8 +14,7 @@ pub(crate) use copy::MachineCopy;
 use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::crash::Survival;
-use ottla_runtime::{Clock, FatalError, random};
-use tokio::sync::watch;
+use ottla_runtime::{Clock, FatalError, random, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::losses::{Contents, Loss};

@@ -17,9 +17,8 @@ use ottla_client::brokers::Brokers;
 use ottla_client::machine::fetcher::FETCH_BY_ID;
 use ottla_client::machine::fetcher::read_queue::{InFlightFetch, ReadQueue, RemoteRead};
 use ottla_client::{ClientConfig, ClientError};
-use ottla_runtime::{Child, ExitNotice, LastResort, tell};
+use ottla_runtime::{Child, ExitNotice, LastResort, tell, watch};
 use ottla_wire::base::{BrokerId, HashMap};
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -35,12 +35,12 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
 use ottla_remote::{Bucket, Identity};
-use ottla_runtime::Supervisor;
+use ottla_runtime::{Supervisor, watch};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 pub(crate) use protocol::PeerRequest;
 pub(crate) use status::BackupMetrics;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::controller::ControllerHandle;

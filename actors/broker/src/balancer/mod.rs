@@ -39,7 +39,7 @@ pub(crate) struct BalancerHandles {
     pub(crate) local: RelocationHandles,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) brokers: BrokerClient,
-    pub(crate) image_changes: tokio::sync::watch::Sender<()>,
+    pub(crate) image_changes: ottla_runtime::watch::Sender<()>,
     pub(crate) status: Arc<ArcSwapOption<BalancerStatus>>,
 }
 

@@ -12,8 +12,8 @@ use futures_util::future::{LocalBoxFuture, ready};
 use kafka_protocol::error::ResponseError;
 use ottla_client::{ByteStream, ClientError, Connection, LocalNode, Transport};
 use ottla_coordinator::group::EngineRun;
+use ottla_runtime::watch;
 use ottla_wire::base::{BrokerId, Principal};
-use tokio::sync::watch;
 
 use super::Broker;
 use crate::changes::EMBEDDED;

@@ -77,7 +77,7 @@ pub struct Broker {
     bridge: Option<BridgeHandle>,
     ready_after: Duration,
     /// Closes the connections of the clients in this process.
-    has_ended: tokio::sync::watch::Sender<bool>,
+    has_ended: ottla_runtime::watch::Sender<bool>,
 }
 
 impl Broker {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::{SettingError, Settings, definition_of, read_text};
 use ottla_metadata::ScramChange;
-use ottla_runtime::new_id;
+use ottla_runtime::{is_simulated, new_id};
 use ottla_sasl::{
     BootstrapUsers, ConfigError, Credentials, ITERATIONS, JaasFile, ListenerConfig,
     ListenerSettings, ScramCredential, ScramMechanism,
@@ -147,7 +147,9 @@ fn jaas_file(settings: &Settings) -> Result<Option<JaasFile>, ConfigError> {
 fn bootstrap_users(settings: &Settings) -> Result<Vec<ScramChange>, ConfigError> {
     let formatted = || settings.metadata_log_dir.join(BootstrapUsers::FILE_NAME);
     let path = settings.get(BOOTSTRAP_FILE).map(PathBuf::from);
-    let Some(path) = path.or_else(|| Some(formatted()).filter(|path| path.is_file())) else {
+    // A simulated node's directory may also exist on the real disk, and belong to a real broker.
+    let exists = |path: &PathBuf| !is_simulated() && path.is_file();
+    let Some(path) = path.or_else(|| Some(formatted()).filter(exists)) else {
         return Ok(Vec::new());
     };
     let users = BootstrapUsers::parse(&read(BOOTSTRAP_FILE, &path)?).map_err(|why| {

@@ -1,23 +1,19 @@
 //! This broker's partitions: starts and stops their actors, and routes messages to them.
 
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::{Handler, Message};
 use arc_swap::ArcSwap;
-use dashmap::DashMap;
-use foldhash::fast::FixedState;
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{
-    Child, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor, offer, tell,
+    Child, ConcurrentMap, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route,
+    Supervisor, concurrent_map, offer, tell,
 };
-use ottla_wire::base::{
-    BrokerId, LeaderEpoch, Offset, SeededState, TopicId, TopicName, TopicPartition,
-};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 
 use super::following::LeaseExpired;
 use super::gate::{ClosedGate, WriteGate};
@@ -149,7 +145,7 @@ pub struct Partitions {
     supervisor: Supervisor,
     tier: Arc<TierHandle>,
     routes: Arc<Registry<TopicPartition, PartitionActor>>,
-    pub(super) cells: DashMap<TopicPartition, Arc<PartitionCell>, FixedState>,
+    pub(super) cells: ConcurrentMap<TopicPartition, Arc<PartitionCell>>,
     /// The number of partitions that have failed permanently.
     offline: Arc<AtomicUsize>,
     gate: Arc<WriteGate>,
@@ -166,8 +162,7 @@ impl Partitions {
     #[must_use]
     pub(crate) fn new(local: BrokerId, supervisor: Supervisor) -> Arc<Self> {
         let routes = Arc::new(Registry::new());
-        // A fetch looks up each of its partitions, so use a fast hash, seeded by the broker.
-        let cells = DashMap::with_hasher(FixedState::with_seed(SeededState::default().hash_one(0)));
+        let cells = concurrent_map();
         let (proposals, removed_totals) = (IsrProposals::default(), RemovedTotals::default());
         let relocations = Relocations::default();
         Arc::new(Self {

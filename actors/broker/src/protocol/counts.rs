@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use dashmap::DashMap;
-use ottla_runtime::{Cores, Histogram, HistogramTotals};
-use ottla_wire::base::SeededState;
+use ottla_runtime::{ConcurrentMap, Cores, Histogram, HistogramTotals, concurrent_map};
 use ottla_wire::codec::ApiKey;
 
 use super::CloseReason;
@@ -19,9 +17,9 @@ pub struct RequestCounts {
     /// One set of counters per core, plus one for all other threads.
     cores: Vec<CoreCounters>,
     /// Error counts by API key and error code. Errors are rare, so lock contention is acceptable.
-    errors: DashMap<(i16, i16), u64, SeededState>,
+    errors: ConcurrentMap<(i16, i16), u64>,
     /// Closed connections, by reason.
-    closed: DashMap<&'static str, u64, SeededState>,
+    closed: ConcurrentMap<&'static str, u64>,
 }
 
 /// The counters of one core, aligned to avoid false sharing.
@@ -41,8 +39,8 @@ impl RequestCounts {
         let of_core = |_| CoreCounters(std::array::from_fn(|_| ApiCounters::default()));
         Self {
             cores: (0..=cores).map(of_core).collect(),
-            errors: DashMap::default(),
-            closed: DashMap::default(),
+            errors: concurrent_map(),
+            closed: concurrent_map(),
         }
     }
 

@@ -6,10 +6,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::BufMut;
 use ottla_client::ByteStream;
-use ottla_runtime::BASE_ALLOWANCE;
+use ottla_runtime::{BASE_ALLOWANCE, watch};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::sync::watch;
 
 /// A stream shared by the components of a connection.
 ///

@@ -95,7 +95,7 @@ pub struct ReadOutcome {
     /// For a replica, `PartitionLog::late_writes_start` if that is above the fetch offset.
     pub late_writes_start: Option<Offset>,
     /// Set if the records are yet to come from tiered storage. It signals when to read again.
-    pub download: Option<tokio::sync::watch::Receiver<()>>,
+    pub download: Option<ottla_runtime::watch::Receiver<()>>,
 }
 
 impl ReadOutcome {

@@ -13,11 +13,11 @@ use ottla_log::partition::{AbortedTxn, PartitionError};
 use ottla_log::storage::LogSlice;
 use ottla_remote::BucketError;
 use ottla_runtime::{
-    Child, ExitNotice, LastResort, Route, Supervisor, monotonic_ms, run_later, timeout,
+    Child, ExitNotice, LastResort, Route, Supervisor, monotonic_ms, run_later, timeout, watch,
 };
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{TierHandles, lookup, setting};
 use crate::partition::{FindRemoteOffset, ReadRemote, ReaderInbox, Refusable};

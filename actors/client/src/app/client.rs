@@ -9,8 +9,9 @@ use std::sync::{Arc, Weak};
 use futures_util::FutureExt;
 use kafka_protocol::error::ResponseError;
 use ottla_codec::TypedTopic;
+use ottla_runtime::watch;
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use super::builder::Settings;
 use crate::task::threads::{EventLoop, Job, run_on_new_thread};

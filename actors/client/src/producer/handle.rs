@@ -9,11 +9,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix::{Addr, Handler, Message};
-use ottla_runtime::{random, start_here, tell};
+use ottla_runtime::{random, start_here, tell, watch};
 use ottla_wire::base::{Offset, TopicName};
 use ottla_wire::record::Header;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ProducerActor;
 use super::conditional::Rejected;

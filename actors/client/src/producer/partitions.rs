@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::{Context, Handler, Message};
+use ottla_runtime::watch;
 use ottla_wire::base::TopicName;
-use tokio::sync::watch;
 
 use super::{Producer, ProducerActor};
 use crate::machine::accumulator::Outputs;

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::watch;
+use ottla_runtime::watch;
 use tokio::time::Instant;
 
 use super::Backoff;

@@ -10,9 +10,11 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use ottla_log::storage::Disk;
-use ottla_runtime::{Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor};
+use ottla_runtime::{
+    Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor, watch,
+};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 
 use self::acceptor::Acceptor;
 use self::actor::ServerActor;

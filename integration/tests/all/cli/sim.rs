@@ -1,24 +1,41 @@
 //! `ottla sim`: its output, and its errors for invalid arguments.
 
-use super::ottla;
+use std::process::Command;
+
+use ottla_integration::binary;
+
+use super::{ottla, outcome};
 
 fn sim(words: &str) -> super::Outcome {
     let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
     ottla("sim", &words, "")
 }
 
+/// Runs the simulator with few file descriptors and, on Linux, on one CPU.
+fn sim_on_small_machine(words: &str) -> super::Outcome {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let cpus = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -n 64 && exec "$@""#, "sh"]);
+    if let Some(cpu) = cpus.and_then(|list| list.trim().split([',', '-']).next()) {
+        command.args(["taskset", "--cpu-list", cpu]);
+    }
+    command.arg(binary::ottla()).arg("sim").args(words.split_whitespace());
+    outcome(command, &[], "")
+}
+
 #[test]
 #[ignore = "gate"]
 fn a_seed_gives_the_same_run_in_every_process() {
-    let trace = || {
-        let run = sim("--seed 3 --minutes 0.3");
+    let trace = |run: super::Outcome| {
         assert_eq!(run.exit, 0, "{run:?}");
         assert!(run.out.starts_with("seed 3: all holds"), "{run:?}");
-        run.out.split(", ").find(|part| part.starts_with("trace ")).map(str::to_owned)
+        run.out.split(", ").find(|part| part.starts_with("trace ")).expect("a trace").to_owned()
     };
-    let first = trace();
-    assert!(first.is_some());
-    assert_eq!(trace(), first);
+    for options in ["--minutes 0.3", "--minutes 0.05 --workloads records --backup"] {
+        let words = format!("--seed 3 {options}");
+        assert_eq!(trace(sim(&words)), trace(sim_on_small_machine(&words)), "{words}");
+    }
 }
 
 #[test]

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use ottla_log::partition::{FetchRequestPartition, PartitionError, ReadRequest};
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{ReplyPort, monotonic_ms, timeout};
+use ottla_runtime::{ReplyPort, monotonic_ms, timeout, watch};
 use ottla_wire::base::BrokerId;
-use tokio::sync::watch;
 
 use super::super::targets::{self, Target};
 use super::{Limits, Request};
