@@ -121,6 +121,10 @@ def restore_before_every_start(shop: Shop) -> None:
         assert result.returncode != 0 and request and not any(node.data.glob("*")), result
         return request[0]
 
+    def expect_healthy() -> None:
+        status = shop.cluster.attempt("cluster status").stdout
+        expect("Status: healthy" in status, status)
+
     shop.work()
     replacement = lose_cluster(shop)
     confirmation = requested_confirmation(replacement.nodes[0], "")
@@ -138,7 +142,7 @@ def restore_before_every_start(shop: Shop) -> None:
     assert len(points) == 1, points
     shop.move_after_loss(replacement, lambda: shop.sql("ALTER ROLE sink CONNECTION LIMIT -1"))
     shop.save()
-    eventually(lambda: expect(not replacement.complaints(), "the cluster is not healthy yet"))
+    eventually(expect_healthy)
 
     assert requested_confirmation(shop.new_cluster("empty").nodes[0], confirmation) != confirmation
     node = shop.random.choice(replacement.nodes)
