@@ -4,6 +4,7 @@ imagePullPolicy: ""
 imagePullSecrets: []
 
 # 1, or 3 and more. The first three are the voters, so a cluster cannot shrink below that.
+# Lower it with `helm upgrade`, which first moves the replicas away. `kubectl scale` and `helm rollback` do not.
 nodes: 3
 # Only for Argo CD and other tools that apply `helm template`: the former `nodes`, while you lower that.
 shrinkFrom: 0

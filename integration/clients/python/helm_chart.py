@@ -324,6 +324,21 @@ def five_nodes() -> None:
     assert all((it.host, it.port) == (MACHINE, 30091 + it.id) for it in brokers.values())
     assert first.admin("cluster status").count("broker,controller") == 3
 
+    print("Pods that are removed without a drain bring their records back.")
+    first.admin("topics --create --topic stranded --replica-assignment 3:4")
+    results: list[object] = []
+    load.producer.produce("stranded", "kept", on_delivery=lambda error, _: results.append(error))
+    wait_for("the record is acknowledged", lambda: results == [None])
+    for index in [4, 3]:
+        release.pods[index].process.terminate()
+    for index in [4, 3]:
+        assert release.pods[index].stop() == 0
+    assert "stranded" in failure(lambda: first.admin("cluster decommission 4"))
+    release.start(3, 4)
+    read_first = "console-consumer --topic stranded --from-beginning --max-messages 1"
+    assert "kept" in first.admin(f"{read_first} --timeout-ms 120000")
+    load.wait_for_progress()
+
     print("It shrinks to three nodes, without a restart of those.")
     template = release.spec["template"]
     release.render(nodes=3, shrinkFrom=5, **values)
