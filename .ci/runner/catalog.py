@@ -62,6 +62,7 @@ CHECKS = [
         'nice cargo check --manifest-path core/fuzz/Cargo.toml --target-dir "$TMPDIR"',
     ),
     check("github_workflow", "full", ".tools/bin/actionlint"),
+    check("benchmark_driver", "gate", "cd benches && python3 -B -m unittest -b driver.tests"),
     # A lost record or a failed row fails the comparison. A time never does.
     check("benchmark_comparison", "full", 'benches/compare --short --out "$TMPDIR" --name ci'),
 ]

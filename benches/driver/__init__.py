@@ -2,5 +2,9 @@
 
 `cli` lists the benchmarks. Each is a function that takes a `run.Run`, which starts its brokers
 (`cluster`), alternates and repeats its measurements, and writes its result file. `usage` reads the
-kernel's counters, and `tools` builds or downloads programs. The other modules are benchmarks.
+kernel's counters, and `tools` builds or downloads programs. `footprint` samples the soak's cluster.
+The other modules, except `tests`, are benchmarks.
+
+Only `matrix` leaves its turns to `ottla bench compare`, which must work without Python. Both are
+tested against src/compare/steal_cases.json, so that they count the same runs.
 """

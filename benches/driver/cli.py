@@ -4,8 +4,8 @@ Measures Ottla, beside Apache Kafka where that applies, and writes benches/resul
 
 Without a name, runs `matrix`. `all` runs the published benchmarks on one binary, and skips those
 whose file is already complete for the same binary, machine and options. A lost record fails a
-benchmark. A measurement with CPU steal is repeated, and counts only if all rounds have steal.
-The file then says so, and the exit status is 3.
+benchmark. A run with CPU steal is repeated and left out. If a broker has no other run, all runs of
+that row count, the file says so, and the exit status is 3.
 
 Builds Ottla unless given a binary, and downloads other programs into target/. Kafka needs a JDK of
 17 or later and Maven. Data goes to TMPDIR, up to 30 GB, and is removed at the end.

@@ -5,7 +5,7 @@ import time
 
 from . import tools
 from .cluster import Setup, free_port
-from .run import Figures, Run
+from .run import Figures, Run, is_disturbed
 
 
 def once(run: Run, row: str, *command: object) -> None:
@@ -16,8 +16,8 @@ def once(run: Run, row: str, *command: object) -> None:
         run.relay(*command, *run.given.rest, env={**os.environ, "OTTLA_BIN": str(run.ottla)})
         return {"seconds": time.monotonic() - began}
 
-    if run.wants(row):
-        run.summary("ottla", row, [run.undisturbed("ottla", row, measure)])
+    if run.wants(row) and is_disturbed(run.attempts("ottla", row, measure)):
+        run.disturbed.append(f"ottla {row}")
 
 
 def paths(run: Run, external_records: float = 2e6) -> None:

@@ -23,9 +23,9 @@ Figures = dict[str, float]
 
 
 class Attempt(NamedTuple):
-    """One measurement, and the share of a core that the host took meanwhile."""
+    """One measurement, and whether its CPU steal exceeded --max-steal."""
 
-    steal_pct: float
+    has_steal: bool
     figures: Figures
 
 
@@ -142,47 +142,57 @@ class Run:
             lambda n: n == 1 or time.monotonic() < deadline, itertools.count(1)
         )
 
-    def undisturbed(self, name: str, row: str, measure: Callable[[], Figures]) -> Attempt:
-        """Repeats a measurement while it has CPU steal. Returns the least disturbed attempt."""
+    def attempts(self, name: str, row: str, measure: Callable[[], Figures]) -> list[Attempt]:
+        """Repeats a measurement while it has CPU steal."""
         attempts = []
         for _ in range(self.given.attempts):
             stolen, began = usage.stolen_seconds(), time.monotonic()
             figures = measure()
             # Steal is counted in ticks, of which one or two would condemn a very short run.
             steal = 100 * (usage.stolen_seconds() - stolen) / max(time.monotonic() - began, 1)
-            is_quiet = steal <= self.given.max_steal
-            self.show("run" if is_quiet else "stolen", name, row, figures | {"steal_pct": steal})
-            attempts.append(Attempt(steal, figures))
-            if is_quiet:
+            has_steal = steal > self.given.max_steal
+            self.show("stolen" if has_steal else "run", name, row, figures | {"steal_pct": steal})
+            attempts.append(Attempt(has_steal, figures))
+            if not has_steal:
                 break
-        return min(attempts, key=lambda it: it.steal_pct)
-
-    def summary(self, name: str, row: str, turns: list[Attempt]) -> Figures:
-        """The medians of the turns without CPU steal, or else the least disturbed turn."""
-        if quiet := [it.figures for it in turns if it.steal_pct <= self.given.max_steal]:
-            return median(quiet)
-        self.disturbed.append(f"{name} {row}")
-        return min(turns, key=lambda it: it.steal_pct).figures
+        return attempts
 
     def turns(
         self, row: str, sides: Iterable[Side], measure: Callable[[Side], Figures], rounds: int = 0
     ) -> None:
-        """Measures the sides by turns, in alternating order, and adds their medians."""
+        """Measures the sides by turns, in rotating order, and adds their medians."""
         if not self.wants(row):
             return
         order = [(it if isinstance(it, str) else it.name, it) for it in sides]
         runs: dict[str, list[Attempt]] = {name: [] for name, _ in order}
         for _ in range(rounds or self.given.rounds):
             for name, side in order:
-                runs[name].append(self.undisturbed(name, row, partial(measure, side)))
-            order.reverse()
-        medians = {name: self.summary(name, row, own) for name, own in runs.items()}
+                runs[name] += self.attempts(name, row, partial(measure, side))
+            order.append(order.pop(0))
+        self.disturbed += [f"{name} {row}" for name, own in runs.items() if is_disturbed(own)]
+        medians = {name: median(counted(runs, name)) for name in runs}
         base, ours = next(iter(medians.items()))
         for name, figures in medians.items():
             self.show("median", name, row, figures)
             ratios = {key: value / ours[key] for key, value in figures.items() if ours.get(key)}
             if name != base and ratios:
                 self.show("ratio", name, f"{row}, over {base}", ratios)
+
+
+def is_disturbed(attempts: list[Attempt]) -> bool:
+    """Whether every attempt had CPU steal."""
+    return all(it.has_steal for it in attempts)
+
+
+def counted(runs: dict[str, list[Attempt]], name: str) -> list[Figures]:
+    """The runs of one side that count, by the rule of `ottla bench compare`.
+
+    Runs with CPU steal are left out only if every compared side has a run without, so that one
+    side's quiet runs are never singled out against another's disturbed ones.
+    """
+    compared = [own for side, own in runs.items() if side == name or side != FLOOR]
+    keeps_all = any(map(is_disturbed, compared))
+    return [it.figures for it in runs[name] if keeps_all or not it.has_steal]
 
 
 def median(runs: list[Figures]) -> Figures:

@@ -48,6 +48,26 @@ fn all_runs_count_if_another_broker_has_no_quiet_one() {
     assert_eq!(counts(&lines), [1, 1, 1]);
 }
 
+/// The tests of `benches/driver` read the same cases.
+#[test]
+fn the_same_runs_count_as_in_the_driver() {
+    let cases: Vec<Value> = serde_json::from_str(include_str!("steal_cases.json")).unwrap();
+    for case in cases {
+        let mut lines = Vec::new();
+        for (broker, runs) in case["has_steal"].as_object().unwrap() {
+            for (index, has_steal) in runs.as_array().unwrap().iter().enumerate() {
+                lines.push(json!({"label": "row", "broker_name": broker, "index": index,
+                                  HAS_STEAL: has_steal}));
+            }
+        }
+        for (broker, expected) in case["counted"].as_object().unwrap() {
+            let counted = rounds(&lines, "row", broker);
+            let indexes: Value = counted.iter().map(|line| line["index"].clone()).collect();
+            assert_eq!(indexes, *expected, "{}: {broker}", case["rule"]);
+        }
+    }
+}
+
 #[test]
 fn the_bare_server_sets_the_floor_of_a_row() {
     let mut lines = lines();
