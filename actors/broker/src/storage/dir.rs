@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::Addr;
 use arc_swap::ArcSwapOption;
-use ottla_log::storage::{LogDir, StorageError};
+use ottla_log::storage::{Checkpoint, LogDir, StorageError};
 use ottla_wire::base::{HashMap, HashSet, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -158,6 +158,12 @@ impl StorageDir {
         self.attached.iter().map(|attached| attached.lock().len()).sum()
     }
 
+    /// Whether opening a log is likely to create it. This is a guess that needs no disk access.
+    pub(super) fn is_likely_new(&self, partition: &TopicPartition) -> bool {
+        self.log_dir.checkpoint(Checkpoint::RecoveryPoint, partition).is_none()
+            && !self.unopened.lock().contains(partition)
+    }
+
     /// Records that a log is opened. Returns whether it is still as the previous process left it.
     pub(super) fn first_open(&self, partition: &TopicPartition) -> bool {
         self.unopened.lock().remove(partition)
@@ -281,6 +287,7 @@ mod tests {
         let rig = Rig::real(path.path());
         let dir = Arc::clone(rig.storage.dirs().first().expect("a log directory"));
         let (old, new) = (TopicPartition::new("old", 0), TopicPartition::new("new", 0));
+        assert!(dir.is_likely_new(&new) && !dir.is_likely_new(&old));
         assert_eq!([&old, &old, &new].map(|it| dir.first_open(it)), [true, false, false]);
         assert!(dir.unopened.lock().is_empty(), "topics that come and go must leave no entry");
         rig.crash().await;

@@ -36,6 +36,10 @@ const MAX_OFFLOADS: usize = 64;
 /// share a commit of the file system's journal.
 const MAX_FLUSHES: usize = 16;
 
+/// The maximum number of logs that one job creates. Creating a log takes about as long as handing
+/// a job to a worker thread and back.
+const MAX_CREATIONS_PER_JOB: usize = 32;
+
 /// The queues of one storage actor's work for worker threads. They need no size limit: each log has
 /// at most one fsync and one open outstanding, and each prefetch is for a waiting or expected read.
 pub(super) struct Jobs {
@@ -131,17 +135,38 @@ impl Lane {
                 }
                 _ => self.limit,
             };
-            let Some(job) = self.queue.pop_front_if(|_| self.running < limit) else { return };
+            let Some(mut job) = self.queue.pop_front_if(|_| self.running < limit) else { return };
+            if let Job::Open(batch) = &mut job {
+                self.batch_creations(batch, dir);
+            }
             (self.running, self.is_flushing) = (self.running + 1, is_flush);
             let lane = job.lane();
             let (me, dir) = (Arc::clone(me), Arc::clone(dir));
             ottla_runtime::spawn(async move {
-                if let Job::Open(attach) = &job {
-                    dir.offloaded().await_return(&attach.spec.partition).await;
+                if let Job::Open(batch) = &job {
+                    for attach in batch {
+                        dir.offloaded().await_return(&attach.spec.partition).await;
+                    }
                 }
                 let done = blocking(move || job.run(&dir)).await;
                 tell(&me, done.unwrap_or(JobDone::Panicked(lane)));
             });
+        }
+    }
+
+    /// Moves the next new logs from the queue to `batch`, leaving enough for the other threads. An
+    /// existing log keeps its own job, because its recovery can take long.
+    fn batch_creations(&mut self, batch: &mut Vec<Attach>, dir: &StorageDir) {
+        let are_new = |logs: &[Attach]| logs.iter().all(|it| dir.is_likely_new(&it.spec.partition));
+        if !are_new(batch) {
+            return;
+        }
+        let is_creation = |job: &mut Job| matches!(job, Job::Open(logs) if are_new(logs));
+        let size = (self.queue.len() / self.limit / 2).min(MAX_CREATIONS_PER_JOB);
+        while batch.len() < size
+            && let Some(Job::Open(next)) = self.queue.pop_front_if(is_creation)
+        {
+            batch.extend(next);
         }
     }
 }
@@ -160,9 +185,9 @@ impl Job {
 
     fn run(self, dir: &StorageDir) -> JobDone {
         match self {
-            Self::Open(attach) => {
-                let log = open(dir, &attach);
-                JobDone::Opened(Box::new(Opened { attach: *attach, log }))
+            Self::Open(batch) => {
+                let open_one = |attach| Opened { log: open(dir, &attach), attach };
+                JobDone::Opened(batch.into_iter().map(open_one).collect())
             }
             Self::WriteBack(log, job) => JobDone::WrittenBack(log, job.run()),
             Self::Prefetch(mut range, read) => {
@@ -316,6 +341,20 @@ mod tests {
     use crate::partition::PartitionSpec;
     use crate::partition::testing::{Rig, batch, spec, until};
     use crate::storage::slow_disk::SlowDisk;
+
+    #[actix::test]
+    async fn each_log_of_a_batch_is_on_disk_when_it_is_reported_open() {
+        let path = tempfile::tempdir().expect("a directory");
+        let rig = Rig::real(path.path());
+        let create = async |index| {
+            let spec = spec("many", index);
+            rig.open(spec.clone()).await;
+            assert!(path.path().join(spec.partition.dir_name()).is_dir());
+            rig.append(&spec.partition, 1, batch(1)).await.expect("appended");
+        };
+        futures_util::future::join_all((0..100).map(create)).await;
+        rig.crash().await;
+    }
 
     #[test]
     fn logs_are_fsynced_concurrently() {

@@ -205,7 +205,7 @@ impl StorageActor {
             return;
         }
         self.opening.insert(name.clone(), None);
-        self.push_job(Job::Open(Box::new(msg)));
+        self.push_job(Job::Open(vec![msg]));
     }
 }
 
@@ -217,7 +217,7 @@ impl Handler<JobDone> for StorageActor {
             self.jobs.done(msg.lane(), me, &self.dir);
         }
         match msg {
-            JobDone::Opened(opened) => self.opened(*opened),
+            JobDone::Opened(logs) => logs.into_iter().for_each(|log| self.opened(log)),
             JobDone::Flushed(id, result) => self.submit(id, LogOp::Flushed(result)),
             JobDone::Swept(result) => {
                 self.sweep.running = false;

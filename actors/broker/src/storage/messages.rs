@@ -318,8 +318,8 @@ pub(crate) struct PanicNow;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) enum JobDone {
-    /// A log was opened, or failed to open.
-    Opened(Box<Opened>),
+    /// Logs were opened, or failed to open.
+    Opened(Vec<Opened>),
     /// A log was fsynced up to an offset.
     Flushed(LogId, Result<Flushed, StorageError>),
     /// Files were deleted, or checkpoints written.
@@ -378,8 +378,8 @@ pub(super) enum LaneName {
 
 /// A job for a worker thread.
 pub(super) enum Job {
-    /// Open a log.
-    Open(Box<Attach>),
+    /// Open logs, one after the other.
+    Open(Vec<Attach>),
     /// Write back a log's dirty data.
     WriteBack(LogId, WriteBackJob),
     /// Prefetch the data for a read into the page cache.
