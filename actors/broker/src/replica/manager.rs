@@ -32,6 +32,10 @@ use crate::storage::Storage;
 use crate::topic_recovery::RecoveryHost;
 use crate::transaction::TransactionsHandle;
 
+/// How many partitions are started before the core serves its other actors. That also lets worker
+/// threads open the first logs meanwhile.
+const STARTS_PER_TURN: usize = 128;
+
 /// The parts of a broker that the replica manager uses, or hands to the actors that it starts.
 #[derive(Clone)]
 pub(crate) struct ReplicaHandles {
@@ -307,6 +311,9 @@ async fn execute(
         handles.storage.sync_removals(&partition, dir.id()).await;
         let opened = partitions.start(spec, &dir);
         starting.push(async move { (partition, choice, opened.await) });
+        if starting.len().is_multiple_of(STARTS_PER_TURN) {
+            tokio::task::yield_now().await;
+        }
     }
     // The partitions must know their new leaders first, or they would reject their fetchers.
     updates.send(handles);
