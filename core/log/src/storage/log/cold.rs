@@ -1,6 +1,7 @@
 //! Cold reads: data that is not in the page cache is first loaded on a thread that may block.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_wire::base::{Offset, Tick};
@@ -34,8 +35,8 @@ const STEP: u32 = 256 * 1024;
 const RECENT_MS: u64 = 10_000;
 /// A log without appends for this long counts as idle.
 const IDLE_MS: u64 = 1_000;
-/// The distance at which read-ahead checks whether it has reached cached data. A probe that misses
-/// makes the kernel read that page, which is too costly for every step.
+/// The distance at which sequential direct reads check whether they have reached cached data. A
+/// probe that misses makes the kernel read that page, which is too costly for every step.
 const PROBE_INTERVAL: u64 = 8 << 20;
 
 /// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
@@ -120,9 +121,22 @@ pub(super) struct DirectReads {
     /// The start offset and time of the furthest direct read.
     furthest: Offset,
     at_ms: Option<u64>,
+    /// The segment's base offset and the file range of the last direct read that was served.
+    served: Option<(Offset, Range<u64>)>,
 }
 
 impl DirectReads {
+    /// Whether a read from `start` continues the last direct read so closely that its `range`
+    /// counts as uncached without a probe.
+    fn continues(&self, now_ms: u64, start: Offset, range: &ColdRange) -> bool {
+        let Some((base, served)) = &self.served else { return false };
+        self.at_ms.is_some_and(|then| now_ms.saturating_sub(then) < IDLE_MS)
+            && start > self.furthest
+            && range.base == *base
+            && served.contains(&range.position)
+            && range.position / PROBE_INTERVAL == served.start / PROBE_INTERVAL
+    }
+
     /// Whether a read from `start` bypasses the page cache.
     fn goes_direct(&mut self, now_ms: u64, start: Offset) -> bool {
         let recent = self.at_ms.is_some_and(|then| now_ms.saturating_sub(then) < RECENT_MS);
@@ -229,14 +243,17 @@ impl Log {
         if range.is_index {
             return Ok(ColdRead { max_bytes, range: Some(range) });
         }
-        if !range.is_cold() {
+        let reads = self.direct_reads.as_ref().filter(|_| self.allows_direct_io(now, &range));
+        let is_sequential = reads.is_some_and(|it| it.continues(now.monotonic_ms, start, &range));
+        if !is_sequential && !range.is_cold() {
             return Ok(warm);
         }
         if max_bytes <= STEP || !appending.is_recent(now) {
             return Ok(ColdRead { max_bytes, range: Some(self.choose_io_mode(now, start, range)) });
         }
         let range = self.range_of(start, STEP)?;
-        let range = range.is_cold().then(|| self.choose_io_mode(now, start, range));
+        let is_cold = is_sequential || range.is_cold();
+        let range = is_cold.then(|| self.choose_io_mode(now, start, range));
         Ok(ColdRead { max_bytes: STEP, range })
     }
 
@@ -333,6 +350,9 @@ impl Log {
         range: &ColdRange,
     ) -> Option<Option<Arc<dyn DiskFile>>> {
         let held = range.buffer.clone().filter(|_| self.generation.accepts(&range.stamp))?;
+        if let Some(reads) = &mut self.direct_reads {
+            reads.served = Some((range.base, range.position..range.end));
+        }
         Some(self.segment_of(range)?.replace_file(Some(held)))
     }
 

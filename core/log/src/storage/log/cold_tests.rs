@@ -100,6 +100,22 @@ fn only_the_first_cold_reader_bypasses_the_page_cache() {
     assert!(reads.goes_direct(4 + RECENT_MS, Offset(100)));
 }
 
+#[test]
+fn sequential_direct_reads_probe_the_page_cache_only_at_intervals() {
+    let from = |position| range(Slow::new(0), position, position + 300_000);
+    let mut reads = DirectReads::default();
+    assert!(reads.goes_direct(0, Offset(500)));
+    let next = from(PROBE_INTERVAL - 1);
+    assert!(!reads.continues(1, Offset(600), &next), "direct I/O may be unsupported");
+    reads.served = Some((Offset::ZERO, PROBE_INTERVAL - 280_000..PROBE_INTERVAL + 20_000));
+    assert!(reads.continues(1, Offset(600), &next));
+    assert!(!reads.continues(1, Offset(600), &from(PROBE_INTERVAL)));
+    assert!(!reads.continues(1, Offset(600), &from(0)));
+    assert!(!reads.continues(1, Offset(500), &next));
+    assert!(!reads.continues(IDLE_MS, Offset(600), &next));
+    assert!(!reads.continues(1, Offset(600), &ColdRange { base: Offset(550), ..next }));
+}
+
 /// An empty log with the given segment size.
 fn empty(dir: &Path, segment_bytes: u32) -> Log {
     let env = LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(dir) };
