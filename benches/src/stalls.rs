@@ -26,6 +26,11 @@ const SLEEP_NS: u64 = 2_000_000;
 const GAP: u64 = 4_000_000;
 /// The maximum number of stalls recorded per core.
 const MAX_GAPS: usize = 10_000;
+/// The default period of a cgroup's CPU quota, in nanoseconds. A machine that has used up its quota
+/// is paused until the next period begins.
+const QUOTA_PERIOD: u64 = 100_000_000;
+/// How far from that beginning a throttled thread may wake. One random gap in 100 is that close.
+const QUOTA_TOLERANCE: u64 = 500_000;
 
 /// The running stall detection threads.
 pub(crate) struct StallMeter {
@@ -42,6 +47,15 @@ struct Core {
     real_time: bool,
     /// The fraction of the core that the measuring thread itself used.
     cpu: f64,
+}
+
+impl Core {
+    /// Counts the gaps that end a whole number of quota periods after the previous one.
+    fn periodic_gaps(&self) -> usize {
+        let pairs = self.gaps.iter().zip(self.gaps.iter().skip(1));
+        let distances = pairs.map(|((_, earlier), (_, later))| later - earlier);
+        distances.filter(|it| (it + QUOTA_TOLERANCE) % QUOTA_PERIOD < 2 * QUOTA_TOLERANCE).count()
+    }
 }
 
 impl StallMeter {
@@ -99,6 +113,7 @@ impl Stalls {
         let lengths = || gaps().map(|(from, to)| to - from);
         let ms = |nanoseconds: u64| as_f64(nanoseconds) / 1e6;
         report.set("stall_gaps", gaps().count());
+        report.set("stall_periodic_gaps", self.0.iter().map(Core::periodic_gaps).sum::<usize>());
         report.number("stall_sum_ms", ms(lengths().sum()));
         report.number("stall_max_ms", as_f64(late.quantile(1.0)) / 1e3);
         report.number("stall_p99_9_ms", as_f64(late.quantile(0.999)) / 1e3);
@@ -146,6 +161,16 @@ mod tests {
         let mut report = Report::new("x");
         stalls.write(&mut report);
         assert!(report.json()["stall_max_ms"].as_f64() >= Some(0.0));
+    }
+
+    #[test]
+    fn throttling_is_recognised_by_when_the_gaps_end() {
+        let periodic = |ends_us: [u64; 4]| {
+            let gaps = ends_us.map(|end| (end * 1_000 - GAP, end * 1_000)).to_vec();
+            Core { gaps, ..Core::default() }.periodic_gaps()
+        };
+        assert_eq!(periodic([9_700, 109_500, 209_600, 509_600]), 3);
+        assert_eq!(periodic([9_700, 108_000, 150_000, 251_000]), 0);
     }
 
     #[test]

@@ -58,7 +58,22 @@ pub(crate) fn table(turns: &[Value]) -> String {
             _ = writeln!(out, "| {name} | {which}{star} | {} |", cells.join(" | "));
         }
     }
+    out.extend(ROWS.iter().filter_map(|(turn, name)| throttling_note(turns, turn, name)));
     out
+}
+
+/// Says so if most gaps of a scenario have the period of a CPU quota.
+fn throttling_note(turns: &[Value], turn: &str, name: &str) -> Option<String> {
+    let rounds = turns.iter().filter(|line| line["turn"] == turn);
+    let total = |field: &str| rounds.clone().filter_map(|line| line[field].as_u64()).sum::<u64>();
+    let periodic = total("stall_periodic_gaps");
+    let all = total("stall_gaps");
+    (periodic * 2 > all).then(|| {
+        format!(
+            "\nBeside {name}, {periodic} of {all} gaps ended at intervals of 100 ms, as when a \
+             host enforces a CPU quota.\n"
+        )
+    })
 }
 
 fn shown(value: Option<f64>, show: fn(f64) -> String) -> String {
@@ -97,6 +112,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn throttling_is_noted_only_where_most_gaps_show_it() {
+        let table = table(&[
+            json!({"turn": "bare", "stall_gaps": 40, "stall_periodic_gaps": 2}),
+            json!({"turn": "consumer", "stall_gaps": 40, "stall_periodic_gaps": 38}),
+        ]);
+        assert!(table.contains("Beside a consumer, 38 of 40 gaps"), "{table}");
+        assert!(!table.contains("Beside a bare reader"), "{table}");
+    }
 
     #[test]
     fn the_ratios_are_to_the_producer_alone_and_to_the_bare_reader() {
