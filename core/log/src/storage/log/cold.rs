@@ -33,6 +33,8 @@ const STEP: u32 = 256 * 1024;
 /// For this long after a direct I/O read, reads that start at or before its offset go through the
 /// page cache.
 const RECENT_MS: u64 = 10_000;
+/// For this long after an append, the newest batches are assumed to be in the page cache.
+const CACHED_MS: u64 = 10_000;
 /// A log without appends for this long counts as idle.
 const IDLE_MS: u64 = 1_000;
 /// The distance at which sequential direct reads check whether they have reached cached data. A
@@ -222,7 +224,7 @@ impl ColdRange {
 impl Log {
     /// Returns what must be loaded from the disk before a read from `start` can be served without
     /// blocking: first the offset index and then, on the next call, the records. Reads of the
-    /// newest batches need no loading and no system call, since those pages were just written.
+    /// newest batches need no loading and no system call, if the log was just written to.
     /// While appends are going on (`appending`), the read is shortened if part of it is not in
     /// memory.
     ///
@@ -236,7 +238,9 @@ impl Log {
         appending: AppendActivity,
     ) -> Result<ColdRead, StorageError> {
         let warm = ColdRead { max_bytes, range: None };
-        if start < self.log_start || start >= self.next_offset || self.active.is_recent(start) {
+        let is_just_written = self.active.is_recent(start)
+            && self.appended_ms.is_some_and(|it| now.monotonic_ms.saturating_sub(it) < CACHED_MS);
+        if start < self.log_start || start >= self.next_offset || is_just_written {
             return Ok(warm);
         }
         let range = self.range_of(start, max_bytes)?;

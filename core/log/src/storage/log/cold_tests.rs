@@ -274,6 +274,20 @@ fn a_segment_that_is_written_to_is_read_through_the_cache() {
 }
 
 #[test]
+fn the_last_batches_of_an_idle_log_may_have_been_evicted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = empty(dir.path(), 20_000);
+    append(&mut log, 2, b"a value of a record");
+    log.active.replace_file(Some(Slow::new(0)));
+    let mut range_after = |ms: u64| {
+        let now = Tick { monotonic_ms: Tick::at(1).monotonic_ms + ms, ..Tick::at(1) };
+        log.cold_read(now, Offset(3), 1_000, AppendActivity::default()).unwrap().range
+    };
+    assert!(range_after(CACHED_MS - 1).is_none());
+    assert!(range_after(CACHED_MS).is_some_and(|range| !range.is_index));
+}
+
+#[test]
 fn cold_reads_are_small_during_appends() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 1_000_000);
