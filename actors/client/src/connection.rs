@@ -10,7 +10,9 @@
 
 mod in_process;
 mod request;
+mod serial;
 mod session;
+mod shared_stream;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -27,12 +29,14 @@ use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::host_and_port;
 use ottla_wire::codec::{WireError, decode_response};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 pub(crate) use self::request::AnyRequest;
+pub use self::serial::SerialConnection;
 use self::session::Session;
+use self::shared_stream::SharedStream;
 use super::error::ClientError;
 use super::throttle;
 use super::transport::{ByteStream, Transport};
@@ -97,6 +101,8 @@ pub struct Connection {
     /// Whether the broker awaits a login that the transport has no credentials for. It would close
     /// the connection at the next request, without saying why.
     lacks_login: bool,
+    /// The stream of the tasks; `None` for a broker in this process.
+    stream: Option<SharedStream>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -147,11 +153,12 @@ impl Connection {
 
     /// Starts the tasks that read and write `stream`.
     fn start(stream: Box<dyn ByteStream>, client_id: &str) -> Self {
-        let (reader, writer) = tokio::io::split(stream);
+        let stream = SharedStream::new(stream);
         let (frames, queue) = mpsc::channel(WRITE_QUEUE);
         let mut connection = Self::new(frames, client_id);
-        connection.close_after(read(reader, Rc::clone(&connection.pending)));
-        connection.close_after(write(writer, queue, Rc::clone(&connection.pending)));
+        connection.close_after(read(stream.clone(), Rc::clone(&connection.pending)));
+        connection.close_after(write(stream.clone(), queue, Rc::clone(&connection.pending)));
+        connection.stream = Some(stream);
         connection
     }
 
@@ -176,6 +183,7 @@ impl Connection {
             correlation: Cell::new(0),
             session: None,
             lacks_login: false,
+            stream: None,
             tasks: Vec::new(),
         }
     }
@@ -361,15 +369,20 @@ impl Connection {
         Ok(response)
     }
 
+    #[inline]
+    fn next_correlation(&self) -> i32 {
+        self.correlation.set(self.correlation.get().wrapping_add(1) & i32::MAX);
+        self.correlation.get()
+    }
+
     /// Encodes the length, header and body of a request with the next correlation id.
     fn frame(&self, version: i16, request: &dyn AnyRequest) -> Result<Bytes, ClientError> {
         let failed = ClientError::Wire(WireError::Body { version });
-        self.correlation.set(self.correlation.get().wrapping_add(1) & i32::MAX);
         let layout = request.layout(version);
         let header = RequestHeader::default()
             .with_request_api_key(layout.key)
             .with_request_api_version(version)
-            .with_correlation_id(self.correlation.get())
+            .with_correlation_id(self.next_correlation())
             .with_client_id(Some(self.client_id.clone()));
         let size = request.encoded_size(layout.schema_version).unwrap_or(0);
         let mut frame = BytesMut::with_capacity(size + 64);
@@ -385,12 +398,13 @@ impl Connection {
 }
 
 /// Skips the tagged fields that end version 1 of the response header. None are defined.
+#[inline]
 fn skip_header(body: &mut Bytes, version: i16) -> Result<(), ClientError> {
     let tags = if version >= 1 { body.try_get_u8().ok() } else { Some(0) };
     if tags == Some(0) { Ok(()) } else { Err(ClientError::Wire(WireError::Header)) }
 }
 
-async fn read(reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pending>>) {
+async fn read(reader: SharedStream, pending: Rc<RefCell<Pending>>) {
     // With a buffer, a small response takes one system call instead of three. Most of a large one
     // bypasses the buffer.
     let mut reader = BufReader::new(reader);
@@ -411,7 +425,7 @@ fn complete(pending: &RefCell<Pending>, correlation: i32, body: Bytes) -> bool {
 }
 
 async fn read_frame(
-    reader: &mut BufReader<ReadHalf<Box<dyn ByteStream>>>,
+    reader: &mut BufReader<SharedStream>,
     pending: &RefCell<Pending>,
 ) -> Option<(i32, Bytes)> {
     let length = match reader.read_u32().await {
@@ -439,7 +453,7 @@ fn throttled_until(pending: &RefCell<Pending>) -> Option<Instant> {
 }
 
 async fn write(
-    mut writer: WriteHalf<Box<dyn ByteStream>>,
+    mut writer: SharedStream,
     mut queue: mpsc::Receiver<Outgoing>,
     pending: Rc<RefCell<Pending>>,
 ) {

@@ -9,11 +9,13 @@
 //! fires late therefore waits again, for as long as the stall lasted but at most [`MAX_GRACE`]. In
 //! this grace period, the heartbeats of live peers are read.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
 use super::clock::{Clock, monotonic_ms};
 use super::timers::run_later;
@@ -94,7 +96,7 @@ fn grace(started_at: Instant, delay: Duration) -> Option<Duration> {
 /// Awaits an external response for at most `limit`. If the thread stalled past the limit, waits
 /// somewhat longer, since the response may have arrived unread.
 pub async fn timeout_with_grace<F: Future>(limit: Duration, response: F) -> Option<F::Output> {
-    let mut response = std::pin::pin!(response);
+    let mut response = pin!(response);
     let mut delay = limit;
     for _ in 0..=MAX_GRACE_PERIODS {
         let started_at = Instant::now();
@@ -104,6 +106,35 @@ pub async fn timeout_with_grace<F: Future>(limit: Duration, response: F) -> Opti
         delay = grace(started_at, delay)?;
     }
     None
+}
+
+/// One timer for a series of responses. Postponing a timer costs much less than registering one.
+pub struct ResponseTimer(Pin<Box<Sleep>>);
+
+impl Default for ResponseTimer {
+    fn default() -> Self {
+        Self(Box::pin(tokio::time::sleep(Duration::ZERO)))
+    }
+}
+
+impl ResponseTimer {
+    /// Like [`timeout_with_grace`].
+    pub async fn timeout<F: Future>(
+        &mut self,
+        limit: Duration,
+        mut response: Pin<&mut F>,
+    ) -> Option<F::Output> {
+        let started_at = Instant::now();
+        self.0.as_mut().reset(started_at + limit);
+        let in_time = poll_fn(|cx| match response.as_mut().poll(cx) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => self.0.as_mut().poll(cx).map(|()| None),
+        });
+        match in_time.await {
+            None => Box::pin(timeout_with_grace(grace(started_at, limit)?, response)).await,
+            output => output,
+        }
+    }
 }
 
 /// Calls `fire` after `delay`. If the timer fires late because the thread stalled, first waits an

@@ -52,7 +52,7 @@ pub use blocking::{BlockingError, blocking};
 pub use clock::{Clock, monotonic_ms, now};
 pub use concurrent_map::{ConcurrentMap, concurrent_map};
 pub use cores::Cores;
-pub use deadline::{DeadlineDriver, timeout_with_grace};
+pub use deadline::{DeadlineDriver, ResponseTimer, timeout_with_grace};
 pub(crate) use exit_notice::Reaction;
 pub use exit_notice::{ExitNotice, ExitReason};
 pub use fatal_error::FatalError;

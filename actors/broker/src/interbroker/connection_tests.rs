@@ -4,6 +4,7 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsResponse, FetchRequest, FetchResponse};
 use ottla_wire::codec::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::time::Instant;
 
 use super::*;
 use crate::requests::encode;
@@ -47,9 +48,8 @@ impl Transport for Trickling {
 /// Returns the outcome of a fetch and the whole seconds that it took.
 async fn fetch(limit: usize) -> (Result<FetchResponse, ClientError>, u64) {
     let broker = Trickling { limit };
-    let transport = Observed::new(&broker as &dyn Transport);
-    let opened = Connection::connect(&transport, "", 0, "test", PROGRESS_TIMEOUT).await.unwrap();
-    let connection = BrokerConnection::new(opened, &transport);
+    let opened = Connection::connect(&broker, "", 0, "test", CONNECT_TIMEOUT).await.unwrap();
+    let mut connection = SerialConnection::new(opened).unwrap();
     let started = Instant::now();
     let response = connection.call(15..=17, &FetchRequest::default(), Duration::ZERO).await;
     (response, started.elapsed().as_secs())
@@ -67,7 +67,7 @@ async fn a_request_times_out_only_when_its_response_stops_arriving() {
 #[actix::test]
 async fn an_abandoned_connection_is_reset() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let transport = Observed::new(&ottla_client::Tcp as &dyn Transport);
+    let transport = Abortive(&ottla_client::Tcp);
     let near = transport.connect("127.0.0.1", listener.local_addr().unwrap().port()).await.unwrap();
     let (mut far, _) = listener.accept().await.unwrap();
     drop(near);

@@ -1,17 +1,18 @@
 //! Opens connections to other brokers: the one place that knows their addresses and the transport.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::ApiVersionsRequest;
-use ottla_client::{ClientError, Connection, Transport};
+use ottla_client::{ByteStream, ClientError, Connection, Login, SerialConnection, Transport};
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::BrokerId;
 
-use super::connection::{BrokerConnection, Observed};
 use crate::access::NodeToken;
 use crate::controller::ControllerHandle;
 
@@ -113,12 +114,12 @@ impl Connector {
         &self,
         broker: BrokerId,
         client_id: &str,
-    ) -> Result<BrokerConnection, ConnectError> {
-        let transport = Observed::new(self.transport()?);
+    ) -> Result<SerialConnection, ConnectError> {
+        let transport = Abortive(self.transport()?);
         let connection = self.open_over(&transport, broker, client_id, CONNECT_TIMEOUT).await?;
         // The token counts as soon as the registration arrives, and these callers retry a denial.
         self.present_token(&connection, CONNECT_TIMEOUT).await?;
-        Ok(BrokerConnection::new(connection, &transport))
+        Ok(SerialConnection::new(connection)?)
     }
 
     /// Proves that this is a node. Returns false if the peer's metadata lacks the token so far.
@@ -162,3 +163,25 @@ impl Connector {
         image.broker(broker).filter(|_| image.is_alive(broker)).map(|it| it.epoch)
     }
 }
+
+/// A transport whose connections are reset when they are dropped. A transaction marker that arrived
+/// late could end the producer's next transaction.
+struct Abortive<'a>(&'a dyn Transport);
+
+impl Transport for Abortive<'_> {
+    fn login(&self) -> Option<&Arc<Login>> {
+        self.0.login()
+    }
+
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        self.0.connect_abortive(host, port)
+    }
+}
+
+#[cfg(test)]
+#[path = "connection_tests.rs"]
+mod tests;

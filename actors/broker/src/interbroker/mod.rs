@@ -3,7 +3,6 @@
 //! | file | provides |
 //! |---|---|
 //! | `connector` | opens every such connection: finds the endpoint, verifies who answers there |
-//! | `connection` | one connection, whose requests time out when their response stops arriving |
 //! | `pool` | reusable connections for one thread, with limits on concurrent and waiting requests |
 //! | `client` | a handle for any thread, backed by an actor that owns a pool |
 //!
@@ -11,13 +10,11 @@
 //! before it has any metadata.
 
 mod client;
-mod connection;
 mod connector;
 mod pool;
 
 pub use client::BrokerClient;
 pub(crate) use client::{CLIENT_ID, METRICS_CLIENT_ID};
-pub(crate) use connection::BrokerConnection;
 pub use connector::{ConnectError, Connector};
 pub(crate) use pool::Pool;
 

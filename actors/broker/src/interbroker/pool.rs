@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
-use ottla_client::ClientError;
+use ottla_client::{ClientError, SerialConnection};
 use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::{BrokerId, HashMap};
 use tokio::sync::Semaphore;
 
-use super::{BrokerConnection, Connector};
+use super::Connector;
 
 /// The maximum number of requests in flight per broker and API.
 pub(super) const MAX_IN_FLIGHT: usize = 8;
@@ -40,7 +40,7 @@ struct Lane {
     /// The number of requests that wait or are in flight.
     admitted: Cell<usize>,
     turns: Semaphore,
-    idle: RefCell<Vec<BrokerConnection>>,
+    idle: RefCell<Vec<SerialConnection>>,
 }
 
 /// A request's place in its lane.
@@ -70,9 +70,9 @@ impl Pool {
         let lane = &*admission.0;
         let exchange = async {
             let _turn = lane.turns.acquire().await.map_err(|_| ClientError::Closed)?;
-            lane.idle.borrow_mut().retain(|connection| !connection.is_closed());
+            lane.idle.borrow_mut().retain_mut(|connection| !connection.is_closed());
             let idle = lane.idle.borrow_mut().pop();
-            let connection = match idle {
+            let mut connection = match idle {
                 Some(connection) => connection,
                 None => self.connector.connect(broker, self.client_id).await?,
             };

@@ -1,25 +1,24 @@
 //! The replica fetcher actor: runs a `FollowerMachine` against one leader and the local partitions.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
-use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
-use kafka_protocol::protocol::Request;
-use ottla_client::ClientError;
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_client::{ClientError, SerialConnection};
 use ottla_config::Settings;
 use ottla_log::follower::{
-    Assignment, Conditions, FetchFailure, FollowerConfig, FollowerEvent, FollowerMachine,
-    FollowerOutput, LogCommand, PartitionId,
+    Assignment, Conditions, FetchFailure, Fetched, FollowerConfig, FollowerEvent, FollowerMachine,
+    FollowerOutput, LogCommand, PartitionId, ReplicaFetch,
 };
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Cores, DeadlineDriver, ExitNotice, Join, now, tell};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, Tick};
+use ottla_wire::codec::{ApiKey, WireError};
 
 use crate::controller::ControllerHandle;
-use crate::interbroker::{BrokerConnection, ConnectError, Connector};
+use crate::interbroker::{ConnectError, Connector};
 use crate::partition::{Partitions, Replicate};
 use crate::request_time::{RequestTime, received_seconds};
 use crate::storage::LeaderClocks;
@@ -36,32 +35,32 @@ pub(crate) fn is_rack_aware(settings: &Settings) -> bool {
 }
 
 /// A request that replica fetchers send.
-trait FetcherRequest: Request + 'static {
-    /// The usable versions.
-    const USABLE: RangeInclusive<i16>;
+trait FetcherRequest: 'static {
+    type Response;
 
-    /// How long the broker may delay its response.
-    fn max_wait(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    async fn send(&self, connection: &BrokerConnection) -> Result<Self::Response, ClientError> {
-        connection.call(Self::USABLE, self, self.max_wait()).await
-    }
+    async fn send(&self, connection: &mut SerialConnection) -> Result<Self::Response, ClientError>;
 }
 
-impl FetcherRequest for FetchRequest {
-    /// Version 15 added the follower's broker epoch.
-    const USABLE: RangeInclusive<i16> = 15..=17;
+impl FetcherRequest for ReplicaFetch {
+    type Response = Fetched;
 
-    fn max_wait(&self) -> Duration {
-        Duration::from_millis(self.max_wait_ms.unsigned_abs().into())
+    async fn send(&self, connection: &mut SerialConnection) -> Result<Fetched, ClientError> {
+        let version = Self::VERSION;
+        let max_wait = Duration::from_millis(self.max_wait_ms.into());
+        let body = connection
+            .call_encoded(ApiKey::Fetch as i16, version, &self.encode(), max_wait)
+            .await?;
+        Fetched::decode(&body).map_err(|_| WireError::Body { version }.into())
     }
 }
 
 impl FetcherRequest for ListOffsetsRequest {
-    /// Version 8 added the local log start offset.
-    const USABLE: RangeInclusive<i16> = 8..=8;
+    type Response = ListOffsetsResponse;
+
+    async fn send(&self, connection: &mut SerialConnection) -> Result<Self::Response, ClientError> {
+        // Version 8 added the local log start offset.
+        connection.call(8..=8, self, Duration::ZERO).await
+    }
 }
 
 /// Identifies a fetcher: its leader, and its index among the `num.replica.fetchers` of that leader.
@@ -115,7 +114,9 @@ pub(super) struct ReplicaFetcher {
     machine: FollowerMachine,
     out: Vec<FollowerOutput>,
     /// The connection to the leader; a request in flight holds it.
-    connection: Option<BrokerConnection>,
+    connection: Option<Box<SerialConnection>>,
+    /// This actor's address, which would take an allocation each time that it is created.
+    me: Option<Arc<Addr<Self>>>,
     deadlines: DeadlineDriver,
     _exit_notice: ExitNotice,
 }
@@ -137,21 +138,24 @@ impl ReplicaFetcher {
             machine,
             out: Vec::new(),
             connection: None,
+            me: None,
             deadlines: DeadlineDriver::new(),
             _exit_notice: exit_notice,
         }
     }
 
     /// Executes the outputs of the last input, and then those of the machine's next step.
-    fn run(&mut self, ctx: &mut Context<Self>) {
+    fn run(&mut self, tick: Tick, ctx: &mut Context<Self>) {
         // The first outputs may count against the throttle, on which the next step depends.
         self.execute(ctx);
-        let conditions = self.conditions();
-        self.machine.poll(now(), conditions, &mut self.out);
+        // The conditions matter only for a new step.
+        let conditions =
+            if self.machine.is_idle() { self.conditions() } else { Conditions::default() };
+        self.machine.poll(tick, conditions, &mut self.out);
         self.execute(ctx);
         self.deadlines.arm(ctx, self.machine.next_deadline(), |fetcher, ctx| {
             fetcher.deadlines.fired();
-            fetcher.run(ctx);
+            fetcher.run(now(), ctx);
         });
     }
 
@@ -172,24 +176,21 @@ impl ReplicaFetcher {
     }
 
     fn execute(&mut self, ctx: &mut Context<Self>) {
-        for output in std::mem::take(&mut self.out) {
+        let mut outputs = std::mem::take(&mut self.out);
+        for output in outputs.drain(..) {
             match output {
-                FollowerOutput::Fetch(request) => self.call(*request, ctx, |fetcher, response| {
-                    fetcher.record_time(&response);
-                    fetcher.handles.leader_clocks.observe(fetcher.id.leader, &response, now());
-                    fetcher.machine.on_fetched(now(), response, &mut fetcher.out);
-                }),
+                FollowerOutput::Fetch(request) => self.call(request, ctx, Self::on_fetched),
                 FollowerOutput::ListOffsets(request) => {
-                    self.call(request, ctx, |fetcher, response| {
-                        fetcher.machine.on_listed(now(), &response, &mut fetcher.out);
-                    })
+                    self.call(request, ctx, |fetcher, tick, response| {
+                        fetcher.machine.on_listed(tick, &response, &mut fetcher.out);
+                    });
                 }
                 FollowerOutput::FetchFromFollower { follower, request } => {
                     let opened = connect(self.handles.clone(), self.id, follower);
-                    let response = async move { request.send(&opened.await.ok()?).await.ok() };
+                    let response = async move { request.send(&mut opened.await.ok()?).await.ok() };
                     ctx.spawn(response.into_actor(self).map(|response, fetcher, ctx| {
                         fetcher.machine.on_repair_fetched(now(), response, &mut fetcher.out);
-                        fetcher.run(ctx);
+                        fetcher.run(now(), ctx);
                     }));
                 }
                 FollowerOutput::Apply(commands) => self.replicate(commands, ctx),
@@ -206,6 +207,7 @@ impl ReplicaFetcher {
                 FollowerOutput::Log(event) => log(self.id.leader, event),
             }
         }
+        self.out = outputs;
     }
 
     /// Sends a request to the leader, connecting first if needed.
@@ -213,27 +215,32 @@ impl ReplicaFetcher {
         &mut self,
         request: R,
         ctx: &mut Context<Self>,
-        on_response: fn(&mut Self, R::Response),
+        on_response: impl FnOnce(&mut Self, Tick, R::Response) + 'static,
     ) {
         let (id, open) = (self.id, self.connection.take());
-        let connection = open.ok_or_else(|| self.handles.clone());
+        let connection = open.ok_or_else(|| {
+            let handles = self.handles.clone();
+            // Boxed, so that the future of every request does not grow by that of a handshake.
+            Box::pin(async move {
+                let opened = connect(handles.clone(), id, id.leader).await?;
+                set_connected(&handles, id.leader, true);
+                Ok::<_, FetchFailure>(Box::new(opened))
+            })
+        });
         let exchange = async move {
-            let connection = match connection {
+            let mut connection = match connection {
                 Ok(open) => open,
-                Err(handles) => {
-                    let opened = connect(handles.clone(), id, id.leader).await?;
-                    set_connected(&handles, id.leader, true);
-                    opened
-                }
+                Err(opening) => opening.await?,
             };
-            let response = request.send(&connection).await;
+            let response = request.send(&mut connection).await;
             Ok::<_, FetchFailure>((connection, response))
         };
         ctx.spawn(exchange.into_actor(self).map(move |outcome, fetcher, ctx| {
+            let tick = now();
             match outcome {
                 Ok((connection, Ok(response))) => {
                     fetcher.connection = Some(connection);
-                    on_response(fetcher, response);
+                    on_response(fetcher, tick, response);
                 }
                 Ok((_, Err(error))) => {
                     if error == ClientError::Disconnected {
@@ -243,16 +250,18 @@ impl ReplicaFetcher {
                 }
                 Err(failure) => fetcher.on_failure(failure),
             }
-            fetcher.run(ctx);
+            fetcher.run(tick, ctx);
         }));
     }
 
-    /// Counts the work of following, which would otherwise be charged to clients' request quotas.
-    fn record_time(&self, response: &FetchResponse) {
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let bytes = partitions.filter_map(|it| it.records.as_ref()).map(bytes::Bytes::len).sum();
-        self.handles.request_time.record(received_seconds(bytes));
+    fn on_fetched(&mut self, tick: Tick, response: Fetched) {
+        // The work of following would otherwise be charged to clients' request quotas.
+        self.handles.request_time.record(received_seconds(response.record_bytes()));
         self.handles.cores.sample_load();
+        if response.error_code == 0 {
+            self.handles.leader_clocks.observe(self.id.leader, response.wall_ms, tick);
+        }
+        self.machine.on_fetched(tick, response, &mut self.out);
     }
 
     fn on_failure(&mut self, failure: FetchFailure) {
@@ -261,8 +270,8 @@ impl ReplicaFetcher {
     }
 
     /// Sends each command to its partition; the replies come back as one message.
-    fn replicate(&self, commands: Vec<LogCommand>, ctx: &Context<Self>) {
-        let me = ctx.address();
+    fn replicate(&mut self, commands: Vec<LogCommand>, ctx: &Context<Self>) {
+        let me = Arc::clone(self.me.get_or_insert_with(|| Arc::new(ctx.address())));
         let ports = Join::ports(commands.len(), move |replies| tell(&me, Replicated(replies)));
         for (command, reply) in commands.into_iter().zip(ports) {
             let partition = command.partition.clone();
@@ -285,7 +294,7 @@ impl Handler<AssignPartitions> for ReplicaFetcher {
         for (id, assignment) in message.changes {
             self.machine.on_assignment(id, assignment);
         }
-        self.run(ctx);
+        self.run(now(), ctx);
     }
 }
 
@@ -293,8 +302,9 @@ impl Handler<Replicated> for ReplicaFetcher {
     type Result = ();
 
     fn handle(&mut self, Replicated(replies): Replicated, ctx: &mut Context<Self>) {
-        self.machine.on_applied(now(), replies, &mut self.out);
-        self.run(ctx);
+        let tick = now();
+        self.machine.on_applied(tick, replies, &mut self.out);
+        self.run(tick, ctx);
     }
 }
 
@@ -310,7 +320,7 @@ async fn connect(
     handles: FetcherHandles,
     id: FetcherId,
     broker: BrokerId,
-) -> Result<BrokerConnection, FetchFailure> {
+) -> Result<SerialConnection, FetchFailure> {
     // A broker keeps one fetch session per follower and client id. With the leader in the id, a
     // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
     let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);

@@ -21,7 +21,7 @@ use crate::login::{AUTHENTICATE_VERSION, Channel, Login};
 
 /// The limit for a renewal, which waits at the broker behind the requests that were sent before.
 /// The timeout of the request that starts it applies too.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A login that expires.
 pub(super) struct Session {
@@ -40,6 +40,11 @@ impl Session {
         let renew_at = authenticate(connection, login, timeout).await?;
         let session = Self { login: Arc::clone(login), renew_at: Mutex::new(renew_at) };
         Ok(renew_at.map(|_| Box::new(session)))
+    }
+
+    /// The credentials, and when the login is due for renewal.
+    pub(super) fn into_renewal(self) -> Option<(Arc<Login>, Instant)> {
+        Some((self.login, self.renew_at.into_inner()?))
     }
 
     async fn turn(&self, connection: &Connection) -> Result<Turn<'_>, ClientError> {

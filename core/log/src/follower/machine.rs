@@ -223,9 +223,15 @@ impl FollowerMachine {
         }
     }
 
+    /// Whether no step is in flight.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle { .. })
+    }
+
     /// Starts the next step, unless one is in flight.
     pub fn poll(&mut self, now: Tick, conditions: Conditions, out: &mut Vec<FollowerOutput>) {
-        if matches!(self.phase, Phase::Idle { .. }) {
+        if self.is_idle() {
             self.take_assignments(out);
             // The next request empties the session's lists.
             self.validate();
@@ -383,10 +389,12 @@ impl FollowerMachine {
     /// Changes a partition's state, and keeps exactly the fetching partitions in the session.
     pub(super) fn set_state(&mut self, id: PartitionId, state: State) {
         let is_fetching = matches!(state, State::Fetching(_));
-        self.partition_mut(id).state = state;
+        let previous = std::mem::replace(&mut self.partition_mut(id).state, state);
         if is_fetching {
-            self.waiting.remove(&id);
-            self.session.changed.insert(id);
+            if !matches!(previous, State::Fetching(_)) {
+                self.waiting.remove(&id);
+            }
+            self.session.changed.push(id);
         } else if self.waiting.insert(id) {
             self.session.remove(id);
         }

@@ -10,6 +10,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod codec;
 mod fetch_size;
 mod machine;
 mod requests;
@@ -20,6 +21,7 @@ mod tests;
 mod types;
 mod validate;
 
+pub use codec::{Fetched, ReplicaFetch};
 pub use machine::FollowerMachine;
 pub use types::{
     Assignment, Conditions, FetchFailure, FollowerAction, FollowerConfig, FollowerEvent,

@@ -1,17 +1,15 @@
 //! Handles the leader's responses and the results of local log commands.
 
-use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{FetchResponse, ListOffsetsResponse};
-use ottla_wire::base::{HashMap, LeaderEpoch, Offset, Tick};
+use kafka_protocol::messages::ListOffsetsResponse;
+use ottla_wire::base::{HashMap, Offset, Tick};
 
-use super::machine::{Commands, FollowerMachine, Phase, Purpose, RETRY_MS, State};
+use super::codec::{Fetched, FetchedPartition};
+use super::machine::{Commands, FollowerMachine, Partition, Phase, Purpose, RETRY_MS, State};
 use super::{
-    FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, LogCommand,
-    PartitionId,
+    FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, PartitionId,
 };
-use crate::partition::{Expired, PartitionError, TieredHistory};
+use crate::partition::{PartitionError, TieredHistory};
 
 /// How long fetching must fail before that is logged. A leader that stops or dies is replaced
 /// sooner, which removes its partitions from this fetcher.
@@ -35,12 +33,7 @@ impl FollowerMachine {
     }
 
     /// Handles the response to [`FollowerOutput::Fetch`].
-    pub fn on_fetched(
-        &mut self,
-        now: Tick,
-        response: FetchResponse,
-        out: &mut Vec<FollowerOutput>,
-    ) {
+    pub fn on_fetched(&mut self, now: Tick, response: Fetched, out: &mut Vec<FollowerOutput>) {
         let now_ms = now.monotonic_ms;
         let Phase::Fetching { sent_ms, wait_ms } = self.finish() else {
             unreachable!("a fetch response without a request")
@@ -55,29 +48,27 @@ impl FollowerMachine {
         }
         let (mut commands, mut outcome) = (Commands::default(), Outcome::default());
         let (mut bytes, mut throttled) = (0, 0);
-        for topic in response.responses {
-            for data in topic.partitions {
-                let id = PartitionId { topic_id: topic.topic_id, index: data.partition_index };
-                let Some(partition) = self.partitions.get(&id) else { continue };
-                let State::Fetching(position) = partition.state else { continue };
-                let size = data.records.as_ref().map_or(0, Bytes::len);
-                bytes += size;
-                throttled += if partition.is_throttled() { size } else { 0 };
-                if size > 0 && partition.assignment.rate_limited {
-                    out.push(FollowerOutput::CountRateLimited(size));
-                }
-                match ResponseError::try_from_code(data.error_code) {
-                    None => self.push_fetched(id, position, data, &mut commands),
-                    Some(ResponseError::OffsetOutOfRange) => self.set_state(id, State::OutOfRange),
-                    Some(ResponseError::CorruptMessage) => self.corrupt(now_ms, id, position, out),
-                    Some(_) => {
-                        outcome.rejected = true;
-                        self.pause(id, now_ms + RETRY_MS);
-                        continue;
-                    }
-                }
-                outcome.served = true;
+        for data in response.partitions {
+            let id = data.id;
+            let Some(partition) = self.partitions.get(&id) else { continue };
+            let State::Fetching(position) = partition.state else { continue };
+            let size = data.records.len();
+            bytes += size;
+            throttled += if partition.is_throttled() { size } else { 0 };
+            if size > 0 && partition.assignment.rate_limited {
+                out.push(FollowerOutput::CountRateLimited(size));
             }
+            match ResponseError::try_from_code(data.error_code) {
+                None => Self::push_fetched(partition, position, data, &mut commands),
+                Some(ResponseError::OffsetOutOfRange) => self.set_state(id, State::OutOfRange),
+                Some(ResponseError::CorruptMessage) => self.corrupt(now_ms, id, position, out),
+                Some(_) => {
+                    outcome.rejected = true;
+                    self.pause(id, now_ms + RETRY_MS);
+                    continue;
+                }
+            }
+            outcome.served = true;
         }
         self.size.on_response(bytes, now_ms.saturating_sub(sent_ms), wait_ms);
         if throttled > 0 {
@@ -87,30 +78,23 @@ impl FollowerMachine {
     }
 
     fn push_fetched(
-        &self,
-        id: PartitionId,
+        partition: &Partition,
         position: FollowerPosition,
-        data: PartitionData,
+        data: FetchedPartition,
         commands: &mut Commands,
     ) {
-        let expired = Expired::of_response(&data);
-        let (diverging, records) = (data.diverging_epoch, data.records.unwrap_or_default());
-        let (action, purpose) = if diverging.end_offset >= 0 {
-            let (epoch, end) = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
+        let (action, purpose) = if let Some((epoch, end)) = data.diverging {
             (FollowerAction::Truncate(epoch, end), Purpose::Truncate)
-        } else if records.is_empty() {
-            (FollowerAction::Append(records), Purpose::Report)
+        } else if data.records.is_empty() {
+            (FollowerAction::Append(data.records), Purpose::Report)
         } else {
-            (FollowerAction::Append(records), Purpose::Append(position.end))
+            (FollowerAction::Append(data.records), Purpose::Append(position.end))
         };
-        let partition = self.partitions.get(&id).expect("a fetched partition is assigned");
-        let command = commands.push(id, partition, action, purpose);
-        command.committed = Offset(data.high_watermark);
-        command.leader_start = Offset(data.log_start_offset);
-        command.expired = expired;
-        let field = data.unknown_tagged_fields.get(&i32::from(LogCommand::LATE_WRITES_TAG));
-        command.late_writes_start =
-            field.and_then(|it| it.first_chunk()).map(|it| Offset(i64::from_be_bytes(*it)));
+        let command = commands.push(data.id, partition, action, purpose);
+        command.committed = data.high_watermark;
+        command.leader_start = data.log_start;
+        command.expired = data.expired;
+        command.late_writes_start = data.late_writes_start;
     }
 
     /// Handles the response to [`FollowerOutput::ListOffsets`].
@@ -298,7 +282,7 @@ impl FollowerMachine {
         };
         self.repair = Some((id, follower));
         self.set_state(id, State::Repairing(position.end));
-        let request = Box::new(self.repair_request(id, position));
+        let request = self.repair_request(id, position);
         out.push(FollowerOutput::FetchFromFollower { follower, request });
     }
 
@@ -306,19 +290,19 @@ impl FollowerMachine {
     pub fn on_repair_fetched(
         &mut self,
         now: Tick,
-        response: Option<FetchResponse>,
+        response: Option<Fetched>,
         out: &mut Vec<FollowerOutput>,
     ) {
         let (id, follower) = self.repair.take().expect("a repair fetch is in flight");
         // The partition may have been removed, or assigned again in a new leader epoch.
         let Some(partition) = self.partitions.get(&id) else { return };
         let State::Repairing(end) = partition.state else { return };
-        let topics = response.into_iter().flat_map(|response| response.responses);
-        let data = topics.flat_map(|topic| topic.partitions).next();
-        let data = data.filter(|data| data.error_code == 0 && data.diverging_epoch.end_offset < 0);
-        let expired = data.as_ref().and_then(Expired::of_response);
-        let records = data.and_then(|data| data.records).filter(|records| !records.is_empty());
-        let Some(records) = records else { return self.back_off(now.monotonic_ms, id) };
+        let data = response.and_then(|response| response.partitions.into_iter().next());
+        let data = data
+            .filter(|it| it.error_code == 0 && it.diverging.is_none() && !it.records.is_empty());
+        let Some(FetchedPartition { records, expired, .. }) = data else {
+            return self.back_off(now.monotonic_ms, id);
+        };
         if partition.is_throttled() {
             out.push(FollowerOutput::CountThrottled(records.len()));
         }

@@ -10,8 +10,8 @@ pub(super) struct Session {
     pub(super) id: i32,
     /// The epoch of the next request; 0 makes it a full fetch, which opens a new session.
     pub(super) epoch: i32,
-    /// The partitions that the next request must list.
-    pub(super) changed: BTreeSet<PartitionId>,
+    /// The partitions that the next request must list, in any order and possibly repeated.
+    pub(super) changed: Vec<PartitionId>,
     /// The partitions that the next request removes from the session.
     pub(super) forgotten: BTreeSet<PartitionId>,
 }
@@ -36,7 +36,7 @@ impl Session {
 
     /// Removes a partition. If it is added again, the leader resends its high watermark.
     pub(super) fn remove(&mut self, id: PartitionId) {
-        self.changed.remove(&id);
+        self.changed.retain(|changed| *changed != id);
         if !self.is_full() {
             self.forgotten.insert(id);
         }

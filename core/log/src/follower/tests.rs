@@ -1,20 +1,20 @@
 //! Tests of the follower state machine, with the test as the leader and the local logs.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::{
-    EpochEndOffset, FetchableTopicResponse, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsResponse};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicId, TopicPartition};
 
 use super::*;
-use crate::partition::PartitionError;
+use crate::partition::{Expired, PartitionError};
 
 const TOPIC: TopicId = TopicId::from_u128(7);
 const OTHER: BrokerId = BrokerId(3);
@@ -60,6 +60,20 @@ fn error(index: i32, error: ResponseError) -> PartitionData {
 fn response(partitions: Vec<PartitionData>) -> FetchResponse {
     let topic = FetchableTopicResponse::default().with_topic_id(TOPIC).with_partitions(partitions);
     FetchResponse::default().with_session_id(9).with_responses(vec![topic])
+}
+
+/// Requests and responses pass through the generated codec, which so checks the follower's own.
+fn decoded(request: &ReplicaFetch) -> FetchRequest {
+    let mut body = Bytes::from(request.encode());
+    let decoded = FetchRequest::decode(&mut body, ReplicaFetch::VERSION).unwrap();
+    assert!(body.is_empty());
+    decoded
+}
+
+fn encoded(response: &FetchResponse) -> Bytes {
+    let mut body = BytesMut::new();
+    response.encode(&mut body, ReplicaFetch::VERSION).unwrap();
+    body.freeze()
 }
 
 /// The partition indexes and fetch offsets of a request.
@@ -108,18 +122,20 @@ impl Rig {
 
     fn request(&mut self) -> FetchRequest {
         match self.next() {
-            FollowerOutput::Fetch(request) => *request,
+            FollowerOutput::Fetch(request) => decoded(&request),
             other => panic!("{other:?} is not a fetch"),
         }
     }
 
-    fn respond(&mut self, response: FetchResponse) {
-        self.machine.on_fetched(self.now(), response, &mut self.out);
+    fn respond(&mut self, response: &FetchResponse) -> Bytes {
+        let body = encoded(response);
+        self.machine.on_fetched(self.now(), Fetched::decode(&body).unwrap(), &mut self.out);
+        body
     }
 
     fn fetch(&mut self, partitions: Vec<PartitionData>) -> FetchRequest {
         let request = self.request();
-        self.respond(response(partitions));
+        self.respond(&response(partitions));
         request
     }
 
@@ -159,15 +175,15 @@ fn only_changed_and_lagging_partitions_are_listed() {
     let lagging = Assignment { in_sync: false, ..in_sync(2) };
     let mut rig = Rig::new(vec![in_sync(0), in_sync(1), lagging]);
     let data = records(0, 100).with_high_watermark(3);
-    let bytes = data.records.clone().unwrap();
-    let full = rig.fetch(vec![data, records(1, 0)]);
+    let full = rig.request();
+    let body = rig.respond(&response(vec![data, records(1, 0)]));
     assert_eq!((full.session_epoch, listed(&full)), (0, vec![(0, 0), (1, 0), (2, 0)]));
     assert_eq!(full.replica_state.replica_epoch, 5);
 
     let commands = rig.apply(vec![at(10), at(0)]);
     assert_eq!(commands[0].committed, Offset(3));
     let FollowerAction::Append(appended) = &commands[0].action else { panic!("no append") };
-    assert_eq!(appended.as_ptr(), bytes.as_ptr(), "records are not copied");
+    assert!(body.as_ptr_range().contains(&appended.as_ptr()), "records are not copied");
     let next = rig.request();
     assert_eq!((next.session_id, next.session_epoch), (9, 1));
     assert_eq!(listed(&next), [(0, 10), (2, 0)]);
@@ -179,7 +195,7 @@ fn a_response_is_applied_under_the_epoch_of_its_request() {
     rig.request();
     rig.machine.on_assignment(id(0), Some(Assignment { epoch: LeaderEpoch(5), ..in_sync(0) }));
     rig.poll();
-    rig.respond(response(vec![records(0, 100)]));
+    rig.respond(&response(vec![records(0, 100)]));
     assert_eq!(rig.apply(vec![Err(PartitionError::LEADER_UNKNOWN)])[0].epoch, LeaderEpoch(4));
     assert_eq!(rig.apply(vec![at(0)])[0].epoch, LeaderEpoch(5));
     let request = rig.request();
@@ -228,7 +244,7 @@ fn a_lost_session_is_replaced_at_once_and_silently() {
     rig.fetch(Vec::new());
     rig.request();
     let code = ResponseError::FetchSessionIdNotFound.code();
-    rig.respond(FetchResponse::default().with_error_code(code));
+    rig.respond(&FetchResponse::default().with_error_code(code));
     let full = rig.request();
     assert_eq!((full.session_epoch, listed(&full), rig.now_ms), (0, vec![(0, 0)], 1));
     assert!(rig.out.is_empty(), "{:?}", rig.out);
@@ -298,8 +314,9 @@ fn a_corrupt_batch_is_fetched_from_another_follower() {
     rig.apply(vec![at(0)]);
     let FollowerOutput::FetchFromFollower { follower, request } = rig.next() else { panic!() };
     assert_eq!(follower, OTHER);
-    assert_eq!(request.replica_state.replica_id.0, -1, "it reads only committed records");
-    rig.machine.on_repair_fetched(rig.now(), Some(response(vec![records(0, 100)])), &mut rig.out);
+    assert_eq!(decoded(&request).replica_state.replica_id.0, -1, "it reads only committed records");
+    let supplied = Fetched::decode(&encoded(&response(vec![records(0, 100)])));
+    rig.machine.on_repair_fetched(rig.now(), supplied.ok(), &mut rig.out);
     assert_eq!(rig.apply(vec![at(10)])[0].committed, Offset::NONE);
     assert_eq!(listed(&rig.request()), [(0, 10)]);
     let events = rig.events();
@@ -350,7 +367,7 @@ fn the_fetch_size_follows_the_speed_of_the_link() {
             let elapsed_ms = latency_ms + size / bytes_per_ms;
             slowest_ms = elapsed_ms.max(slowest_ms);
             rig.now_ms += elapsed_ms;
-            rig.respond(response(vec![records(0, size as usize)]));
+            rig.respond(&response(vec![records(0, size as usize)]));
             end += 1;
             rig.apply(vec![at(end)]);
         }
@@ -361,4 +378,26 @@ fn the_fetch_size_follows_the_speed_of_the_link() {
     assert_eq!(transfer(&mut rig, 1, 1_000_000).0, MAX_BYTES);
     let (size, slowest_ms) = transfer(&mut rig, 300, 1_250);
     assert!(size < 1_500_000 && slowest_ms > 8_000, "{size} bytes, {slowest_ms} ms");
+}
+
+#[test]
+fn tagged_fields_reach_the_log_and_a_truncated_response_is_an_error() {
+    let number = |value: i64| Bytes::copy_from_slice(&value.to_be_bytes());
+    let expired = Expired::unknown(Offset(4), 1);
+    let data = records(0, 200)
+        .with_log_start_offset(2)
+        .with_aborted_transactions(Some(vec![AbortedTransaction::default()]))
+        .with_unknown_tagged_field(Expired::TAG.into(), expired.encode().to_vec().into())
+        .with_unknown_tagged_field(LogCommand::LATE_WRITES_TAG.into(), number(6))
+        .with_unknown_tagged_field(70_000, number(0));
+    let dated =
+        response(vec![data]).with_unknown_tagged_field(Fetched::CLOCK_TAG.into(), number(8));
+    let mut rig = Rig::new(vec![in_sync(0)]);
+    rig.request();
+    let body = rig.respond(&dated);
+    let command = &rig.apply(vec![at(1)])[0];
+    assert_eq!(command.leader_start, Offset(2));
+    assert_eq!((command.expired, command.late_writes_start), (Some(expired), Some(Offset(6))));
+    assert_eq!(Fetched::decode(&body).unwrap().wall_ms, Some(8));
+    assert!((0..body.len()).all(|end| Fetched::decode(&body.slice(..end)).is_err()));
 }

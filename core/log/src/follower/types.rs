@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use kafka_protocol::messages::ListOffsetsRequest;
 use ottla_metadata::PendingMerge;
 use ottla_metadata::mirror::Fork;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
+use super::ReplicaFetch;
 use crate::mirror::MirrorWrite;
 use crate::partition::{Expired, TieredHistory};
 
@@ -141,7 +142,7 @@ impl LogCommand {
 pub enum FollowerOutput {
     /// Send this request to the leader, connecting first if needed. Report to `on_fetched` or
     /// `on_failure`.
-    Fetch(Box<FetchRequest>),
+    Fetch(ReplicaFetch),
     /// Like `Fetch`; report to `on_listed` or `on_failure`.
     ListOffsets(ListOffsetsRequest),
     /// Send this request to another follower, and report to `on_repair_fetched`.
@@ -149,7 +150,7 @@ pub enum FollowerOutput {
         /// The follower.
         follower: BrokerId,
         /// The request, which reads like a consumer.
-        request: Box<FetchRequest>,
+        request: ReplicaFetch,
     },
     /// Apply these commands, and report all results, in order, to `on_applied`.
     Apply(Vec<LogCommand>),

@@ -56,7 +56,12 @@ impl Expired {
     /// Reads the field [`Self::TAG`]; `None` if nothing was removed from the fetch offset on.
     #[must_use]
     pub fn of_response(data: &PartitionData) -> Option<Self> {
-        let mut field = data.unknown_tagged_fields.get(&i32::from(Self::TAG))?.get(..16)?;
+        Self::decode(data.unknown_tagged_fields.get(&i32::from(Self::TAG))?)
+    }
+
+    /// Reads the content of the tagged field.
+    pub(crate) fn decode(field: &[u8]) -> Option<Self> {
+        let mut field = field.get(..16)?;
         Some(Self { end: Offset(field.get_i64()), digest: field.get_u64() })
     }
 }

@@ -261,6 +261,12 @@ pub struct Writer {
 }
 
 impl Writer {
+    /// Creates a writer for the flexible encoding, with room for `bytes`.
+    #[must_use]
+    pub fn with_capacity(bytes: usize) -> Self {
+        Self { bytes: Vec::with_capacity(bytes), classic: false }
+    }
+
     /// Creates a writer for the classic (non-flexible, before KIP-482) encoding.
     #[must_use]
     pub fn classic() -> Self {
@@ -274,11 +280,13 @@ impl Writer {
     }
 
     /// Writes bytes without a length prefix.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Writes an `i8`.
+    #[inline]
     pub fn i8(&mut self, v: i8) {
         self.raw(&v.to_be_bytes());
     }
@@ -299,11 +307,13 @@ impl Writer {
     }
 
     /// Writes a big-endian `i32`.
+    #[inline]
     pub fn i32(&mut self, v: i32) {
         self.raw(&v.to_be_bytes());
     }
 
     /// Writes a big-endian `i64`.
+    #[inline]
     pub fn i64(&mut self, v: i64) {
         self.raw(&v.to_be_bytes());
     }
@@ -314,11 +324,13 @@ impl Writer {
     }
 
     /// Writes a 16-byte UUID.
+    #[inline]
     pub fn uuid(&mut self, v: Uuid) {
         self.raw(v.as_bytes());
     }
 
     /// Writes an unsigned varint.
+    #[inline]
     pub fn varint(&mut self, v: u32) {
         put_varint(&mut self.bytes, v);
     }
@@ -327,6 +339,7 @@ impl Writer {
     ///
     /// # Panics
     /// If `n` does not fit in an `i32` (2 GiB or more).
+    #[inline]
     pub fn length(&mut self, n: usize) {
         let n = i32::try_from(n).expect("less than 2 GiB");
         if self.classic { self.i32(n) } else { self.varint(n as u32 + 1) }
@@ -379,6 +392,7 @@ impl Writer {
     }
 
     /// Writes an empty set of tagged fields.
+    #[inline]
     pub fn no_tagged(&mut self) {
         self.varint(0);
     }

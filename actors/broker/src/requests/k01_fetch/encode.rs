@@ -1,14 +1,13 @@
 //! Encodes a fetch response as segments: encoded fields interleaved with ranges of log files.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_log::follower::LogCommand;
+use ottla_log::follower::{Fetched, LogCommand};
 use ottla_log::partition::{AbortedTxn, TopicRef};
 use ottla_log::storage::{Expired, LogSlice};
 use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::super::Segment;
-use crate::storage::LeaderClocks;
 
 /// A complete fetch response.
 #[derive(Debug, Default)]
@@ -82,7 +81,7 @@ impl FetchResponseData {
         match self.wall_ms.filter(|_| version >= 12) {
             Some(wall_ms) => {
                 out.varint(1);
-                out.tag(LeaderClocks::TAG.into(), &wall_ms.to_be_bytes());
+                out.tag(Fetched::CLOCK_TAG.into(), &wall_ms.to_be_bytes());
             }
             None => self.node_endpoints(&mut out),
         }
