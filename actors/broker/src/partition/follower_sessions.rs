@@ -9,6 +9,7 @@ use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 
 use super::ReadyPartitions;
+use super::followed::FollowedPartitions;
 
 /// The maximum number of sessions. Beyond it the oldest is evicted, and its follower opens another.
 const MAX_SESSIONS: usize = 4_096;
@@ -26,7 +27,7 @@ struct CachedSession {
     /// The client id of the fetcher.
     fetcher: String,
     /// The session; `None` while a request is using it.
-    session: Option<OpenSession>,
+    session: Option<Box<OpenSession>>,
     /// The time since the last request.
     idle_ms: u64,
 }
@@ -42,6 +43,9 @@ pub(crate) struct OpenSession {
     pub(crate) session: FollowerSession,
     /// The partitions that have signaled a change, such as new records, and must be read again.
     pub(crate) ready: Arc<ReadyPartitions>,
+    pub(crate) followed: FollowedPartitions,
+    /// When the high watermarks that earlier responses have left out must be sent.
+    pub(crate) watermarks_due_ms: Option<u64>,
     /// Whether the connection of the last request has closed.
     pub(crate) disconnected: bool,
     /// The time that the last response may need in transit, beyond the idle timeout.
@@ -72,12 +76,12 @@ impl FollowerSessions {
         follower: BrokerId,
         fetcher: &str,
         request: SessionRequest,
-    ) -> Result<OpenSession, SessionError> {
+    ) -> Result<Box<OpenSession>, SessionError> {
         let mut kept = self.0.lock();
         let mut open = if request.epoch > 0 {
             let known = kept.iter_mut().find(|it| it.id == request.id && it.follower == follower);
             let known = known.ok_or(SessionError::NotFound)?;
-            let is_next = |open: &mut OpenSession| open.epoch == request.epoch;
+            let is_next = |open: &mut Box<OpenSession>| open.epoch == request.epoch;
             known.session.take_if(is_next).ok_or(SessionError::InvalidEpoch)?
         } else {
             // A full fetch replaces the fetcher's previous session, which may be stale.
@@ -90,7 +94,7 @@ impl FollowerSessions {
                 let fetcher = fetcher.to_owned();
                 kept.push(CachedSession { id, follower, fetcher, session: None, idle_ms: 0 });
             }
-            OpenSession { id, ..OpenSession::default() }
+            Box::new(OpenSession { id, ..OpenSession::default() })
         };
         drop(kept);
         open.epoch = request.epoch.checked_add(1).unwrap_or(1);
@@ -98,6 +102,8 @@ impl FollowerSessions {
         // away and came back may be in both lists.
         for (topic, partition) in request.forgotten {
             open.session.forget(topic, partition);
+            // Another partition may get its number.
+            open.followed = FollowedPartitions::default();
         }
         request.partitions.into_iter().for_each(|partition| open.session.upsert(partition));
         Ok(open)
@@ -109,7 +115,7 @@ impl FollowerSessions {
     }
 
     /// Returns a session to the cache after its request has completed.
-    pub(crate) fn release(&self, open: OpenSession) {
+    pub(crate) fn release(&self, open: Box<OpenSession>) {
         if let Some(kept) = self.0.lock().iter_mut().find(|it| it.id == open.id) {
             (kept.session, kept.idle_ms) = (Some(open), 0);
         }
@@ -148,7 +154,7 @@ mod tests {
 
     const FOLLOWER: BrokerId = BrokerId(2);
 
-    fn open(sessions: &FollowerSessions, fetcher: &str) -> OpenSession {
+    fn open(sessions: &FollowerSessions, fetcher: &str) -> Box<OpenSession> {
         let request = SessionRequest {
             id: 0,
             epoch: 0,
@@ -191,7 +197,7 @@ mod tests {
         assert!(absences(&sessions).is_empty());
         sessions.release(waiting);
         assert_eq!(absences(&sessions), [4, 5, 6]);
-        sessions.release(OpenSession { disconnected: true, ..open(&sessions, "a") });
+        sessions.release(Box::new(OpenSession { disconnected: true, ..*open(&sessions, "a") }));
         assert_eq!(absences(&sessions), [1, 2, 3, 4, 5, 6]);
     }
 }

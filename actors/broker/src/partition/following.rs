@@ -233,6 +233,7 @@ impl Handler<FollowerWatch> for PartitionActor {
 
     fn handle(&mut self, msg: FollowerWatch, ctx: &mut Context<Self>) {
         let FollowerWatch { seen, deadline_ms, watcher } = msg;
+        let Err(watcher) = self.cell.tail.watch_end(&seen, watcher) else { return };
         if seen.start != self.machine.bounds().log_start {
             // A DeleteRecords request may wait for the follower to learn the new offset.
             return drop(watcher);

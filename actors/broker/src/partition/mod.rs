@@ -11,6 +11,7 @@
 
 mod appends;
 mod extent;
+mod followed;
 mod follower_sessions;
 mod following;
 mod gate;
@@ -44,6 +45,7 @@ use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 pub(crate) use extent::SALVAGE_REPLICA_ID;
+pub(crate) use followed::FollowedPartition;
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
     FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch,

@@ -26,8 +26,8 @@ use super::tier_handle::{FindRemoteOffset, RaiseTieredStart, TierHandle};
 use super::tiering::ReadLocalTier;
 use super::traffic::RemovedTotals;
 use super::{
-    FindReadReplicas, FollowerFetched, FollowerRead, FollowerWatch, IsrProposals, PartitionActor,
-    PartitionCell, PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate, Tail,
+    FindReadReplicas, FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell,
+    PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate, Tail,
 };
 use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
@@ -253,11 +253,6 @@ impl Partitions {
                 None => message.refuse_permanently(),
             },
         }
-    }
-
-    /// Reports a follower's progress to a partition. Returns false if its actor cannot take it.
-    pub(crate) fn report(&self, partition: &TopicPartition, fetched: FollowerFetched) -> bool {
-        self.routes.peek(partition).is_some_and(|route| offer(&route.addr, fetched).is_ok())
     }
 
     /// Starts a partition's actor on its core, with its log in `dir`. Resolves when the log is

@@ -42,6 +42,12 @@ async fn open(rig: &Rig, spec: PartitionSpec) {
     until(async || read(rig, at(0)).is_some()).await;
 }
 
+fn drained(ready: &ReadyPartitions) -> Vec<(u32, u32)> {
+    let mut entries = Vec::new();
+    ready.drain(|number, serial| entries.push((number, serial)));
+    entries
+}
+
 fn watch(rig: &Rig, seen: i64) -> (Arc<FetchWait>, oneshot::Receiver<()>) {
     let (wait, woken) = FetchWait::new(1);
     let isolation = Isolation::ReadUncommitted;
@@ -163,11 +169,11 @@ fn a_follower_cannot_wait_with_an_outdated_log_start_offset() {
         let (reply, deleted) = ReplyPort::oneshot();
         rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), timeout_ms: 1_000, reply });
         deleted.await.expect("deleted");
-        assert_eq!(ready.take(), [(0, 1)]);
+        assert_eq!(drained(&ready), [(0, 1)]);
 
         let watcher = park(2).unwrap().expect_err("outdated");
         rig.partitions.send(&a0(), FollowerWatch { seen, deadline_ms: u64::MAX, watcher });
         rig.read(&a0(), 1).await.expect("read after the watch");
-        assert_eq!(ready.take(), [(0, 2)]);
+        assert_eq!(drained(&ready), [(0, 2)]);
     });
 }

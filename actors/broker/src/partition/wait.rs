@@ -146,9 +146,9 @@ impl Default for ReadyPartitions {
 }
 
 impl ReadyPartitions {
-    /// Takes the entries added since the last call.
-    pub(crate) fn take(&self) -> Vec<(u32, u32)> {
-        std::mem::take(&mut *self.noted.lock())
+    /// Passes the entries added since the last call to `each`, which must not drop a watcher.
+    pub(crate) fn drain(&self, mut each: impl FnMut(u32, u32)) {
+        self.noted.lock().drain(..).for_each(|(number, serial)| each(number, serial));
     }
 
     /// Waits until an entry is added.

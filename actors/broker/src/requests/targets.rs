@@ -128,6 +128,11 @@ fn named_target(
     })
 }
 
+/// The partition that a lookup has found.
+pub(super) fn name(target: &Result<Target, PartitionError>) -> Option<&TopicPartition> {
+    target.as_ref().ok().map(|target| &target.partition)
+}
+
 /// Sends a message to the target partition, or rejects it if the lookup failed.
 pub(super) fn deliver<M>(node: &Node, target: &Result<Target, PartitionError>, message: M)
 where

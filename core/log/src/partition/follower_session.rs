@@ -5,8 +5,6 @@
 //! time, so in a follower's session a partition is only read when the request lists it or when it
 //! has new data.
 
-use std::collections::BTreeSet;
-
 use ottla_wire::base::{HashMap, Offset};
 
 use super::fetch_session::{FetchRequestPartition, FetchedState, TopicRef};
@@ -37,6 +35,8 @@ struct Slot {
     log: (Offset, Offset),
     /// The high watermark and log start offset last sent to the follower.
     sent: (Offset, Offset),
+    /// Whether the slot is listed in `watermark_pending`.
+    is_watermark_pending: bool,
 }
 
 /// What the leader does with the result of reading one partition for a follower's fetch.
@@ -56,10 +56,11 @@ pub struct FollowerSession {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     numbers: HashMap<(TopicRef, i32), u32>,
-    due: BTreeSet<u32>,
+    /// The slot numbers to read, in any order and possibly repeated.
+    due: Vec<u32>,
     /// The slot numbers of the partitions whose latest high watermark the follower may not know
     /// yet.
-    watermark_pending: BTreeSet<u32>,
+    watermark_pending: Vec<u32>,
     /// Whether one of those has a log start offset that the follower has not been sent.
     has_new_log_start: bool,
     /// The first partition that did not fit in the last response. The next read begins there, so
@@ -95,10 +96,11 @@ impl FollowerSession {
                     watcher: 0,
                     log: none,
                     sent: none,
+                    is_watermark_pending: false,
                 });
             }
         }
-        self.due.insert(number);
+        self.due.push(number);
     }
 
     /// Removes a partition that the follower no longer replicates.
@@ -108,8 +110,6 @@ impl FollowerSession {
             *slot = None;
             self.free.push(number);
         }
-        self.due.remove(&number);
-        self.watermark_pending.remove(&number);
     }
 
     /// Marks the partition in slot `number` as due to be read, because it has new data. Ignored
@@ -118,17 +118,20 @@ impl FollowerSession {
         let Some(slot) = self.slot_mut(number) else { return };
         if slot.state == State::Watched && slot.watcher == watcher {
             slot.state = State::Due;
-            self.due.insert(number);
+            self.due.push(number);
         }
     }
 
     /// Takes the partitions that are due to be read, with their slot numbers.
     pub fn take_due(&mut self) -> Vec<(u32, FetchRequestPartition)> {
-        let mut last = std::mem::take(&mut self.due);
-        let first = last.split_off(&self.first_deferred.take().unwrap_or(0));
-        let due = first.into_iter().chain(last);
+        self.due.sort_unstable();
+        self.due.dedup();
+        if let Some(first) = self.first_deferred.take() {
+            let before = self.due.partition_point(|number| *number < first);
+            self.due.rotate_left(before);
+        }
         let request = |number: u32| self.slots.get(number as usize)?.as_ref().map(|it| &it.request);
-        due.filter_map(|number| Some((number, request(number)?.clone()))).collect()
+        self.due.drain(..).filter_map(|number| Some((number, request(number)?.clone()))).collect()
     }
 
     /// Whether the partition in slot `number` has been told the follower's fetch offset.
@@ -144,22 +147,22 @@ impl FollowerSession {
         found: &FetchedState,
         end: Offset,
     ) -> Option<ReadAction> {
-        let slot = self.slot_mut(number)?;
+        let slot = self.slots.get_mut(number as usize)?.as_mut()?;
+        // The records that the follower has, or gets now, may not be committed yet.
+        if !std::mem::replace(&mut slot.is_watermark_pending, true) {
+            self.watermark_pending.push(number);
+        }
         slot.log = (found.log_start, end);
         slot.is_reported = !found.failed && !found.diverging;
         if found.failed || found.has_records || found.diverging {
             slot.state = State::Sent;
             slot.sent = (found.high_watermark, found.log_start);
-            // The records sent may not be committed yet, so the follower must be told the high
-            // watermark later.
-            self.watermark_pending.insert(number);
             return Some(ReadAction::Respond);
         }
         slot.state = State::Watched;
         slot.watcher = slot.watcher.wrapping_add(1);
         let (watcher, sent_start) = (slot.watcher, slot.sent.1);
         self.has_new_log_start |= found.log_start > sent_start.max(Offset::ZERO);
-        self.watermark_pending.insert(number);
         Some(ReadAction::Watch(watcher))
     }
 
@@ -168,7 +171,7 @@ impl FollowerSession {
     pub fn defer(&mut self, number: u32) {
         if let Some(slot) = self.slot_mut(number) {
             slot.state = State::Due;
-            self.due.insert(number);
+            self.due.push(number);
             self.first_deferred.get_or_insert(number);
         }
     }
@@ -180,6 +183,12 @@ impl FollowerSession {
         slot.state = State::Watched;
         slot.watcher = slot.watcher.wrapping_add(1);
         Some(slot.watcher)
+    }
+
+    /// Whether a partition did not fit in the last response.
+    #[must_use]
+    pub fn has_deferred(&self) -> bool {
+        self.first_deferred.is_some()
     }
 
     /// Whether any partition is due to be read.
@@ -209,6 +218,9 @@ impl FollowerSession {
     ) -> Vec<(FetchRequestPartition, Offset, Offset)> {
         self.has_new_log_start = false;
         let mut updates = Vec::new();
+        // A slot that was freed and used again may be listed twice.
+        self.watermark_pending.sort_unstable();
+        self.watermark_pending.dedup();
         let slots = &mut self.slots;
         self.watermark_pending.retain(|number| {
             let Some(slot) = slots.get_mut(*number as usize).and_then(Option::as_mut) else {
@@ -218,12 +230,14 @@ impl FollowerSession {
                 return true;
             }
             let (log_start, end) = slot.log;
-            let Some(high_watermark) = committed(&slot.request) else { return false };
+            let high_watermark = committed(&slot.request);
+            slot.is_watermark_pending = high_watermark.is_some_and(|it| it < end);
+            let Some(high_watermark) = high_watermark else { return false };
             if slot.sent != (high_watermark, log_start) {
                 slot.sent = (high_watermark, log_start);
                 updates.push((slot.request.clone(), high_watermark, log_start));
             }
-            high_watermark < end
+            slot.is_watermark_pending
         });
         updates
     }

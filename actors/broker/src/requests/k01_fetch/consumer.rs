@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{FetchContext, FetchedState, Isolation, PartitionError};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, sleep};
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::codec::ApiKey;
 
 use super::super::targets::Target;
@@ -129,7 +129,7 @@ pub(super) async fn serve(
             if let (None, Some(aborted)) = (&response.records, &mut response.aborted) {
                 aborted.clear();
             }
-            record_metrics(&node, target, &response, false);
+            record_metrics(&node, targets::name(target), &response, false);
             response
         })
         .collect();
@@ -146,19 +146,19 @@ fn knows_own_tags(request: &Request) -> bool {
 /// Records a partition's response in the metrics, if they are enabled.
 pub(super) fn record_metrics(
     node: &Node,
-    target: &Result<Target, PartitionError>,
+    partition: Option<&TopicPartition>,
     response: &PartitionResponse,
     follows: bool,
 ) {
     let Some(counts) = &node.requests else { return };
     counts.record_error(ApiKey::Fetch, response.error);
-    if let Ok(target) = target {
-        node.partitions.note_fetch(&target.partition, response.error);
+    if let Some(partition) = partition {
+        node.partitions.note_fetch(partition, response.error);
     }
     let converted = || u32::try_from(response.messages.as_ref()?.len()).ok();
     let sent = response.records.as_ref().map(|slice| slice.length).or_else(converted);
-    if let (Some(bytes), Ok(target)) = (sent, target) {
-        node.partitions.note_sent(&target.partition, bytes, follows);
+    if let (Some(bytes), Some(partition)) = (sent, partition) {
+        node.partitions.note_sent(partition, bytes, follows);
     }
 }
 

@@ -29,6 +29,7 @@ mod decode;
 mod empty_batches;
 mod encode;
 mod follower;
+mod follower_read;
 mod old_consumer;
 mod pacing;
 mod read;

@@ -14,6 +14,7 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::legacy::{Converted, DownConversion, Format, convert_down};
 use ottla_wire::record::{BatchHeader, MAX_DECOMPRESSED_BYTES, RecordError};
 
+use super::super::targets;
 use super::consumer::{partition_response, record_metrics};
 use super::encode::{FetchResponseData, PartitionResponse};
 use super::read::{FetchRead, consumer_targets};
@@ -67,7 +68,7 @@ pub(super) async fn serve(
                     partitions[index].fetch_offset = next;
                     skipped.push(index);
                 }
-                None => record_metrics(&node, target, &filled.response, false),
+                None => record_metrics(&node, targets::name(target), &filled.response, false),
             }
             responses[index] = filled.response;
         }

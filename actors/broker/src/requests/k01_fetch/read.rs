@@ -14,7 +14,7 @@ use super::super::targets::{self, Target};
 use super::{Limits, Request};
 use crate::node::Node;
 use crate::partition::messages::{Read, TryRead, Unwatch, Watch};
-use crate::partition::{FetchWait, FetchWatcher, FollowerFetched, FollowerRead, Tail, TailRead};
+use crate::partition::{FetchWait, FetchWatcher, FollowerRead, Tail, TailRead};
 use crate::storage::replies::{ReadOutcome, ReadReply};
 use crate::tier;
 
@@ -33,14 +33,16 @@ pub(super) struct FetchRead<'a> {
 }
 
 impl<'a> FetchRead<'a> {
-    /// Reads every partition once, for a consumer.
+    /// Reads every partition once.
     pub(super) async fn begin(
         node: &'a Node,
         requested: &'a [FetchRequestPartition],
         targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
     ) -> Option<Self> {
-        let mut reading = Self::begin_with(node, requested, targets, limits, |_| true).await?;
+        let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
+        let mut reading = Self { node, requested, limits, targets, found };
+        reading.read(0..requested.len()).await?;
         if node.bucket.is_some() && reading.found.iter().any(|it| download(it).is_some()) {
             Box::pin(reading.await_downloads()).await?;
         }
@@ -61,24 +63,9 @@ impl<'a> FetchRead<'a> {
             if left.is_zero() || !has_news && timeout(left, first.changed()).await.is_none() {
                 break;
             }
-            self.read(0..self.requested.len(), |_| true).await?;
+            self.read(0..self.requested.len()).await?;
         }
         Some(())
-    }
-
-    /// Reads every partition once. `is_reported` says by index which partitions already know this
-    /// follower's fetch offset.
-    pub(super) async fn begin_with(
-        node: &'a Node,
-        requested: &'a [FetchRequestPartition],
-        targets: Vec<Result<Target, PartitionError>>,
-        limits: Limits,
-        is_reported: impl Fn(usize) -> bool,
-    ) -> Option<Self> {
-        let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
-        let mut reading = Self { node, requested, limits, targets, found };
-        reading.read(0..requested.len(), is_reported).await?;
-        Some(reading)
     }
 
     /// The partitions, in request order.
@@ -158,7 +145,7 @@ impl<'a> FetchRead<'a> {
                 targets::deliver(self.node, &self.targets[index as usize], unwatch);
             }
         }
-        self.read(waited.ready.iter().map(|index| *index as usize), |_| true).await?;
+        self.read(waited.ready.iter().map(|index| *index as usize)).await?;
         Some(end)
     }
 
@@ -199,14 +186,10 @@ impl<'a> FetchRead<'a> {
 
     /// Reads the partitions at these indexes into `found`. Returns `None` if the broker is
     /// stopping.
-    async fn read(
-        &mut self,
-        indexes: impl Iterator<Item = usize>,
-        is_reported: impl Fn(usize) -> bool,
-    ) -> Option<()> {
+    async fn read(&mut self, indexes: impl Iterator<Item = usize>) -> Option<()> {
         let (now_ms, mut for_actors) = (monotonic_ms(), Vec::new());
         for index in indexes {
-            match self.read_tail(index, now_ms, is_reported(index)) {
+            match self.read_tail(index, now_ms) {
                 Some(outcome) => self.found[index] = Ok(outcome),
                 None => for_actors.push(index),
             }
@@ -224,28 +207,18 @@ impl<'a> FetchRead<'a> {
         Some(())
     }
 
-    fn read_tail(&self, index: usize, now_ms: u64, is_reported: bool) -> Option<ReadOutcome> {
-        let partition = &self.targets[index].as_ref().ok()?.partition;
-        let (request, max_bytes) = self.read_request(index);
-        let is_consumer = self.limits.replica.is_none();
-        let allows_follower = is_consumer && self.limits.allows_follower;
-        let read = TailRead { request, max_bytes, allows_follower, now_ms };
-        let outcome = self.node.partitions.with_tail(partition, |tail| tail.read(&read))??;
-        // A follower that was woken without records must report to the partition again, whose actor
-        // or leadership may be new.
-        let must_report = !is_reported || outcome.records.is_none();
-        let Some(replica) = self.limits.replica.filter(|_| must_report) else {
-            return Some(outcome);
-        };
-        // The tail has checked the epoch and that the logs match, so the report needs no reply.
-        let (epoch, end) = (request.current_leader_epoch, request.fetch_offset);
-        let (broker_epoch, log_start) = (self.limits.broker_epoch, self.requested[index].log_start);
-        let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end };
-        (epoch.0 >= 0 && self.node.partitions.report(partition, fetched)).then_some(outcome)
+    fn read_tail(&self, index: usize, now_ms: u64) -> Option<ReadOutcome> {
+        // The actor must learn the position of a follower.
+        let target = self.targets[index].as_ref().ok().filter(|_| self.limits.replica.is_none())?;
+        let (request, max_bytes) = read_request(&self.requested[index], &self.limits);
+        let read =
+            TailRead { request, max_bytes, allows_follower: self.limits.allows_follower, now_ms };
+        self.node.partitions.with_tail(&target.partition, |tail| tail.read(&read))?
     }
 
     fn ask_actor(&self, index: usize, reply: ReplyPort<ReadReply>) {
-        let (target, (request, max_bytes)) = (&self.targets[index], self.read_request(index));
+        let target = &self.targets[index];
+        let (request, max_bytes) = read_request(&self.requested[index], &self.limits);
         let Limits { replica, broker_epoch, allows_follower, .. } = self.limits;
         if let Some(replica) = replica {
             let log_start = self.requested[index].log_start;
@@ -259,18 +232,20 @@ impl<'a> FetchRead<'a> {
             );
         }
     }
+}
 
-    /// The read of one partition, and its byte limit.
-    fn read_request(&self, index: usize) -> (ReadRequest, u32) {
-        let requested = &self.requested[index];
-        let request = ReadRequest {
-            fetch_offset: requested.fetch_offset,
-            current_leader_epoch: requested.current_leader_epoch,
-            last_fetched_epoch: requested.last_fetched_epoch,
-            isolation: self.limits.isolation,
-        };
-        (request, u32::try_from(requested.max_bytes).unwrap_or(0).min(self.limits.max_bytes))
-    }
+/// The read of one partition, and its byte limit.
+pub(super) fn read_request(
+    requested: &FetchRequestPartition,
+    limits: &Limits,
+) -> (ReadRequest, u32) {
+    let request = ReadRequest {
+        fetch_offset: requested.fetch_offset,
+        current_leader_epoch: requested.current_leader_epoch,
+        last_fetched_epoch: requested.last_fetched_epoch,
+        isolation: limits.isolation,
+    };
+    (request, u32::try_from(requested.max_bytes).unwrap_or(0).min(limits.max_bytes))
 }
 
 fn download(found: &ReadReply) -> Option<&watch::Receiver<()>> {
