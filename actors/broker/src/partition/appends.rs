@@ -10,13 +10,13 @@ use ottla_log::partition::{
     AppendEffect, PartitionError, PendingAck, Ticket, Verification, Write, Writers,
     is_transient_verdict,
 };
-use ottla_log::storage::{AppendContext, AppendOrigin};
+use ottla_log::storage::{AppendContext, AppendOrigin, WrittenBatch};
 use ottla_metadata::BucketFence;
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{Bug, LeaderEpoch};
 
 use super::messages::Append;
-use super::{ParkedAck, PartitionActor, Refusable};
+use super::{ParkedAck, PartitionActor, Refusable, deadline};
 use crate::storage::events::{LogAppended, LogAppendedTogether};
 use crate::storage::replies::AppendRejected;
 use crate::storage::{AckPort, AppendLog};
@@ -120,7 +120,8 @@ impl PartitionActor {
         let mirrored_end = self.machine.mirrored_end();
         let context =
             AppendContext { expected_offset, bumps_epoch, first_sequence, mirrored_end, ..context };
-        self.tell_log(move |log| AppendLog { log, records, context, ack });
+        let has_readers = std::mem::take(&mut self.has_woken_readers);
+        self.tell_log(move |log| AppendLog { log, records, context, has_readers, ack });
     }
 
     fn apply_verifications(&mut self, out: Vec<Verification<Append>>, ctx: &mut Context<Self>) {
@@ -208,6 +209,7 @@ impl Handler<LogAppended> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogAppended, ctx: &mut Context<Self>) {
+        self.driver.arm(ctx, msg.batch.as_ref().and_then(WrittenBatch::copy_expiry_ms), deadline);
         self.appended(msg);
         self.run(ctx);
     }

@@ -111,6 +111,8 @@ pub struct PartitionActor {
     published: Option<ReadView>,
     /// The watchers that publishing a view has taken from the [`Tail`], until they are woken.
     woken: Vec<Watcher>,
+    /// Whether any of those have been woken since the last append began.
+    has_woken_readers: bool,
     schema_checks: SchemaChecks,
     verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
@@ -157,6 +159,7 @@ impl PartitionActor {
             out: Vec::new(),
             published: None,
             woken: Vec::new(),
+            has_woken_readers: false,
             schema_checks,
             verifications: Verifications::default(),
             storage: None,
@@ -243,6 +246,7 @@ impl Actor for PartitionActor {
 /// when the partition stops get an error when their reply ports are dropped.
 fn deadline(partition: &mut PartitionActor, ctx: &mut Context<PartitionActor>) {
     partition.driver.fired();
+    partition.cell.tail.drop_copy();
     partition.machine.on_tick(now(), &mut partition.out);
     partition.run(ctx);
 }

@@ -24,6 +24,10 @@ impl PartitionActor {
     }
 
     pub(super) fn wake_tail_watchers(&mut self) {
+        if self.woken.is_empty() {
+            return;
+        }
+        self.has_woken_readers = true;
         for watcher in self.woken.drain(..) {
             match watcher {
                 Watcher::Fetch(watcher) => watcher.wake_now(),

@@ -73,6 +73,11 @@ impl Tail {
         woken.extend(followers.map(|(_, watcher)| Watcher::Follower(watcher)));
     }
 
+    /// Frees the copy of the newest batch.
+    pub(super) fn drop_copy(&self) {
+        self.0.lock().batches.drop_copy();
+    }
+
     /// The partition's offsets and role; `None` while they are in doubt.
     pub(crate) fn view(&self) -> Option<ReadView> {
         self.0.lock().view

@@ -177,3 +177,17 @@ fn a_follower_cannot_wait_with_an_outdated_log_start_offset() {
         assert_eq!(drained(&ready), [(0, 2)]);
     });
 }
+
+#[test]
+fn a_small_batch_is_served_from_memory_while_readers_wait_for_it() {
+    run(async |rig| {
+        open(rig, spec("a", 0)).await;
+        let _waiting = watch(rig, 0);
+        for (offset, is_copied) in [(0, false), (1, true), (2, false)] {
+            rig.append(&a0(), 1, batch(1)).await.expect("appended");
+            let copy = read(rig, at(offset)).unwrap().records.unwrap().held();
+            let stored = rig.read(&a0(), offset).await.unwrap().records.unwrap().read_to_vec();
+            assert_eq!(copy.map(Vec::from), stored.ok().filter(|_| is_copied));
+        }
+    });
+}

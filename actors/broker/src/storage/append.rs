@@ -3,6 +3,7 @@
 //! join the same write. A log whose appends arrive one by one skips that message.
 
 use actix::{Context, Handler};
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::SequenceError;
 use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, ErrorClass, has_abort_marker};
@@ -172,8 +173,11 @@ impl Slot {
     /// Writes the only queued append.
     fn write_one(&mut self, now: Tick) -> Written {
         let mut written = Written::default();
-        if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
-            let outcome = self.log.append_as_leader(now, records, context);
+        if let Some(AppendLog { records, context, has_readers, ack, .. }) = self.inbox.pop() {
+            let outcome = match has_readers {
+                true => self.log.append_and_copy(now, records, context),
+                false => self.log.append_as_leader(now, records, context).map(|info| (info, None)),
+            };
             let appended = self.conclude(now, outcome, ack, &mut written);
             written.flush |= self.respond_in_order(appended);
         }
@@ -196,7 +200,7 @@ impl Slot {
             (append.records, append.context)
         });
         self.log.append_gathered(now, appends, outcomes);
-        let replies = outcomes.drain(..).zip(acks);
+        let replies = outcomes.drain(..).map(|outcome| outcome.map(|info| (info, None))).zip(acks);
         let replies: Vec<_> =
             replies.map(|(outcome, ack)| self.conclude(now, outcome, ack, &mut written)).collect();
         if self.is_flush_due() || !self.waiting.is_empty() {
@@ -212,16 +216,17 @@ impl Slot {
     fn conclude(
         &mut self,
         now: Tick,
-        outcome: AppendOutcome,
+        mut outcome: Result<(AppendInfo, Option<Bytes>), AppendError>,
         ack: AckPort,
         written: &mut Written,
     ) -> LogAppended {
         written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
-        if outcome.as_ref().is_ok_and(|info| info.transactions.completed.is_some()) {
+        if outcome.as_ref().is_ok_and(|(info, _)| info.transactions.completed.is_some()) {
             self.log.forget_replicated(self.high_watermark.get());
         }
-        let batch = outcome.as_ref().ok().and_then(|info| self.log.locate(now, info));
-        let result = outcome.map_err(|error| rejection(error, self));
+        let batch =
+            outcome.as_mut().ok().and_then(|(info, copy)| self.log.locate(now, info, copy.take()));
+        let result = outcome.map(|(info, _)| info).map_err(|error| rejection(error, self));
         LogAppended { result, ack, batch }
     }
 

@@ -126,6 +126,8 @@ pub(crate) struct AppendLog {
     pub records: Records,
     /// The leader epoch and the source of the append.
     pub context: AppendContext,
+    /// Whether fetches are expected to read the batch at once.
+    pub has_readers: bool,
     /// The pending acknowledgment.
     pub ack: AckPort,
 }

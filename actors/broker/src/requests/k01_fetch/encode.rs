@@ -1,6 +1,6 @@
 //! Encodes a fetch response as segments: encoded fields interleaved with ranges of log files.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use ottla_log::follower::{Fetched, LogCommand};
 use ottla_log::partition::{AbortedTxn, TopicRef};
 use ottla_log::storage::{Expired, LogSlice};
@@ -8,6 +8,10 @@ use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::super::Segment;
+
+/// Up to this size, the records of a response are copied between its fields at once. The outbox
+/// would join their segments anyway.
+const MAX_COPIED: usize = 8 << 10;
 
 /// A complete fetch response.
 #[derive(Debug, Default)]
@@ -54,20 +58,24 @@ pub(super) struct NodeEndpoint {
     pub(super) rack: Option<String>,
 }
 
-/// The segments written so far.
+/// A response or a tagged field, as far as it is written.
 pub(in crate::requests) struct Out {
     version: i16,
-    pub(in crate::requests) bytes: BytesMut,
-    segments: Vec<Segment>,
+    /// All fields.
+    pub(in crate::requests) bytes: Vec<u8>,
+    /// The records, each with its position among the fields.
+    segments: Vec<(usize, Segment)>,
     length: usize,
+    is_copied: bool,
 }
 
 impl FetchResponseData {
     /// Encodes the response, including its length prefix.
     pub(super) fn encode(&self, version: i16, correlation_id: i32) -> Vec<Segment> {
-        let capacity = 64 + 64 * self.partitions.len();
-        let bytes = BytesMut::with_capacity(capacity);
-        let mut out = Out { version, bytes, segments: Vec::new(), length: 0 };
+        let records: usize = self.partitions.iter().map(PartitionResponse::record_bytes).sum();
+        let is_copied = records <= MAX_COPIED;
+        let capacity = 64 + 64 * self.partitions.len() + if is_copied { records } else { 0 };
+        let mut out = Out { is_copied, ..Out::response(version, capacity) };
         out.bytes.put_i32(correlation_id);
         out.no_tags();
         if version >= 1 {
@@ -198,8 +206,15 @@ impl PartitionResponse {
 }
 
 impl Out {
-    pub(in crate::requests) fn new(version: i16) -> Self {
-        Self { version, bytes: BytesMut::new(), segments: Vec::new(), length: 0 }
+    fn new(version: i16) -> Self {
+        Self { version, bytes: Vec::new(), segments: Vec::new(), length: 0, is_copied: false }
+    }
+
+    /// Starts a response with room for its length prefix.
+    pub(in crate::requests) fn response(version: i16, capacity: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.put_i32(0);
+        Self { bytes, ..Self::new(version) }
     }
 
     fn flexible(&self) -> bool {
@@ -246,12 +261,25 @@ impl Out {
     fn records(&mut self, records: &[LogSlice]) {
         self.array(records.iter().map(|slice| slice.length as usize).sum());
         for slice in records {
+            if self.is_copied && self.copy(slice) {
+                continue;
+            }
             let held = slice.held().map(Segment::Bytes);
             self.segment(
                 held.unwrap_or_else(|| Segment::File(slice.clone())),
                 slice.length as usize,
             );
         }
+    }
+
+    /// Returns false if the file cannot be read. Sending the range then closes the connection.
+    fn copy(&mut self, slice: &LogSlice) -> bool {
+        let start = self.bytes.len();
+        self.bytes.resize(start + slice.length as usize, 0);
+        slice
+            .read_into(&mut self.bytes[start..])
+            .inspect_err(|_| self.bytes.truncate(start))
+            .is_ok()
     }
 
     fn messages(&mut self, messages: Option<&Bytes>) {
@@ -263,26 +291,26 @@ impl Out {
 
     /// Adds a segment of `len` bytes behind the fields written so far.
     pub(in crate::requests) fn segment(&mut self, segment: Segment, len: usize) {
-        let before = self.bytes.split().freeze();
-        self.length += before.len() + len;
-        if !before.is_empty() {
-            self.segments.push(Segment::Bytes(before));
-        }
-        self.segments.push(segment);
+        self.length += len;
+        self.segments.push((self.bytes.len(), segment));
     }
 
+    /// Ends what [`Self::response`] has started.
     pub(in crate::requests) fn finish(mut self) -> Vec<Segment> {
-        let last = self.bytes.freeze();
-        self.length += last.len();
-        self.segments.push(Segment::Bytes(last));
-        let length = i32::try_from(self.length).unwrap_or(i32::MAX);
-        if let Some(Segment::Bytes(first)) = self.segments.first_mut() {
-            let mut front = BytesMut::with_capacity(4 + first.len());
-            front.put_i32(length);
-            front.put_slice(first);
-            *first = Bytes::from(front);
+        let length = i32::try_from(self.length + self.bytes.len() - 4).unwrap_or(i32::MAX);
+        self.bytes.as_mut_slice().put_i32(length);
+        let mut fields = Bytes::from(self.bytes);
+        let mut segments = Vec::with_capacity(2 * self.segments.len() + 1);
+        let mut taken = 0;
+        for (position, segment) in self.segments {
+            if position > taken {
+                segments.push(Segment::Bytes(fields.split_to(position - taken)));
+                taken = position;
+            }
+            segments.push(segment);
         }
-        self.segments
+        segments.push(Segment::Bytes(fields));
+        segments
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn respond(
 ) {
     let bytes = deliveries.values().flat_map(|it| &it.batches).map(Segment::len).sum();
     request.charge_fetched(bytes);
-    let (mut out, mut redirects) = (Out::new(FLEXIBLE), Redirects::default());
+    let (mut out, mut redirects) = (Out::response(FLEXIBLE, 256), Redirects::default());
     out.bytes.reserve(64 + 64 * deliveries.len());
     out.bytes.put_i32(request.header.correlation_id);
     out.no_tags();

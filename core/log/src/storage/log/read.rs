@@ -75,6 +75,7 @@ impl Log {
         &self,
         offsets: ops::Range<Offset>,
         written_ms: u64,
+        copy: Option<bytes::Bytes>,
     ) -> Option<WrittenBatch> {
         let (file, found) = self.active.find_recent(offsets.start)?;
         let bytes = found.position..found.position + found.size;
@@ -82,6 +83,7 @@ impl Log {
             file: Arc::downgrade(file),
             segment_base_offset: self.active.base_offset(),
             extent: Extent { offsets, bytes, written_ms },
+            copy: copy.map(|batch| LogSlice::in_memory(batch, self.active.base_offset())),
         })
     }
 

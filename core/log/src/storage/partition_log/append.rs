@@ -10,6 +10,7 @@ use ottla_wire::record::{
 
 use super::{BatchMeta, PartitionLog, StorageError};
 use crate::partition::{ProducerBatch, SequenceError, SequenceVerdict, TransactionChange};
+use crate::storage::tail::MAX_COPY_BYTES;
 
 /// The origin of the append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -185,26 +186,40 @@ impl PartitionLog {
         context: AppendContext,
     ) -> Result<AppendInfo, AppendError> {
         self.log.health().check()?;
-        let checked = self.validate(now, records.into(), context)?;
-        self.append_alone(now, checked, context)
+        let mut checked = self.validate(now, records.into(), context)?;
+        self.append_alone(now, &mut checked, context)
+    }
+
+    /// Like [`Self::append_as_leader`], and returns a small batch as it was written.
+    pub fn append_and_copy(
+        &mut self,
+        now: Tick,
+        records: Records,
+        context: AppendContext,
+    ) -> Result<(AppendInfo, Option<bytes::Bytes>), AppendError> {
+        self.log.health().check()?;
+        let mut checked = self.validate(now, records, context)?;
+        let info = self.append_alone(now, &mut checked, context)?;
+        let is_copied = !info.duplicate && checked.size() <= MAX_COPY_BYTES;
+        Ok((info, is_copied.then(|| checked.to_bytes())))
     }
 
     /// Checks a validated batch against the log's state, and writes it in a write of its own.
     pub(super) fn append_alone(
         &mut self,
         now: Tick,
-        mut checked: Validated,
+        checked: &mut Validated,
         context: AppendContext,
     ) -> Result<AppendInfo, AppendError> {
-        let marker = marker_of(&checked);
+        let marker = marker_of(checked);
         if let Some(marker) = &marker {
             self.producers
                 .check_marker(marker, context.bumps_epoch)
                 .map_err(AppendError::Sequence)?;
-        } else if let Some(duplicate) = self.examine(&checked, context)? {
+        } else if let Some(duplicate) = self.examine(checked, context)? {
             return Ok(duplicate);
         }
-        self.write(now, &mut checked, marker, context.leader_epoch)
+        self.write(now, checked, marker, context.leader_epoch)
     }
 
     /// Runs the checks that do not depend on the log's contents.

@@ -94,7 +94,7 @@ impl PartitionLog {
     fn gather(
         &mut self,
         now: Tick,
-        checked: Validated,
+        mut checked: Validated,
         context: AppendContext,
         staged: &mut Staged,
         outcomes: &mut [AppendOutcome],
@@ -111,7 +111,7 @@ impl PartitionLog {
             self.write_staged(now, staged, outcomes);
             // The first batch of a segment cannot be staged either.
             if is_alone || !self.joins(now, staged, &checked, epoch) {
-                return self.append_alone(now, checked, context);
+                return self.append_alone(now, &mut checked, context);
             }
         }
         Ok(match self.examine(&checked, context)? {

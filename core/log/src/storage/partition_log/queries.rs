@@ -103,11 +103,16 @@ impl PartitionLog {
     /// Locates the batch of an append that has just completed. `None` for a duplicate, and for a
     /// batch that a transaction overlaps.
     #[must_use]
-    pub fn locate(&self, now: Tick, info: &AppendInfo) -> Option<WrittenBatch> {
+    pub fn locate(
+        &self,
+        now: Tick,
+        info: &AppendInfo,
+        copy: Option<bytes::Bytes>,
+    ) -> Option<WrittenBatch> {
         if info.duplicate || info.transactions != TransactionChange::default() {
             return None;
         }
-        self.log.locate(info.first_offset..info.last_offset.plus(1), now.monotonic_ms)
+        self.log.locate(info.first_offset..info.last_offset.plus(1), now.monotonic_ms, copy)
     }
 
     /// See `Log::cold_read`.
