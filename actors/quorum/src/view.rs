@@ -36,8 +36,11 @@ pub(super) fn transfer_ms(bytes: usize) -> u64 {
 
 /// The voters of the latest membership, in ascending order; of both sets during a change.
 pub(super) fn voters_of(metrics: &Metrics) -> Vec<BrokerId> {
-    let mut voters: Vec<_> = metrics.membership_config.voter_ids().map(broker_id).collect();
+    // The lease is renewed with this list many times a second, and `voter_ids` copies several sets.
+    let configs = metrics.membership_config.membership().get_joint_config();
+    let mut voters: Vec<_> = configs.iter().flatten().copied().map(broker_id).collect();
     voters.sort_unstable();
+    voters.dedup();
     voters
 }
 
