@@ -33,7 +33,8 @@ impl Home {
 
     #[track_caller]
     fn expect(&self, line: &str, wanted: &str) -> String {
-        let said = text(&run(self.0.path(), line, "").stderr);
+        let output = run(self.0.path(), line, "");
+        let said = text(&output.stderr) + &text(&output.stdout);
         assert!(said.contains(wanted), "{line}: {said}");
         said
     }
