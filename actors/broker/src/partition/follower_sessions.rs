@@ -44,8 +44,8 @@ pub(crate) struct OpenSession {
     /// The partitions that have signaled a change, such as new records, and must be read again.
     pub(crate) ready: Arc<ReadyPartitions>,
     pub(crate) followed: FollowedPartitions,
-    /// When the high watermarks that earlier responses have left out must be sent.
-    pub(crate) watermarks_due_ms: Option<u64>,
+    /// From when a response with records carries all changed high watermarks again.
+    pub(crate) watermarks_due_ms: u64,
     /// Whether the connection of the last request has closed.
     pub(crate) disconnected: bool,
     /// The time that the last response may need in transit, beyond the idle timeout.

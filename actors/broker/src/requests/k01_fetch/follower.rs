@@ -3,9 +3,6 @@
 //! Only changed partitions are read: those that the follower lists in its request, and those that
 //! have reported a change through a `FollowerWatcher`. An idle partition keeps its watcher from one
 //! request to the next.
-//!
-//! A partition's high watermark travels with its next records. If there are none, it is sent within
-//! the follower's maximum wait, together with all others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +21,11 @@ use crate::node::Node;
 use crate::partition::OpenSession;
 use crate::storage::LeaderClocks;
 
+/// The least time between the responses with records that also carry the high watermarks of other
+/// partitions. A busy partition sends its own with its next batch, which saves the follower a
+/// message. The time is short, because a new leader below the minimum ISR stays at what it knows.
+const WATERMARK_INTERVAL_MS: u64 = 20;
+
 /// Serves one fetch from the follower `replica`.
 pub(super) async fn serve(
     request: Request,
@@ -38,14 +40,12 @@ pub(super) async fn serve(
     let sessions = &node.fetch_sessions.followers;
     let fetcher = request.header.client_id.as_deref().unwrap_or_default();
     let sends_time = LeaderClocks::is_due(requested.epoch);
-    let is_incremental = requested.epoch > 0;
     let mut open = match sessions.open(replica, fetcher, requested) {
         Ok(open) => open,
         Err(error) => return reject(request, error.code()),
     };
     let mut now_ms = monotonic_ms();
-    let watermarks_due_ms = open.watermarks_due_ms.take().unwrap_or(u64::MAX);
-    let deadline_ms = now_ms.saturating_add(limits.max_wait_ms).min(watermarks_due_ms);
+    let deadline_ms = now_ms.saturating_add(limits.max_wait_ms);
     let version = request.header.version;
     let budget = Budget::new(limits.max_bytes);
     let mut reads =
@@ -97,9 +97,8 @@ pub(super) async fn serve(
         return reject(request, ResponseError::StaleBrokerEpoch);
     }
     let mut partitions = reads.responses;
-    if is_incremental && !partitions.is_empty() && now_ms < deadline_ms {
-        open.watermarks_due_ms = Some(deadline_ms);
-    } else {
+    if partitions.is_empty() || now_ms >= open.watermarks_due_ms {
+        open.watermarks_due_ms = now_ms + WATERMARK_INTERVAL_MS;
         partitions.extend(high_watermark_updates(&node, &mut open));
     }
     let records = partitions.iter().filter_map(|partition| partition.records.as_ref());

@@ -139,8 +139,7 @@ impl FollowerReads<'_> {
             if !watchers.is_empty() {
                 ottla_runtime::spawn(async move {
                     sleep(pause).await;
-                    // The throttle pause is over. Dropping a watcher marks its partition as changed, so
-                    // the throttled partitions are read again.
+                    // Dropping a watcher marks its partition as changed, so it is read again.
                     drop(watchers);
                 });
             }
