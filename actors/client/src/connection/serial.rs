@@ -131,11 +131,13 @@ impl SerialConnection {
         self.write_and_read(frame, max_wait + PROGRESS_TIMEOUT).await?;
         let mut begun = None;
         while let missing @ 1.. = self.missing_bytes()? {
-            if begun.get_or_insert_with(Instant::now).elapsed() > RESPONSE_TIMEOUT {
+            let elapsed = begun.get_or_insert_with(Instant::now).elapsed();
+            if elapsed > RESPONSE_TIMEOUT {
                 return Err(ClientError::TimedOut);
             }
             self.buffer.reserve(missing);
-            self.write_and_read(&[], PROGRESS_TIMEOUT).await?;
+            self.write_and_read(&[], PROGRESS_TIMEOUT.max(max_wait.saturating_sub(elapsed)))
+                .await?;
         }
         let mut response = match self.buffer.len() > BUFFER_BYTES {
             true => std::mem::take(&mut self.buffer),
