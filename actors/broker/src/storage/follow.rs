@@ -184,7 +184,7 @@ impl StorageActor {
             return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);
-        let followed = slot.follow(self.dir.log_dir(), msg);
+        let followed = slot.follow(self.dir.log_dir(), now, msg);
         self.dir.slow_disk_detector().end(work);
         self.followed(id, followed);
     }
@@ -288,8 +288,8 @@ impl Slot {
     }
 
     /// Applies a follower action, on whichever thread holds the log.
-    pub(super) fn follow(&mut self, dir: &LogDir, message: FollowLog) -> Followed {
-        let (now, mut rolled) = (now(), false);
+    pub(super) fn follow(&mut self, dir: &LogDir, now: Tick, message: FollowLog) -> Followed {
+        let mut rolled = false;
         // If records at the end of the log were lost in a power failure, first truncate to where
         // the loss begins, so that they are fetched from the leader again.
         let is_merge = message.is_merge();

@@ -171,7 +171,7 @@ impl OffloadJob {
             OffloadTask::Retain => OffloadResult::Retained(self.slot.retain(begun)),
             OffloadTask::Roll => OffloadResult::Rolled(self.slot.roll_for_compaction(begun)),
             OffloadTask::Follow(message) => {
-                let followed = self.slot.follow(self.claim.dir.log_dir(), *message);
+                let followed = self.slot.follow(self.claim.dir.log_dir(), begun, *message);
                 OffloadResult::Followed(Box::new(followed))
             }
             OffloadTask::FinishRecovery(epoch) => {

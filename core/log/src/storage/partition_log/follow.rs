@@ -116,7 +116,7 @@ impl PartitionLog {
     #[must_use]
     pub fn begins_inside(&self, records: &[u8]) -> Option<Offset> {
         let is_empty = self.log.log_start_offset() == self.log.log_end_offset();
-        self.ends_inside(records).filter(|_| is_empty)
+        is_empty.then(|| self.ends_inside(records))?
     }
 
     /// Whether a batch can share a segment and a write with the preceding ones.
