@@ -10,7 +10,7 @@ use ottla_wire::base::Offset;
 use super::DiskFile;
 
 /// Whole batches in a segment file, as returned by a fetch. They are sent from the file or, if they
-/// had to be read from the disk, from a buffer.
+/// had to be read from the disk or were just written, from a buffer.
 ///
 /// The slice keeps the file open, so retention or topic deletion cannot invalidate it.
 #[derive(Clone, Debug)]

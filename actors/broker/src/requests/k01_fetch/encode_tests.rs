@@ -20,9 +20,13 @@ fn flat(segments: &[Segment]) -> Vec<u8> {
     bytes
 }
 
-fn sample_response(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchResponseData {
+fn sample_response(
+    topic: TopicRef,
+    file: &tempfile::NamedTempFile,
+    length: u32,
+) -> FetchResponseData {
     let file = RealDisk.open(file.path(), OpenMode::Read).expect("opened");
-    let slice = LogSlice { file, position: 2, length: 300, segment_base_offset: Offset(0) };
+    let slice = LogSlice { file, position: 2, length, segment_base_offset: Offset(0) };
     let partition = |index| PartitionResponse {
         topic: Some(topic.clone()),
         index,
@@ -59,12 +63,13 @@ fn sample_response(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchResp
 #[test]
 fn every_version_decodes() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let content: Vec<u8> = (0..400u32).map(|at| (at % 251) as u8).collect();
+    let content: Vec<u8> = (0..10_000u32).map(|at| (at % 251) as u8).collect();
     std::fs::write(file.path(), &content).expect("written");
     let id = uuid::Uuid::from_u128(5);
-    for version in 4..=18 {
+    // The smaller records are copied, and the larger ones stay a range of the file.
+    for (version, size) in (4..=18).flat_map(|version| [(version, 300), (version, 9_000)]) {
         let topic = if version >= 13 { TopicRef::Id(id) } else { TopicRef::Name(Arc::from("t")) };
-        let mut bytes = Bytes::from(flat(&sample_response(topic, &file).encode(version, 77)));
+        let mut bytes = Bytes::from(flat(&sample_response(topic, &file, size).encode(version, 77)));
         let length = bytes.split_to(4);
         assert_eq!(length, i32::try_from(bytes.len()).expect("small").to_be_bytes().as_slice());
         let header_version = i16::from(version >= 12);
@@ -75,7 +80,7 @@ fn every_version_decodes() {
         assert_eq!(body.session_id, if version >= 7 { 9 } else { 0 });
         let [topic] = &body.responses[..] else { panic!("one topic") };
         let [first, second, third] = &topic.partitions[..] else { panic!("three partitions") };
-        assert_eq!(first.records.as_deref(), Some(&content[2..302]));
+        assert_eq!(first.records.as_deref(), Some(&content[2..][..size as usize]));
         assert_eq!(first.aborted_transactions, None);
         assert_eq!(second.records.as_deref(), Some(&[][..]));
         let aborted = second.aborted_transactions.iter().flatten();
