@@ -174,7 +174,14 @@ impl<'a> Candidate<'a> {
     async fn compare(&self, context: &Context, reached: Option<&(Identity, Admin)>) -> Verdict {
         let mut target = self.identity.clone();
         let known = match reached {
-            Some((identity, _)) => identity.clone(),
+            Some((identity, admin)) => {
+                let mut known = identity.clone();
+                // A hosts file may name another listener than the context does.
+                if matches!(self.target, Target::Addresses(_)) {
+                    known.brokers.extend(listeners_of(admin).await.unwrap_or_default());
+                }
+                known
+            }
             None => {
                 target.brokers.extend(self.all_listeners().await.unwrap_or_default());
                 Identity::remembered(context).unwrap_or_default()
@@ -201,24 +208,27 @@ impl<'a> Candidate<'a> {
         if let Target::Http(server) = self.target {
             return Some(server.brokers().await);
         }
-        let admin = self.admin.as_ref()?;
-        let brokers = admin.describe_cluster().await.ok()?.brokers;
-        let settings = join_all(brokers.iter().map(|it| settings_of(admin, it.broker_id.0))).await;
-        let mut addresses = Vec::new();
-        for (broker, settings) in brokers.iter().zip(settings) {
-            let list = ["advertised.listeners", "listeners"].iter().find_map(|name| {
-                let entry = settings.iter().flatten().find(|it| it.name == *name)?;
-                entry.value.as_deref().filter(|list| !list.is_empty())
-            });
-            for (_, address) in
-                list.unwrap_or_default().split(',').filter_map(|it| it.split_once("://"))
-            {
-                let default_host = if address.starts_with(':') { broker.host.as_str() } else { "" };
-                addresses.push(format!("{default_host}{address}"));
-            }
-        }
-        Some(addresses)
+        listeners_of(self.admin.as_ref()?).await
     }
+}
+
+async fn listeners_of(admin: &Admin) -> Option<Vec<String>> {
+    let brokers = admin.describe_cluster().await.ok()?.brokers;
+    let settings = join_all(brokers.iter().map(|it| settings_of(admin, it.broker_id.0))).await;
+    let mut addresses = Vec::new();
+    for (broker, settings) in brokers.iter().zip(settings) {
+        let list = ["advertised.listeners", "listeners"].iter().find_map(|name| {
+            let entry = settings.iter().flatten().find(|it| it.name == *name)?;
+            entry.value.as_deref().filter(|list| !list.is_empty())
+        });
+        for (_, address) in
+            list.unwrap_or_default().split(',').filter_map(|it| it.split_once("://"))
+        {
+            let default_host = if address.starts_with(':') { broker.host.as_str() } else { "" };
+            addresses.push(format!("{default_host}{address}"));
+        }
+    }
+    Some(addresses)
 }
 
 /// Whether two clients reach different clusters with the same id, as in a restore drill. A broker

@@ -96,3 +96,15 @@ fn the_cluster_id_protects_all_but_a_copy_that_runs_beside_the_original() {
     home.expect(&format!(r#"{shell} create /cluster/id {{"id":"{ID}"}}"#), "");
     home.expect(&format!("{shell} deleteall /cluster"), "is protected");
 }
+
+#[test]
+fn a_hosts_file_may_name_another_listener_than_the_context() {
+    let prod = OttlaOptions::default()
+        .set("listeners", "PLAINTEXT://127.0.0.1:0,INNER://127.0.0.1:0")
+        .set("advertised.listeners", "PLAINTEXT://127.0.0.1:0,INNER://127.0.0.1:1")
+        .set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,INNER:PLAINTEXT")
+        .start();
+    let home = Home::protecting(&prod.bootstrap());
+    fs::write(home.0.path().join("hosts"), "127.0.0.1 port=1").unwrap();
+    home.expect("cluster stop --hosts hosts --ssh false", "is protected");
+}
