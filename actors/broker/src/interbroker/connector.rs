@@ -183,5 +183,5 @@ impl Transport for Abortive<'_> {
 }
 
 #[cfg(test)]
-#[path = "connection_tests.rs"]
+#[path = "connector_tests.rs"]
 mod tests;

@@ -62,6 +62,7 @@ pub(crate) use outbox::{ReplySlot, Segment};
 pub(crate) use overrides::{OVERRIDES, resolve_overrides};
 pub(crate) use quotas::ConnectionQuotas;
 pub use server::Server;
+pub(crate) use short::SHORT_RESPONSE_BYTES;
 
 /// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.
 pub(crate) fn leave_thread() {

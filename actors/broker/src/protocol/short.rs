@@ -9,10 +9,9 @@ use super::Segment;
 /// Responses up to this size are copied into one buffer. Sending a range of a log file takes its
 /// own system call, which is slower than reading so few bytes. A single buffer can also be sent
 /// directly by the thread that produces the response.
-const SHORT: usize = 8 * 1024;
-/// A response above `SHORT` is still copied into one buffer if it has at most this many bytes per
-/// file range. This is for responses with many ranges, such as a follower's fetch of many
-/// partitions.
+pub(crate) const SHORT_RESPONSE_BYTES: usize = 8 * 1024;
+/// A longer response is still copied into one buffer if it has at most this many bytes per file
+/// range. This is for responses with many ranges, such as a follower's fetch of many partitions.
 const PER_RANGE: usize = 6 * 1024;
 /// The largest response that is ever copied: a client that does not read keeps the copy in memory.
 const MAX_COPIED: usize = 64 * 1024;
@@ -25,7 +24,7 @@ pub(super) fn copy_short(segments: &mut Vec<Segment>) {
     }
     let length = segments.iter().map(Segment::len).fold(0, usize::saturating_add);
     let ranges = segments.iter().filter(|segment| matches!(segment, Segment::File(_))).count();
-    if length <= (ranges * PER_RANGE).clamp(SHORT, MAX_COPIED)
+    if length <= (ranges * PER_RANGE).clamp(SHORT_RESPONSE_BYTES, MAX_COPIED)
         && let Ok(whole) = copied(segments, length)
     {
         segments.clear();

@@ -54,8 +54,8 @@ fn short_ranges_are_copied_in_order() {
 #[test]
 fn long_ranges_are_not_copied() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, _) = file(dir.path(), SHORT);
-    let length = u32::try_from(SHORT).unwrap();
+    let (file, _) = file(dir.path(), SHORT_RESPONSE_BYTES);
+    let length = u32::try_from(SHORT_RESPONSE_BYTES).unwrap();
     let mut long = vec![bytes("x"), slice(&file, 0, length)];
     copy_short(&mut long);
     assert_eq!(shape(&long), (2, 1, b"x".to_vec()));
@@ -79,7 +79,7 @@ fn a_truncated_file_is_left_to_the_writer() {
 #[test]
 fn many_short_ranges_are_copied_up_to_a_bound() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, _) = file(dir.path(), SHORT);
+    let (file, _) = file(dir.path(), SHORT_RESPONSE_BYTES);
     for (count, length, left) in [(64, 1_024, 0), (65, 1_024, 65), (8, 4_096, 0), (4, 8_192, 4)] {
         let mut segments = (0..count).map(|_| slice(&file, 0, length)).collect();
         copy_short(&mut segments);

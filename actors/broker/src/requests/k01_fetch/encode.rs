@@ -8,10 +8,7 @@ use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::super::Segment;
-
-/// Up to this size, the records of a response are copied between its fields at once. The outbox
-/// would join their segments anyway.
-const MAX_COPIED: usize = 8 << 10;
+use crate::protocol::SHORT_RESPONSE_BYTES;
 
 /// A complete fetch response.
 #[derive(Debug, Default)]
@@ -65,7 +62,6 @@ pub(in crate::requests) struct Out {
     pub(in crate::requests) bytes: Vec<u8>,
     /// The records, each with its position among the fields.
     segments: Vec<(usize, Segment)>,
-    length: usize,
     is_copied: bool,
 }
 
@@ -73,7 +69,8 @@ impl FetchResponseData {
     /// Encodes the response, including its length prefix.
     pub(super) fn encode(&self, version: i16, correlation_id: i32) -> Vec<Segment> {
         let records: usize = self.partitions.iter().map(PartitionResponse::record_bytes).sum();
-        let is_copied = records <= MAX_COPIED;
+        // The outbox would join the segments of a short response anyway.
+        let is_copied = records <= SHORT_RESPONSE_BYTES;
         let capacity = 64 + 64 * self.partitions.len() + if is_copied { records } else { 0 };
         let mut out = Out { is_copied, ..Out::response(version, capacity) };
         out.bytes.put_i32(correlation_id);
@@ -207,7 +204,7 @@ impl PartitionResponse {
 
 impl Out {
     fn new(version: i16) -> Self {
-        Self { version, bytes: Vec::new(), segments: Vec::new(), length: 0, is_copied: false }
+        Self { version, bytes: Vec::new(), segments: Vec::new(), is_copied: false }
     }
 
     /// Starts a response with room for its length prefix.
@@ -265,10 +262,7 @@ impl Out {
                 continue;
             }
             let held = slice.held().map(Segment::Bytes);
-            self.segment(
-                held.unwrap_or_else(|| Segment::File(slice.clone())),
-                slice.length as usize,
-            );
+            self.segment(held.unwrap_or_else(|| Segment::File(slice.clone())));
         }
     }
 
@@ -285,19 +279,19 @@ impl Out {
     fn messages(&mut self, messages: Option<&Bytes>) {
         self.array(messages.map_or(0, Bytes::len));
         if let Some(messages) = messages {
-            self.segment(Segment::Bytes(messages.clone()), messages.len());
+            self.segment(Segment::Bytes(messages.clone()));
         }
     }
 
-    /// Adds a segment of `len` bytes behind the fields written so far.
-    pub(in crate::requests) fn segment(&mut self, segment: Segment, len: usize) {
-        self.length += len;
+    /// Adds a segment behind the fields written so far.
+    pub(in crate::requests) fn segment(&mut self, segment: Segment) {
         self.segments.push((self.bytes.len(), segment));
     }
 
     /// Ends what [`Self::response`] has started.
     pub(in crate::requests) fn finish(mut self) -> Vec<Segment> {
-        let length = i32::try_from(self.length + self.bytes.len() - 4).unwrap_or(i32::MAX);
+        let records: usize = self.segments.iter().map(|(_, segment)| segment.len()).sum();
+        let length = i32::try_from(records + self.bytes.len() - 4).unwrap_or(i32::MAX);
         self.bytes.as_mut_slice().put_i32(length);
         let mut fields = Bytes::from(self.bytes);
         let mut segments = Vec::with_capacity(2 * self.segments.len() + 1);

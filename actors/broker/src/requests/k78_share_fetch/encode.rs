@@ -27,8 +27,8 @@ pub(super) fn respond(
 ) {
     let bytes = deliveries.values().flat_map(|it| &it.batches).map(Segment::len).sum();
     request.charge_fetched(bytes);
-    let (mut out, mut redirects) = (Out::response(FLEXIBLE, 256), Redirects::default());
-    out.bytes.reserve(64 + 64 * deliveries.len());
+    let mut out = Out::response(FLEXIBLE, 64 + 64 * deliveries.len());
+    let mut redirects = Redirects::default();
     out.bytes.put_i32(request.header.correlation_id);
     out.no_tags();
     let throttle_ms = request.throttle(QuotaKind::Fetch, bytes as f64);
@@ -75,7 +75,7 @@ fn put_delivery(out: &mut Out, leader: &LeaderIdAndEpoch, delivery: &Delivery) {
     out.bytes.put_i32(leader.leader_epoch);
     out.no_tags();
     out.array(delivery.batches.iter().map(Segment::len).sum());
-    delivery.batches.iter().for_each(|it| out.segment(it.clone(), it.len()));
+    delivery.batches.iter().for_each(|it| out.segment(it.clone()));
     out.array(delivery.records.len());
     for range in &delivery.records {
         out.bytes.put_i64(range.first_offset);
