@@ -3,12 +3,12 @@
 //!
 //! An address that the context names decides at once. Otherwise the cluster ids are compared, with
 //! the remembered one if the context is out of reach. Where an id is missing or may be outdated,
-//! the addresses of the brokers are compared.
+//! the addresses of the brokers are compared. An unreachable context alone is no reason to ask,
+//! because that would stop the scripts for all other clusters.
 
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use ottla_client::admin::{ConfigEntry, ResourceKind};
 use ottla_client::{Admin, ClientConfig};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::Stop;
 use super::contexts::{Context, Contexts};
 use super::http_access::HttpServer;
-use super::identity::{Identity, TIMEOUT};
+use super::identity::{Identity, TIMEOUT, settings_of};
 
 /// What an action is aimed at.
 pub enum Target {
@@ -121,17 +121,38 @@ impl Target {
 enum Verdict {
     Same,
     Other,
-    /// The context has never been reached, and names none of the target's brokers.
+    /// The context is out of reach, and none of its known addresses is the target's.
     OtherAddresses,
+    /// The target does not say which cluster it belongs to.
     Unknown,
 }
 
-/// Decides for a target that shares no address with a context, whose cluster may be `known`.
-fn judge(target: &Identity, known: &Identity) -> Verdict {
+/// Compares a target with what is `known` of a context's cluster. Unless that `is_current`, the
+/// cluster may have been moved or created anew since.
+async fn judge(target: &Identity, known: &Identity, is_current: bool) -> Verdict {
+    if is_current && target.id.is_some() && target.id != known.id {
+        return Verdict::Other;
+    }
+    let own = Addresses::of(known.addresses()).await;
+    let shares_address = own.overlaps(&Addresses::of(target.addresses()).await);
+    let has_addresses = target.addresses().next().is_some();
     match (&target.id, &known.id) {
-        (Some(id), Some(known_id)) if id == known_id => Verdict::Same,
-        (Some(_), Some(_)) => Verdict::Other,
-        _ if target.brokers.is_empty() => Verdict::Unknown,
+        (Some(id), Some(known_id)) if id == known_id => {
+            // A restored copy has the id of its original, but none of its addresses.
+            match (known.has_all_addresses && has_addresses && !shares_address, is_current) {
+                (false, _) => Verdict::Same,
+                (true, true) => Verdict::Other,
+                (true, false) => Verdict::OtherAddresses,
+            }
+        }
+        (Some(_), Some(_)) => {
+            // Unrelated clusters share internal names such as `kafka:9092` or `localhost:9092`.
+            let reached = Addresses::of(target.brokers.iter().map(String::as_str)).await;
+            let mut remote = reached.resolved.iter().filter(|it| !it.ip().is_loopback());
+            if remote.any(|it| own.resolved.contains(it)) { Verdict::Same } else { Verdict::Other }
+        }
+        (None, _) if !has_addresses => Verdict::Unknown,
+        _ if shares_address => Verdict::Same,
         (_, Some(_)) => Verdict::Other,
         (_, None) => Verdict::OtherAddresses,
     }
@@ -173,62 +194,30 @@ impl<'a> Candidate<'a> {
     /// `reached` is the response of the context's cluster, and the client for it.
     async fn compare(&self, context: &Context, reached: Option<&(Identity, Admin)>) -> Verdict {
         let mut target = self.identity.clone();
-        let known = match reached {
-            Some((identity, admin)) => {
-                let mut known = identity.clone();
-                // A hosts file may name another listener than the context does.
-                if matches!(self.target, Target::Addresses(_)) {
-                    known.brokers.extend(listeners_of(admin).await.unwrap_or_default());
-                }
-                known
+        let known = reached.map(|(identity, _)| identity.clone());
+        let known = known.or_else(|| Identity::remembered(context)).unwrap_or_default();
+        let has_same_id = target.id == known.id;
+        match (self.target, &self.admin) {
+            (Target::Http(server), _) if reached.is_none() || has_same_id => {
+                target.brokers = server.brokers().await;
             }
-            None => {
-                target.brokers.extend(self.all_listeners().await.unwrap_or_default());
-                Identity::remembered(context).unwrap_or_default()
-            }
-        };
-        // Unrelated clusters may advertise the same `localhost:9092`, so an id takes precedence.
-        let advertised = known.brokers.iter().filter(|_| target.id.is_none()).map(String::as_str);
-        let own = Addresses::of(context.bootstrap_server.split(',').chain(advertised)).await;
-        if own.overlaps(&Addresses::of(target.brokers.iter().map(String::as_str)).await) {
+            (_, Some(admin)) if reached.is_none() => target.add_listeners(admin).await,
+            _ => {}
+        }
+        let bootstrap = Addresses::of(context.bootstrap_server.split(',')).await;
+        if bootstrap.overlaps(&Addresses::of(target.addresses()).await) {
             return Verdict::Same;
         }
-        let verdict = judge(&target, &known);
-        if verdict == Verdict::Same
-            && let Some((admin, (_, original))) = self.admin.as_ref().zip(reached)
-            && timeout(TIMEOUT, is_copy(admin, original)).await == Ok(Some(true))
-        {
-            return Verdict::Other;
-        }
-        verdict
-    }
-
-    /// The addresses of the target's brokers on any listener, as far as the user may see them.
-    async fn all_listeners(&self) -> Option<Vec<String>> {
-        if let Target::Http(server) = self.target {
-            return Some(server.brokers().await);
-        }
-        listeners_of(self.admin.as_ref()?).await
-    }
-}
-
-async fn listeners_of(admin: &Admin) -> Option<Vec<String>> {
-    let brokers = admin.describe_cluster().await.ok()?.brokers;
-    let settings = join_all(brokers.iter().map(|it| settings_of(admin, it.broker_id.0))).await;
-    let mut addresses = Vec::new();
-    for (broker, settings) in brokers.iter().zip(settings) {
-        let list = ["advertised.listeners", "listeners"].iter().find_map(|name| {
-            let entry = settings.iter().flatten().find(|it| it.name == *name)?;
-            entry.value.as_deref().filter(|list| !list.is_empty())
-        });
-        for (_, address) in
-            list.unwrap_or_default().split(',').filter_map(|it| it.split_once("://"))
-        {
-            let default_host = if address.starts_with(':') { broker.host.as_str() } else { "" };
-            addresses.push(format!("{default_host}{address}"));
+        match self.admin.as_ref().zip(reached) {
+            Some((admin, (_, original))) if has_same_id => {
+                match timeout(TIMEOUT, is_copy(admin, original)).await {
+                    Ok(Some(true)) => Verdict::Other,
+                    _ => Verdict::Same,
+                }
+            }
+            _ => judge(&target, &known, reached.is_some()).await,
         }
     }
-    Some(addresses)
 }
 
 /// Whether two clients reach different clusters with the same id, as in a restore drill. A broker
@@ -243,14 +232,6 @@ async fn is_copy(target: &Admin, original: &Admin) -> Option<bool> {
     }
 }
 
-async fn settings_of(admin: &Admin, broker: i32) -> Option<Vec<ConfigEntry>> {
-    let names = [broker.to_string()];
-    let response = timeout(TIMEOUT, admin.describe_configs(ResourceKind::Broker, &names, false));
-    let mut settings = response.await.ok()?.ok()?.pop()?.ok().filter(|it| !it.is_empty())?;
-    settings.sort_by(|one, other| one.name.cmp(&other.name));
-    Some(settings)
-}
-
 fn urls_of(context: &Context) -> Vec<String> {
     let settings = context.properties().unwrap_or_default();
     let registries = settings.get("schema.registry.url").into_iter().flat_map(|it| it.split(','));
@@ -258,7 +239,6 @@ fn urls_of(context: &Context) -> Vec<String> {
 }
 
 /// A set of addresses, as written and as resolved.
-#[derive(Default)]
 struct Addresses {
     written: Vec<String>,
     resolved: Vec<SocketAddr>,
@@ -266,12 +246,11 @@ struct Addresses {
 
 impl Addresses {
     async fn of(addresses: impl Iterator<Item = &str>) -> Self {
-        let mut all = Self::default();
-        for address in addresses.map(str::trim) {
-            all.written.push(address.to_ascii_lowercase());
-            all.resolved.extend(lookup_host(address).await.into_iter().flatten());
-        }
-        all
+        let written = Vec::from_iter(addresses.map(|it| it.trim().to_ascii_lowercase()));
+        // A cluster's internal names may each take a DNS timeout.
+        let lookups = join_all(written.iter().map(lookup_host)).await;
+        let resolved = lookups.into_iter().flatten().flatten().collect();
+        Self { written, resolved }
     }
 
     fn overlaps(&self, other: &Self) -> bool {
@@ -284,21 +263,43 @@ impl Addresses {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_target_passes_only_with_another_id_or_other_brokers() {
-        let identity = |id: Option<&str>, brokers| Identity {
-            id: id.map(str::to_owned),
-            brokers: vec!["broker:1".to_owned(); brokers],
-        };
-        for (id, brokers, known, verdict) in [
-            (Some("a"), 1, Some("a"), Verdict::Same),
-            (Some("b"), 0, Some("a"), Verdict::Other),
-            (None, 1, Some("a"), Verdict::Other),
-            (None, 0, Some("a"), Verdict::Unknown),
-            (Some("a"), 0, None, Verdict::Unknown),
-            (Some("a"), 1, None, Verdict::OtherAddresses),
+    const REMOTE: &str = "192.0.2.1:1";
+    const LOOPBACK: &str = "127.0.0.1:1";
+    const ELSEWHERE: &str = "192.0.2.2:1";
+
+    fn identity(id: Option<&str>, broker: Option<&str>) -> Identity {
+        let brokers = Vec::from_iter(broker.map(str::to_owned));
+        Identity { id: id.map(str::to_owned), brokers, ..Identity::default() }
+    }
+
+    #[actix::test]
+    async fn a_known_cluster_is_recognised_by_its_id_or_its_addresses() {
+        use Verdict::{Other, OtherAddresses, Same, Unknown};
+        let listeners = vec![REMOTE.to_owned(), LOOPBACK.to_owned()];
+        let known = Identity { listeners, has_all_addresses: true, ..identity(Some("a"), None) };
+        for (id, broker, if_reached, if_remembered) in [
+            (Some("a"), None, Same, Same),
+            (Some("a"), Some(LOOPBACK), Same, Same),
+            (Some("a"), Some(ELSEWHERE), Other, OtherAddresses),
+            (Some("b"), None, Other, Other),
+            (Some("b"), Some(LOOPBACK), Other, Other),
+            (Some("b"), Some(REMOTE), Other, Same),
+            (None, Some(REMOTE), Same, Same),
+            (None, Some(ELSEWHERE), Other, Other),
+            (None, None, Unknown, Unknown),
         ] {
-            assert_eq!(judge(&identity(id, brokers), &identity(known, 0)), verdict);
+            let target = identity(id, broker);
+            assert_eq!(judge(&target, &known, true).await, if_reached, "{target:?}");
+            assert_eq!(judge(&target, &known, false).await, if_remembered, "{target:?}");
+        }
+        let partly_known = Identity { has_all_addresses: false, ..known };
+        assert_eq!(judge(&identity(Some("a"), Some(ELSEWHERE)), &partly_known, false).await, Same);
+    }
+
+    #[actix::test]
+    async fn a_context_that_was_never_reached_does_not_stop_other_clusters() {
+        for target in [identity(Some("a"), None), identity(None, Some(REMOTE))] {
+            assert_eq!(judge(&target, &Identity::default(), false).await, Verdict::OtherAddresses);
         }
     }
 

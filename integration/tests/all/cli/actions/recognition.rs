@@ -78,16 +78,25 @@ fn a_url_is_judged_while_the_protected_context_is_out_of_reach() {
 
 #[test]
 #[ignore = "gate"]
-fn the_cluster_id_protects_all_but_a_copy_that_runs_beside_the_original() {
+fn the_cluster_id_protects_all_but_a_copy_at_other_addresses() {
     let options = OttlaOptions::default().with_http().set("ottla.cluster.id", ID);
     let prod = options.clone().start();
     let copy = options.start();
     let home = Home::protecting(&prod.bootstrap());
     let delete_topic = format!("topics delete absent -b {}", copy.bootstrap());
-    home.expect(&delete_topic, "absent");
+    let lines = [delete_topic, delete_connector(&copy)];
+    for line in &lines {
+        assert!(!home.expect(line, "absent").contains("protected"));
+    }
     home.set_reachable(false);
-    home.expect(&delete_topic, "is protected");
-    home.expect(&delete_connector(&copy), "is protected");
+    for line in &lines {
+        assert!(home.expect(line, "absent").starts_with("WARN"));
+    }
+    // Without the listeners of the original, the target may be one of them.
+    home.set_memory(&format!(r#"{{"{}": {{"id": "{ID}"}}}}"#, prod.bootstrap()));
+    for line in &lines {
+        home.expect(line, "is protected");
+    }
 
     // While a cluster is stopped, its ZooKeeper lists no brokers.
     let zookeeper = ZooKeeperProcess::start();
@@ -106,5 +115,7 @@ fn a_hosts_file_may_name_another_listener_than_the_context() {
         .start();
     let home = Home::protecting(&prod.bootstrap());
     fs::write(home.0.path().join("hosts"), "127.0.0.1 port=1").unwrap();
+    home.expect("cluster stop --hosts hosts --ssh false", "is protected");
+    home.set_reachable(false);
     home.expect("cluster stop --hosts hosts --ssh false", "is protected");
 }
