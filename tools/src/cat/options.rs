@@ -304,9 +304,11 @@ fn number(text: &str) -> (i64, bool) {
 
 /// Like [`number`], but a date or an age is read as a whole, not as its leading digits.
 fn time(text: &str) -> (i64, bool) {
-    // kcat ignores the unit of `1767225600000ms`, which is a Unix time and not an age.
-    let unix_ms = text.strip_suffix("ms").filter(|digits| digits.len() >= 13);
-    let time = ottla_config::spelling::time_ms(unix_ms.unwrap_or(text), ottla_inspect::now_ms());
+    // kcat ignores the unit of `1000ms`, which is therefore a Unix time and not an age.
+    if let Some(Ok(unix_ms)) = text.strip_suffix("ms").map(str::parse) {
+        return (unix_ms, true);
+    }
+    let time = ottla_config::spelling::time_ms(text, ottla_inspect::now_ms());
     time.map_or_else(|_| number(text), |ms| (ms.max(0), true))
 }
 

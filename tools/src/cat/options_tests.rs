@@ -32,8 +32,8 @@ fn offsets_have_many_forms() {
     assert_eq!(start("stored"), Some(Start::Stored));
     assert_eq!(start("12"), Some(Start::At(12)));
     assert_eq!(start("-3"), Some(Start::BeforeEnd(3)));
-    let with_unit = parsed("-o s@1767225600000ms").expect("understood");
-    assert_eq!(with_unit.start_ts, Some(1_767_225_600_000));
+    let with_unit = parsed("-o s@1000ms").expect("understood");
+    assert_eq!(with_unit.start_ts, Some(1_000));
     let between = parsed("-o s@5 -o e@9").expect("understood");
     assert_eq!((between.start_ts, between.stop_ts, between.start), (Some(5), Some(9), None));
 }

@@ -29,6 +29,10 @@ pub fn find<'a>(word: &str, verbs: &[&'a str]) -> Option<&'a str> {
 pub(super) fn take(given: &mut ParsedArgs) -> Option<&'static str> {
     let first = given.positional.first().filter(|_| !has_verb(given))?;
     let verb = find(first, given.spec.verbs)?;
+    // `log-dirs --describe` is an action that has no verb.
+    if verb == "list" && given.has("describe") {
+        return None;
+    }
     // Where the first word may also be a name, a lone `delete` is a name.
     if given.spec.positional.is_some() && given.positional.len() == 1 && verb != "list" {
         return None;

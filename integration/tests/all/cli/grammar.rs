@@ -50,6 +50,7 @@ fn nouns_list_and_take_verbs() {
     for noun in ["configs", "context", "log-dirs", "reassign-partitions", "users"] {
         fixture.json(&format!("{noun} list"));
     }
+    assert!(fixture.out("log-dirs --describe list a b", "").contains("jobs-0"));
     assert_eq!(fixture.json("scrub")[0]["damagedLogs"], 0);
 
     for kind in ["int", "long"] {
