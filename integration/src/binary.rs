@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 /// The environment variable that points at a prebuilt binary, for running without cargo.
-pub(crate) const OVERRIDE: &str = "OTTLA_BIN";
+const OVERRIDE: &str = "OTTLA_BIN";
 
 /// The environment variable that points at the binary of the previous release.
 pub const PREVIOUS: &str = "OTTLA_PREVIOUS_BIN";

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::binary;
 use crate::child::ChildProcess;
 use crate::cluster::free_ports;
 use crate::wait::poll_until;
-use crate::{binary, broker};
 
 /// How long a test waits for the broker to start.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -251,8 +251,10 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
         command.arg("--override").arg(format!("{key}={value}"));
     }
     // These variables are meant for the tests and must not configure the broker.
-    for variable in ["RUST_LOG", binary::OVERRIDE, binary::PREVIOUS, broker::VARIABLE] {
-        command.env_remove(variable);
+    for (name, _) in std::env::vars_os() {
+        if name == "RUST_LOG" || name.to_string_lossy().starts_with("OTTLA_") {
+            command.env_remove(name);
+        }
     }
     command.current_dir(dir);
     command.envs(options.environment.iter().map(|(key, value)| (key, value)));
