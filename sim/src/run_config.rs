@@ -23,7 +23,7 @@ pub(crate) struct RunConfig {
     /// Whether records are fsynced before they are acknowledged.
     pub(crate) syncs: bool,
     /// The number of replica fetchers per leader.
-    fetchers: u8,
+    pub(crate) fetchers: u8,
     /// Whether a client keeps asking for the latest offsets, which makes a run slower.
     pub(crate) polls_offsets: bool,
     /// Whether the disks are read around each commit, which makes a run slower.

@@ -102,6 +102,11 @@ fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
 }
 
 #[test]
+fn a_busy_partition_does_not_hold_back_the_high_watermark_of_another() {
+    failover::idle_partition_beside_a_busy_one().assert_holds();
+}
+
+#[test]
 fn a_deferred_commit_marker_is_fsynced_before_the_next_transaction() {
     transactions::power_loss_after_deferred_marker().assert_holds();
 }

@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::NewRecord;
 use ottla_client::admin::{NewTopic, OffsetSpec};
 use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_wire::base::Offset;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
-use super::{Scenario, Step, require};
+use super::{Scenario, Step, Stop, require};
 use crate::Fault;
 use crate::clients::groups::GROUP;
 use crate::directed_tests::{commit, connect, stable_read};
@@ -99,6 +103,40 @@ async fn list_latest_offset(driver: &Driver<'_>) -> Step {
         }
     }
     Ok(())
+}
+
+/// Every fetch of the followers returns records of one partition. They must still learn the high
+/// watermark of another, because a successor below the minimum ISR could not raise it.
+pub(crate) fn idle_partition_beside_a_busy_one() -> Scenario {
+    const NAME: &str = "uneven";
+    Scenario::new(3, async |driver| {
+        let mut topic = NewTopic::new(NAME, 2);
+        topic.assignments = vec![vec![1, 2, 3]; 2];
+        driver.cluster.admin()?.create_topics(&[topic], false).await.map_err(text)?;
+        let write = |index| {
+            driver.produce(NewRecord { partition: Some(index), ..NewRecord::new(NAME, "value") })
+        };
+        write(1).await?;
+        let follower = connect(driver.cluster, 2).await;
+        let idle = FetchTopic::default()
+            .with_topic(StrBytes::from_static_str(NAME).into())
+            .with_partitions(vec![FetchPartition::default()]);
+        let request = FetchRequest::default().with_topics(vec![idle]);
+        for _ in 0..5 {
+            let offset = write(0).await?;
+            let deadline = Instant::now() + MOMENT;
+            while Instant::now() < deadline {
+                write(1).await?;
+            }
+            let response = follower.call(11, &request, TIMEOUT).await.map_err(text)?;
+            let known = response.responses[0].partitions[0].high_watermark;
+            if known <= offset {
+                return Err(Stop::Violation(format!("a high watermark stays at {known}")));
+            }
+        }
+        Ok(())
+    })
+    .with_settings(|config| config.retention.is_none() && config.fetchers == 1)
 }
 
 /// A group coordinator is cut off from the other nodes, but not from clients, and is replaced.
