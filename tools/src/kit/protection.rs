@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::Stop;
 use super::contexts::{Context, Contexts};
-use super::http_access::HttpServer;
+use super::http_access::{HttpServer, origin};
 use super::identity::{Identity, TIMEOUT, settings_of};
 
 /// What an action is aimed at.
@@ -76,6 +76,10 @@ pub(super) async fn find(
             let why = why.map_or("it has no cluster id", String::as_str);
             match candidate.compare(context, response.as_ref().ok()).await {
                 Verdict::Same => return Ok(Some(Protection::by(name, &cluster))),
+                Verdict::SameOrCopy => {
+                    let finding = format!("is protected by the cluster id of the context {name}");
+                    return Ok(Some(Protection { cluster, finding }));
+                }
                 Verdict::Other => {}
                 Verdict::OtherAddresses => eprintln!(
                     "WARN only its addresses tell {cluster} from the protected context {name} \
@@ -120,8 +124,10 @@ impl Target {
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Same,
+    /// The ids are equal, and nothing shows that there are two clusters.
+    SameOrCopy,
     Other,
-    /// The context is out of reach, and none of its known addresses is the target's.
+    /// The context has never been reached, and names none of the target's brokers.
     OtherAddresses,
     /// The target does not say which cluster it belongs to.
     Unknown,
@@ -130,32 +136,39 @@ enum Verdict {
 /// Compares a target with what is `known` of a context's cluster. Unless that `is_current`, the
 /// cluster may have been moved or created anew since.
 async fn judge(target: &Identity, known: &Identity, is_current: bool) -> Verdict {
-    if is_current && target.id.is_some() && target.id != known.id {
-        return Verdict::Other;
-    }
-    let own = Addresses::of(known.addresses()).await;
-    let shares_address = own.overlaps(&Addresses::of(target.addresses()).await);
+    let is_known = |address: &str| known.addresses().any(|it| it.eq_ignore_ascii_case(address));
     let has_addresses = target.addresses().next().is_some();
     match (&target.id, &known.id) {
         (Some(id), Some(known_id)) if id == known_id => {
-            // A restored copy has the id of its original, but none of its addresses.
-            match (known.has_all_addresses && has_addresses && !shares_address, is_current) {
-                (false, _) => Verdict::Same,
-                (true, true) => Verdict::Other,
-                (true, false) => Verdict::OtherAddresses,
+            // A restored copy has the id of its original at other addresses. So does the original
+            // after a move, unless it has just responded at the old ones.
+            if !has_addresses || target.addresses().any(is_known) {
+                Verdict::Same
+            } else if is_current && known.has_all_addresses {
+                Verdict::Other
+            } else {
+                Verdict::SameOrCopy
             }
         }
         (Some(_), Some(_)) => {
-            // Unrelated clusters share internal names such as `kafka:9092` or `localhost:9092`.
-            let reached = Addresses::of(target.brokers.iter().map(String::as_str)).await;
-            let mut remote = reached.resolved.iter().filter(|it| !it.ip().is_loopback());
-            if remote.any(|it| own.resolved.contains(it)) { Verdict::Same } else { Verdict::Other }
+            // Unrelated clusters share `localhost:9092`, and the names of their internal listeners.
+            let is_replacement = target.brokers.iter().any(|it| is_known(it) && !is_loopback(it));
+            if is_replacement && !is_current { Verdict::Same } else { Verdict::Other }
         }
         (None, _) if !has_addresses => Verdict::Unknown,
-        _ if shares_address => Verdict::Same,
-        (_, Some(_)) => Verdict::Other,
+        (None, Some(_)) => {
+            let own = Addresses::of(known.addresses()).await;
+            let is_same = own.overlaps(&Addresses::of(target.addresses()).await);
+            if is_same { Verdict::Same } else { Verdict::Other }
+        }
         (_, None) => Verdict::OtherAddresses,
     }
+}
+
+/// Whether `HOST:PORT` or a URL names the machine on which it is used.
+fn is_loopback(address: &str) -> bool {
+    let as_url = format!("kafka://{address}");
+    origin(address).or(origin(&as_url)).is_some_and(|it| it.1.eq_ignore_ascii_case("localhost"))
 }
 
 /// A target, with what it says about its cluster.
@@ -199,13 +212,17 @@ impl<'a> Candidate<'a> {
         let has_same_id = target.id == known.id;
         match (self.target, &self.admin) {
             (Target::Http(server), _) if reached.is_none() || has_same_id => {
-                target.brokers = server.brokers().await;
+                target.listeners = server.brokers().await;
             }
-            (_, Some(admin)) if reached.is_none() => target.add_listeners(admin).await,
+            (_, Some(admin)) if known.id.is_none() => target.add_listeners(admin).await,
             _ => {}
         }
         let bootstrap = Addresses::of(context.bootstrap_server.split(',')).await;
-        if bootstrap.overlaps(&Addresses::of(target.addresses()).await) {
+        // The loopback listener of a remote broker is not this machine's.
+        let is_local = self.target.label().split(',').any(is_loopback);
+        let listeners = target.listeners.iter().filter(|it| is_local || !is_loopback(it));
+        let addresses = target.brokers.iter().chain(listeners).map(String::as_str);
+        if bootstrap.overlaps(&Addresses::of(addresses).await) {
             return Verdict::Same;
         }
         match self.admin.as_ref().zip(reached) {
@@ -274,13 +291,13 @@ mod tests {
 
     #[actix::test]
     async fn a_known_cluster_is_recognised_by_its_id_or_its_addresses() {
-        use Verdict::{Other, OtherAddresses, Same, Unknown};
+        use Verdict::{Other, Same, SameOrCopy, Unknown};
         let listeners = vec![REMOTE.to_owned(), LOOPBACK.to_owned()];
         let known = Identity { listeners, has_all_addresses: true, ..identity(Some("a"), None) };
         for (id, broker, if_reached, if_remembered) in [
             (Some("a"), None, Same, Same),
             (Some("a"), Some(LOOPBACK), Same, Same),
-            (Some("a"), Some(ELSEWHERE), Other, OtherAddresses),
+            (Some("a"), Some(ELSEWHERE), Other, SameOrCopy),
             (Some("b"), None, Other, Other),
             (Some("b"), Some(LOOPBACK), Other, Other),
             (Some("b"), Some(REMOTE), Other, Same),
@@ -293,7 +310,10 @@ mod tests {
             assert_eq!(judge(&target, &known, false).await, if_remembered, "{target:?}");
         }
         let partly_known = Identity { has_all_addresses: false, ..known };
-        assert_eq!(judge(&identity(Some("a"), Some(ELSEWHERE)), &partly_known, false).await, Same);
+        assert_eq!(
+            judge(&identity(Some("a"), Some(ELSEWHERE)), &partly_known, true).await,
+            SameOrCopy
+        );
     }
 
     #[actix::test]
@@ -301,6 +321,12 @@ mod tests {
         for target in [identity(Some("a"), None), identity(None, Some(REMOTE))] {
             assert_eq!(judge(&target, &Identity::default(), false).await, Verdict::OtherAddresses);
         }
+    }
+
+    #[test]
+    fn loopback_is_recognised_in_addresses_and_urls() {
+        assert!([LOOPBACK, "[::1]:1", "http://LocalHost:1/a"].into_iter().all(is_loopback));
+        assert!(![REMOTE, "https://localhost.example"].into_iter().any(is_loopback));
     }
 
     #[actix::test]

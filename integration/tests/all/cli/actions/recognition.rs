@@ -78,7 +78,7 @@ fn a_url_is_judged_while_the_protected_context_is_out_of_reach() {
 
 #[test]
 #[ignore = "gate"]
-fn the_cluster_id_protects_all_but_a_copy_at_other_addresses() {
+fn the_cluster_id_protects_all_but_a_copy_that_runs_beside_the_original() {
     let options = OttlaOptions::default().with_http().set("ottla.cluster.id", ID);
     let prod = options.clone().start();
     let copy = options.start();
@@ -88,12 +88,8 @@ fn the_cluster_id_protects_all_but_a_copy_at_other_addresses() {
     for line in &lines {
         assert!(!home.expect(line, "absent").contains("protected"));
     }
+    // The target may now be the original, which has moved.
     home.set_reachable(false);
-    for line in &lines {
-        assert!(home.expect(line, "absent").starts_with("WARN"));
-    }
-    // Without the listeners of the original, the target may be one of them.
-    home.set_memory(&format!(r#"{{"{}": {{"id": "{ID}"}}}}"#, prod.bootstrap()));
     for line in &lines {
         home.expect(line, "is protected");
     }
