@@ -212,6 +212,8 @@ async fn conclude(cluster: &Cluster, plan: &[Event], logs: Option<Logs>) -> Outc
 #[cfg(test)]
 mod application_tests;
 #[cfg(test)]
+mod contention_tests;
+#[cfg(test)]
 mod directed_tests;
 #[cfg(test)]
 mod mirror_tests;

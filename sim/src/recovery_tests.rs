@@ -19,7 +19,7 @@ use crate::plan::ALL_MACHINES;
 
 const LIMIT: Duration = Duration::from_secs(400);
 
-async fn take_point(admin: &Admin) -> HandlerResult {
+pub(crate) async fn take_point(admin: &Admin) -> HandlerResult {
     let mut request = BackupRequest::Now { ticket: None };
     loop {
         match admin.operation(Route::Any, BackupRequest::TAG, &request).await?? {

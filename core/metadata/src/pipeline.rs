@@ -46,6 +46,7 @@ pub struct Pipeline<W> {
     /// are pending or in flight.
     newer: Option<Arc<MetadataImage>>,
     is_shared: bool,
+    is_paused: bool,
 }
 
 impl<W> Pipeline<W> {
@@ -63,6 +64,7 @@ impl<W> Pipeline<W> {
             base: applied,
             newer: None,
             is_shared: false,
+            is_paused: false,
         }
     }
 
@@ -144,8 +146,19 @@ impl<W> Pipeline<W> {
         }
     }
 
+    /// Collects all decisions until [`resume`](Self::resume) in one entry.
+    pub fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
+    /// Proposes the decisions since [`pause`](Self::pause).
+    pub fn resume(&mut self, out: &mut Vec<PipelineOutput<W>>) {
+        self.is_paused = false;
+        self.propose(out);
+    }
+
     fn propose(&mut self, out: &mut Vec<PipelineOutput<W>>) {
-        if self.in_flight.is_none() && !self.pending_waiters.is_empty() {
+        if !self.is_paused && self.in_flight.is_none() && !self.pending_waiters.is_empty() {
             self.in_flight = Some(std::mem::take(&mut self.pending_waiters));
             out.push(PipelineOutput::Propose(std::mem::take(&mut self.pending_records)));
         }

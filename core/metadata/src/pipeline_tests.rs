@@ -61,6 +61,17 @@ fn an_empty_decision_waits_for_its_pending_base() {
 }
 
 #[test]
+fn the_decisions_during_a_pause_become_one_entry() {
+    let mut pipeline = Pipeline::shared(Arc::new(cluster(1)));
+    pipeline.pause();
+    assert!(decide(&mut pipeline, feature("a"), "a").is_empty());
+    assert!(decide(&mut pipeline, feature("b"), "b").is_empty());
+    let mut out = Vec::new();
+    pipeline.resume(&mut out);
+    assert_eq!(out, [PipelineOutput::Propose([feature("a"), feature("b")].concat())]);
+}
+
+#[test]
 fn a_failure_aborts_all_later_decisions() {
     let image = Arc::new(cluster(1));
     let mut pipeline = Pipeline::new(Arc::clone(&image));

@@ -127,8 +127,8 @@ impl Shared {
         let error = loop {
             match host.bucket.maintain(&host.identity(), &policy).await {
                 Ok(true) if has_time() => {}
-                // The next round finds out who else has written.
-                Err(BucketError::Conflict) => return,
+                // The next round finds out who else has written, and reports a missing quorum.
+                Err(BucketError::Conflict | BucketError::NoQuorum) => return,
                 result => break result.err(),
             }
         };

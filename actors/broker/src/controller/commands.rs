@@ -45,19 +45,6 @@ fn waiter<T: Send + 'static>(
     })
 }
 
-/// A waiter that reports a lost race instead of deciding again, so that periodic requests do not
-/// block their sender while the quorum has no leader.
-fn single_attempt(reply: Reply<()>) -> Waiter {
-    Waiter::new(move |outcome| {
-        _ = reply.send(match outcome {
-            Outcome::Done => Ok(()),
-            Outcome::Failed(error) => Err(error),
-            Outcome::Stale => Err(ControllerError::Unavailable),
-        });
-        None
-    })
-}
-
 impl Command {
     /// Whether the command comes from a client, which can retry after an error.
     pub(super) fn is_from_client(&self) -> bool {
@@ -169,7 +156,7 @@ impl ControllerActor {
             }
             Command::Broker(request, reply) => {
                 let records = request.decide(&image, self.context.broker, consensus.leader());
-                (records, single_attempt(reply))
+                (records, waiter(reply, (), move |reply| Command::Broker(request, reply)))
             }
             Command::AllocateProducerIds(reply) => {
                 let (first, record) = allocate_producer_ids(&image, self.context.broker);

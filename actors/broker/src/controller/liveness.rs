@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::ControllerActor;
 use super::messages::{Command, Registration};
-use super::outputs::{Outcome, Waiter};
+use super::outputs::{Outcome, Retry, Waiter};
 
 /// How often the liveness state machine is ticked.
 const TICK: Duration = Duration::from_millis(25);
@@ -46,16 +46,15 @@ impl ControllerActor {
         }
         let brokers: Vec<_> = unresponsive.iter().map(|fence| fence.broker).collect();
         let records = fence_brokers(image, &brokers);
-        // If another entry wins the race, the next check finds these brokers again.
-        let log = move |outcome| {
+        let on_outcome = move |outcome| {
             if outcome == Outcome::Done {
                 for Fence { broker: BrokerId(broker), reason } in unresponsive {
                     tracing::warn!(broker, reason, "unresponsive broker fenced");
                 }
             }
-            None
+            (outcome == Outcome::Stale).then_some(Retry::Check(Self::check_liveness))
         };
-        self.submit(records, Waiter::new(log), ctx);
+        self.submit(records, Waiter::new(on_outcome), ctx);
     }
 
     /// Registers this broker again if it was fenced while running.

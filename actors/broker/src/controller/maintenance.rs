@@ -15,7 +15,7 @@ use ottla_wire::base::BrokerId;
 
 use super::ControllerActor;
 use super::cluster_defaults::update_agreement;
-use super::outputs::Waiter;
+use super::outputs::{Outcome, Retry, Waiter};
 
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,26 +38,34 @@ impl ControllerActor {
         }
         let mut reported = Reported::default();
         run_interval(ctx, CHECK_INTERVAL, move |controller, ctx| {
-            let leader = controller.consensus.as_ref().and_then(|consensus| consensus.leader());
-            if leader == Some(controller.context.broker) {
-                controller.correct_registrations(ctx);
-                let upgrade = controller.level_upgrade(controller.pipeline.tip());
-                controller.submit_once(upgrade.into_iter().collect(), ctx);
+            controller.submit_due_changes(ctx);
+            if controller.quorum_leader() == Some(controller.context.broker) {
                 controller.warn_of_missing_replicas(&mut reported);
             }
-            // Any node may be the only one that was given the users.
-            if leader.is_some() {
-                let users = &controller.context.bootstrap_users;
-                controller.submit_once(bootstrap_scram(controller.pipeline.tip(), users), ctx);
-            }
         });
+    }
+
+    fn quorum_leader(&self) -> Option<BrokerId> {
+        self.consensus.as_ref()?.leader()
+    }
+
+    fn submit_due_changes(&mut self, ctx: &mut Context<Self>) {
+        let Some(leader) = self.quorum_leader() else { return };
+        if leader == self.context.broker {
+            self.correct_registrations(ctx);
+            let upgrade = self.level_upgrade(self.pipeline.tip());
+            self.submit_change(upgrade.into_iter().collect(), ctx);
+        }
+        // Any node may be the only one that was given the users.
+        let users = bootstrap_scram(self.pipeline.tip(), &self.context.bootstrap_users);
+        self.submit_change(users, ctx);
     }
 
     /// Marks the controller-only nodes of the first release, so that the decisions that follow do
     /// not take them for brokers.
     pub(super) fn correct_registrations(&mut self, ctx: &mut Context<Self>) {
         if let Some(listener) = self.context.rules.controller_listener() {
-            self.submit_once(mark_controller_only_nodes(self.pipeline.tip(), listener), ctx);
+            self.submit_change(mark_controller_only_nodes(self.pipeline.tip(), listener), ctx);
         }
     }
 
@@ -102,11 +110,12 @@ impl ControllerActor {
         upgrade_level(image, &voters)
     }
 
-    /// Submits `records` without retrying: if another entry wins the race, they are still due at
-    /// the next check.
-    fn submit_once(&mut self, records: Vec<MetadataRecord>, ctx: &mut Context<Self>) {
+    /// Submits `records`, if there are any. If another entry wins the race, the check is repeated.
+    fn submit_change(&mut self, records: Vec<MetadataRecord>, ctx: &mut Context<Self>) {
         if !records.is_empty() {
-            self.submit(records, Waiter::new(|_| None), ctx);
+            let check = Retry::Check(Self::submit_due_changes);
+            let retry = |outcome| (outcome == Outcome::Stale).then_some(check);
+            self.submit(records, Waiter::new(retry), ctx);
         }
     }
 

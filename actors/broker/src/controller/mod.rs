@@ -133,6 +133,8 @@ pub(crate) struct ControllerActor {
     cluster: Option<Arc<Cluster>>,
     /// Since when every proposal has been based on a stale image.
     stale_since_ms: Option<u64>,
+    /// The number of stale proposals since then.
+    stale_proposals: u64,
     /// Whether this broker is registering again, after it was fenced.
     is_registering: bool,
     /// Records why the metadata log cannot be opened.
@@ -159,6 +161,7 @@ impl ControllerActor {
             creation_failures,
             cluster: None,
             stale_since_ms: None,
+            stale_proposals: 0,
             is_registering: false,
             failure: handle::Failure::default(),
             event_counts: Arc::default(),

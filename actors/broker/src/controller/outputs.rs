@@ -21,6 +21,10 @@ const APPLY_RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// How long a client's command is retried while no proposal succeeds.
 const CLIENT_TIMEOUT_MS: u64 = 15_000;
 
+/// The stale proposals in a row after which the broker's requests fail, so that periodic ones do
+/// not block their senders without a quorum. A turn at the quorum leader allows as many attempts.
+const BROKER_ATTEMPTS: u64 = 3;
+
 /// The outcome of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -38,6 +42,8 @@ pub(super) enum Retry {
     Command(Command),
     /// The log directories that this broker has chosen for new replicas.
     Directories(ImageApplied),
+    /// A periodic check, which submits its records again if they are still due.
+    Check(fn(&mut ControllerActor, &mut Context<ControllerActor>)),
 }
 
 /// Receives the outcome of a decision. If that is stale, it may return the input for a retry.
@@ -106,17 +112,30 @@ impl ControllerActor {
         match outcome {
             Ok(proposed) => {
                 self.stale_since_ms = None;
+                self.stale_proposals = 0;
                 self.pipeline.committed(proposed.offset, &mut out);
             }
             Err(ProposeError::Stale) => {
                 let now_ms = monotonic_ms();
                 let stale_ms = now_ms - *self.stale_since_ms.get_or_insert(now_ms);
-                let refusal =
-                    (stale_ms >= CLIENT_TIMEOUT_MS).then_some(ControllerError::Unavailable);
+                self.stale_proposals += 1;
+                let is_last_attempt = self.stale_proposals.is_multiple_of(BROKER_ATTEMPTS);
+                let refusal = |command: &Command| {
+                    let gives_up = match command {
+                        Command::Broker(..) => is_last_attempt,
+                        _ => command.is_from_client() && stale_ms >= CLIENT_TIMEOUT_MS,
+                    };
+                    gives_up.then_some(ControllerError::Unavailable)
+                };
                 return self.decide_again(refusal, ctx);
             }
             Err(ProposeError::OutcomeUnknown) => {
-                return self.decide_again(Some(ControllerError::TimedOut), ctx);
+                // Only the broker's own commands are always safe to repeat.
+                let refusal = |command: &Command| match command {
+                    Command::Broker(..) => Some(ControllerError::Unavailable),
+                    _ => command.is_from_client().then_some(ControllerError::TimedOut),
+                };
+                return self.decide_again(refusal, ctx);
             }
             Err(ProposeError::Failed(ConsensusError::Stopped)) => {
                 return self.on_quorum_stopped(ctx);
@@ -129,22 +148,33 @@ impl ControllerActor {
         self.run(out, ctx);
     }
 
-    /// Repeats all uncommitted decisions on the latest image. With a `refusal`, clients get that
-    /// instead; the broker's own commands are always safe to repeat.
-    fn decide_again(&mut self, refusal: Option<ControllerError>, ctx: &mut Context<Self>) {
-        let mut out = Vec::new();
-        self.pipeline.failed(self.newest(), &mut out);
-        for output in out {
+    /// Repeats all uncommitted decisions on the latest image, except the commands with a `refusal`.
+    ///
+    /// The quorum leader reserves one entry for this node. While other nodes keep proposing, every
+    /// later proposal is stale again, so a decision that waited for its next check would starve.
+    fn decide_again(
+        &mut self,
+        refusal: impl Fn(&Command) -> Option<ControllerError>,
+        ctx: &mut Context<Self>,
+    ) {
+        let mut failed = Vec::new();
+        self.pipeline.failed(self.newest(), &mut failed);
+        self.pipeline.pause();
+        for output in failed {
             let PipelineOutput::Fail(waiter) = output else { continue };
             match waiter.stale() {
-                Some(Retry::Command(command)) => match refusal {
-                    Some(error) if command.is_from_client() => refuse(command, error),
-                    _ => self.decide(command, ctx),
+                Some(Retry::Command(command)) => match refusal(&command) {
+                    Some(error) => refuse(command, error),
+                    None => self.decide(command, ctx),
                 },
                 Some(Retry::Directories(carried)) => self.record_directories(carried, ctx),
+                Some(Retry::Check(check)) => check(self, ctx),
                 None => {}
             }
         }
+        let mut out = Vec::new();
+        self.pipeline.resume(&mut out);
+        self.run(out, ctx);
     }
 
     /// Publishes an image and sends it to the replica manager.
