@@ -15,15 +15,18 @@ const TOPIC: &str = "replicated";
 const LIMIT: Duration = Duration::from_secs(5);
 /// With one client, a node has no proposal while a response is in transit.
 const CLIENTS_PER_NODE: usize = 3;
+/// More commands than a node decides again for one entry.
+const BURST: usize = 100;
 
-/// Changes a setting of `broker` without a pause. Each change is a proposal of that node.
-async fn keep_changing_a_setting(cluster: &Cluster, broker: HostId) -> HandlerResult {
+/// Changes a setting of `broker`, `count` times in a row. Each change is a proposal of that node.
+async fn change_a_setting(cluster: &Cluster, broker: HostId, count: usize) -> HandlerResult {
     let admin = Admin::start(cluster.clients.config("settings"))?;
-    loop {
+    for _ in 0..count {
         let value = 1_000 + ottla_runtime::random() % 1_000_000;
         let change = ConfigChange::Set("log.cleaner.backoff.ms".to_owned(), value.to_string());
         admin.alter_configs(ResourceKind::Broker, &broker.to_string(), &[change]).await??;
     }
+    Ok(())
 }
 
 async fn wait_for_isr_size(cluster: &Cluster, size: usize) {
@@ -48,9 +51,10 @@ async fn operate_beside_changes(cluster: &Cluster) -> HandlerResult {
     clients::ensure_topics(&admin, &[topic]).await?;
     take_point(&admin).await?;
     let changes = busy.repeat(CLIENTS_PER_NODE).into_iter();
-    let changes = try_join_all(changes.map(|id| keep_changing_a_setting(cluster, id)));
+    let changes = try_join_all(changes.map(|id| change_a_setting(cluster, id, usize::MAX)));
     let operations = async {
-        sleep(Duration::from_millis(100)).await;
+        let burst = try_join_all((0..BURST).map(|_| change_a_setting(cluster, victim, 2)));
+        timeout(LIMIT, burst).await.map_err(|_| "commands are left in the backlog")??;
         timeout(LIMIT, take_point(&admin)).await.map_err(|_| "no restore point")??;
         let mut machine = cluster.hold(victim).await;
         machine.shut_down(Shutdown::Kill).await;

@@ -97,6 +97,12 @@ impl<W> Pipeline<W> {
         &self.tip
     }
 
+    /// Whether no decision is pending or in flight.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && self.pending_waiters.is_empty()
+    }
+
     /// Whether the log has an entry that [`tip`](Self::tip) may lack, because this node's own
     /// proposal is still in flight. A decision that finds nothing to change must then be submitted
     /// nevertheless, so that it is made again if that proposal turns out to be stale.
@@ -183,7 +189,7 @@ impl<W> Pipeline<W> {
     /// Replaces `tip`, the image that new decisions are based on, with the newer image from the
     /// log, unless this node's own records are pending or in flight.
     fn maybe_adopt_newer(&mut self) {
-        if self.in_flight.is_some() || !self.pending_waiters.is_empty() {
+        if !self.is_idle() {
             return;
         }
         if let Some(image) = self.newer.take().filter(|image| image.offset() > self.base) {

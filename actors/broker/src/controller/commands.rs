@@ -46,6 +46,30 @@ fn waiter<T: Send + 'static>(
 }
 
 impl Command {
+    /// Whether its sender has stopped waiting for the response.
+    pub(super) fn is_abandoned(&self) -> bool {
+        match self {
+            Self::CreateTopics(_, reply) => reply.is_closed(),
+            Self::AutoCreate(_, reply) => reply.is_closed(),
+            Self::DeleteTopics(_, reply) => reply.is_closed(),
+            Self::CreatePartitions(_, reply) => reply.is_closed(),
+            Self::AlterConfigs(_, reply) | Self::AlterPartitions(_, reply) => reply.is_closed(),
+            Self::UnregisterBroker(_, reply) | Self::UpdateFeatures(_, reply) => reply.is_closed(),
+            Self::AlterScram(_, reply) => reply.is_closed(),
+            Self::CreateAcls(_, reply) | Self::AlterQuotas(_, reply) => reply.is_closed(),
+            Self::DeleteAcls(_, reply) => reply.is_closed(),
+            Self::Mirror(_, reply) => reply.is_closed(),
+            Self::Bridge(_, reply) => reply.is_closed(),
+            Self::AllocateProducerIds(reply) => reply.is_closed(),
+            Self::Broker(_, reply)
+            | Self::RegisterBroker(_, reply)
+            | Self::TakeIn(_, reply)
+            | Self::TakeOver(_, reply)
+            | Self::LogDirsFailed(_, _, reply)
+            | Self::Shutdown(reply) => reply.is_closed(),
+        }
+    }
+
     /// Whether the command comes from a client, which can retry after an error.
     pub(super) fn is_from_client(&self) -> bool {
         !matches!(
@@ -55,6 +79,7 @@ impl Command {
                 | Self::TakeIn(..)
                 | Self::TakeOver(..)
                 | Self::LogDirsFailed(..)
+                | Self::Shutdown(..)
         )
     }
 }

@@ -10,7 +10,7 @@ impl Handler<Command> for ControllerActor {
     type Result = ();
 
     fn handle(&mut self, command: Command, ctx: &mut Context<Self>) {
-        self.decide(command, ctx);
+        self.admit(command, ctx);
     }
 }
 

@@ -7,6 +7,7 @@
 //! An entry that conflicts with earlier ones changes nothing on any node, and its proposer gets an
 //! error.
 
+mod backlog;
 mod broker_request;
 pub(crate) mod cluster;
 mod cluster_defaults;
@@ -25,6 +26,7 @@ mod refusals;
 mod rules;
 mod shared_address;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -135,6 +137,8 @@ pub(crate) struct ControllerActor {
     stale_since_ms: Option<u64>,
     /// The number of stale proposals since then.
     stale_proposals: u64,
+    /// The commands of clients that are not decided yet, the oldest first.
+    backlog: VecDeque<messages::Command>,
     /// Whether this broker is registering again, after it was fenced.
     is_registering: bool,
     /// Records why the metadata log cannot be opened.
@@ -162,6 +166,7 @@ impl ControllerActor {
             cluster: None,
             stale_since_ms: None,
             stale_proposals: 0,
+            backlog: VecDeque::new(),
             is_registering: false,
             failure: handle::Failure::default(),
             event_counts: Arc::default(),

@@ -146,6 +146,7 @@ impl ControllerActor {
             }
         }
         self.run(out, ctx);
+        self.decide_backlog(ctx);
     }
 
     /// Repeats all uncommitted decisions on the latest image, except the commands with a `refusal`.
@@ -160,21 +161,23 @@ impl ControllerActor {
         let mut failed = Vec::new();
         self.pipeline.failed(self.newest(), &mut failed);
         self.pipeline.pause();
-        for output in failed {
-            let PipelineOutput::Fail(waiter) = output else { continue };
-            match waiter.stale() {
-                Some(Retry::Command(command)) => match refusal(&command) {
+        let retries = failed.into_iter().filter_map(|output| match output {
+            PipelineOutput::Fail(waiter) => waiter.stale(),
+            PipelineOutput::Propose(_) | PipelineOutput::Release(_) => None,
+        });
+        let undecided = std::mem::take(&mut self.backlog).into_iter().map(Retry::Command);
+        for retry in retries.chain(undecided) {
+            match retry {
+                Retry::Command(command) => match refusal(&command) {
                     Some(error) => refuse(command, error),
+                    None if command.is_from_client() => self.backlog.push_back(command),
                     None => self.decide(command, ctx),
                 },
-                Some(Retry::Directories(carried)) => self.record_directories(carried, ctx),
-                Some(Retry::Check(check)) => check(self, ctx),
-                None => {}
+                Retry::Directories(carried) => self.record_directories(carried, ctx),
+                Retry::Check(check) => check(self, ctx),
             }
         }
-        let mut out = Vec::new();
-        self.pipeline.resume(&mut out);
-        self.run(out, ctx);
+        self.decide_backlog(ctx);
     }
 
     /// Publishes an image and sends it to the replica manager.
