@@ -45,7 +45,8 @@ impl Handler<WriteMirrored> for PartitionActor {
         if msg.topic_id != self.cell.spec.load().topic_id {
             return msg.refuse(PartitionError::UnknownTopicId);
         }
-        if let Err(refusal) = self.machine.admit_mirrored(msg.epoch).and_then(|()| self.log()) {
+        let admitted = self.machine.admit_mirrored(msg.epoch, msg.write == MirrorWrite::Locate);
+        if let Err(refusal) = admitted.and_then(|()| self.log()) {
             return msg.refuse(refusal);
         }
         let WriteMirrored { epoch, write, reply, .. } = msg;
@@ -82,8 +83,9 @@ impl PartitionActor {
         if bytes > 0 {
             self.cell.traffic.written(position.end.0 - self.machine.bounds().log_end.0, bytes);
         }
-        let ack = match result {
-            Ok(()) => Some(PendingAck {
+        // Below the minimum ISR, a timeout would hide the cause and hold up the other partitions.
+        let ack = match result.and_then(|()| self.machine.admit(-1)) {
+            Ok(_) => Some(PendingAck {
                 required: position.end,
                 deadline_ms: monotonic_ms() + COMMIT_TIMEOUT_MS,
                 port: ParkedAck::Mirror { reply, position },

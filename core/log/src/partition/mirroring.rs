@@ -43,12 +43,19 @@ impl<A, W> PartitionMachine<A, W> {
         if self.is_mirrored() { LeaderEpoch::NONE } else { self.leader_epoch() }
     }
 
-    /// Checks that the mirror fetcher of leader epoch `epoch` may write.
+    /// Checks that the mirror fetcher of leader epoch `epoch` may write, or locate the log end.
     ///
     /// # Errors
-    /// As [`Self::admit`] with acks=all; also when the epoch or the mirroring has ended.
-    pub fn admit_mirrored(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        match self.admit(-1)? == epoch && self.is_mirrored() {
+    /// As [`Self::admit`]; also when the epoch or the mirroring has ended.
+    pub fn admit_mirrored(
+        &self,
+        epoch: LeaderEpoch,
+        only_locates: bool,
+    ) -> Result<(), PartitionError> {
+        // Locating gives up a lost tail. Until then, no follower can reach the log end offset and
+        // join the ISR, so it must not wait for the minimum ISR.
+        let acks = if only_locates { 1 } else { -1 };
+        match self.admit(acks)? == epoch && self.is_mirrored() {
             true => Ok(()),
             false => Err(self.not_leader()),
         }

@@ -2,7 +2,7 @@
 
 use super::super::{
     AppendEffect, Isolation, Leadership, LogBounds, LongPoll, Output, PartitionMachine,
-    PartitionRules, PendingAck, ReadRequest, RequestId, WakeReason,
+    PartitionRules, PendingAck, ReadRequest, RequestId, WakeReason, Writers,
 };
 use super::*;
 
@@ -113,6 +113,29 @@ fn nothing_is_committed_while_too_few_are_in_sync() {
     machine.on_leadership(leadership(1, 3, &IDS[..2]), out);
     machine.on_isr_response(LeaderEpoch(3), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10));
+}
+
+#[test]
+fn a_mirror_below_the_minimum_isr_gives_up_its_lost_tail_so_that_followers_can_join() {
+    let rules = PartitionRules {
+        min_insync_replicas: 2,
+        writers: Writers::Mirror,
+        ..PartitionRules::default()
+    };
+    let mut machine = Machine::new(IDS[0], leadership(1, 3, &IDS[..1]), rules, 100);
+    let out = &mut Vec::new();
+    let log_start = Offset(0);
+    machine
+        .on_attached(LogBounds { log_start, log_end: Offset(10), high_watermark: Offset(10) }, out);
+    // The records from offset 7 on were lost, so a follower gets no further.
+    machine.update_follower_offset(IDS[1], Offset(7), out);
+    assert_eq!(proposed(&mut machine, IDS[1]), None);
+
+    let admit = |only_locates| machine.admit_mirrored(LeaderEpoch(3), only_locates);
+    assert_eq!(admit(false), Err(PartitionError::NotEnoughReplicas));
+    assert_eq!(admit(true), Ok(()));
+    machine.on_mirrored(AppendEffect { log_end: Offset(7), log_start, bytes: 0 }, None, out);
+    assert_eq!(proposed(&mut machine, IDS[1]), Some(IDS[..2].to_vec()));
 }
 
 #[test]
