@@ -138,8 +138,8 @@ impl ControllerHandle {
         self.failure.0.get().cloned().or_else(|| self.fatal_error.reason())
     }
 
-    /// Makes a request of this broker without waiting for a quorum; returns whether it is known to
-    /// be applied. After `false` it may still have been written.
+    /// Makes a request of this broker and gives up after a few stale proposals; returns whether it
+    /// is known to be applied. After `false` it may still have been written.
     pub(crate) async fn try_request(&self, request: BrokerRequest) -> bool {
         let (reply, response) = oneshot::channel();
         if let Some(inbox) = &*self.inbox.load() {

@@ -130,7 +130,8 @@ impl ControllerActor {
                 return self.decide_again(refusal, ctx);
             }
             Err(ProposeError::OutcomeUnknown) => {
-                // Only the broker's own commands are always safe to repeat.
+                // A client's command is not safe to repeat. A broker's request is, but its sender
+                // has waited long enough and decides that itself.
                 let refusal = |command: &Command| match command {
                     Command::Broker(..) => Some(ControllerError::Unavailable),
                     _ => command.is_from_client().then_some(ControllerError::TimedOut),
