@@ -105,11 +105,37 @@ pub enum Bug {
     SegmentDeletedBeforeUpload,
     /// Writes go on while the brokers cut their logs for a restore point.
     PointWithoutPause,
+    /// An epoch in which nothing was written makes a follower forget where earlier epochs began.
+    UnusedEpochKept,
+    /// A follower appends a late response from a log that was truncated in the meantime.
+    LateResponseAppended,
+    /// A new log takes the checkpointed start offset of a deleted topic with the same name.
+    LogStartInherited,
+    /// The high watermark does not wait for a follower that has caught up outside the ISR.
+    CaughtUpFollowerIgnored,
+    /// Recovery rebuilds an expired producer from batches that compaction has left.
+    ExpiredProducerRevived,
+    /// A move between log directories goes on after its topic was deleted.
+    MoveOutlivesTopic,
+    /// A broker applies metadata to its logs before it has caught up with the quorum.
+    OldMetadataApplied,
+    /// Retention takes a segment's largest timestamp from a time index without checking it.
+    TimeIndexTrusted,
+    /// Recovery applies a batch header to the producer state before it checks the batch.
+    UnverifiedHeaderReplayed,
+    /// A poll returns prefetched records while a rebalance waits for it.
+    PollSkipsRebalance,
+    /// An asynchronous commit reads the positions only when the consumer's actor gets to it.
+    LateCommitPositions,
+    /// A subscribed consumer commits after it has lost its membership.
+    CommitWithoutGeneration,
+    /// A coordinator reloads its state when a write times out.
+    SlowCommitReloadsCoordinator,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 62] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -159,6 +185,19 @@ impl Bug {
         Self::LivePackCollected,
         Self::SegmentDeletedBeforeUpload,
         Self::PointWithoutPause,
+        Self::UnusedEpochKept,
+        Self::LateResponseAppended,
+        Self::LogStartInherited,
+        Self::CaughtUpFollowerIgnored,
+        Self::ExpiredProducerRevived,
+        Self::MoveOutlivesTopic,
+        Self::OldMetadataApplied,
+        Self::TimeIndexTrusted,
+        Self::UnverifiedHeaderReplayed,
+        Self::PollSkipsRebalance,
+        Self::LateCommitPositions,
+        Self::CommitWithoutGeneration,
+        Self::SlowCommitReloadsCoordinator,
     ];
 
     /// Whether this bug is enabled on the current thread.
