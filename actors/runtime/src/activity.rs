@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::ActorName;
+use super::actor_stats::kind_of;
 
 /// The state of an actor that outlives its restarts.
 #[derive(Debug, Default)]
@@ -39,6 +40,11 @@ struct Probe {
 impl Activity {
     pub(super) fn new(name: ActorName, core: usize, mailbox: usize) -> Self {
         Self { name, core, mailbox, ..Self::default() }
+    }
+
+    /// The actor's kind: the first word of its name.
+    pub fn kind(&self) -> &str {
+        kind_of(&self.name)
     }
 
     /// How often the actor has been restarted.

@@ -61,6 +61,11 @@ pub struct ActorFailure {
     pub wall_ms: i64,
 }
 
+/// Returns the kind of the actor with this name.
+pub(super) fn kind_of(name: &str) -> &str {
+    name.split(' ').next().unwrap_or_default()
+}
+
 impl ActorStats {
     /// Enables poll timing for actors that are started afterwards.
     pub(super) fn measure(&self) {
@@ -69,7 +74,7 @@ impl ActorStats {
 
     /// Returns the counters for the kind of the actor with this name.
     pub(super) fn kind(&self, name: &str) -> Arc<Kind> {
-        let kind = name.split(' ').next().unwrap_or_default();
+        let kind = kind_of(name);
         let mut kinds = self.kinds.lock();
         if let Some(known) = kinds.get(kind) {
             return Arc::clone(known);

@@ -4,12 +4,15 @@
 //! after draining its mailbox. While no fault is pending, the check in each poll only loads one
 //! atomic flag.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use super::ActorName;
+
+/// How the message of an injected panic begins. The actor's name follows.
+pub const PANIC_PREFIX: &str = "fault injected into ";
 
 static ARMED: AtomicBool = AtomicBool::new(false);
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
@@ -34,7 +37,8 @@ pub enum FaultKind {
 
 enum Target {
     Prefix(String),
-    This(ActorName),
+    /// Weak, so that a fault is forgotten if its actor ends without being polled again.
+    This(Weak<str>),
 }
 
 struct Fault {
@@ -49,7 +53,7 @@ pub fn panic_next(name: &str, moment: Moment) {
 
 /// Makes exactly this actor, or its replacement after a restart, fail when it is next polled.
 pub fn inject(name: &ActorName, kind: FaultKind) {
-    arm(Fault { target: Target::This(Arc::clone(name)), kind });
+    arm(Fault { target: Target::This(Arc::downgrade(name)), kind });
 }
 
 /// Whether a fault from [`inject`] is still pending for this actor.
@@ -58,7 +62,8 @@ pub fn is_armed(name: &ActorName) -> bool {
 }
 
 fn arm(fault: Fault) {
-    FAULTS.lock().push(fault);
+    let mut faults = FAULTS.lock();
+    faults.push(fault);
     ARMED.store(true, Ordering::Release);
 }
 
@@ -66,8 +71,12 @@ impl Target {
     fn is(&self, name: &ActorName) -> bool {
         match self {
             Self::Prefix(prefix) => name.starts_with(prefix),
-            Self::This(this) => Arc::ptr_eq(this, name),
+            Self::This(this) => std::ptr::addr_eq(this.as_ptr(), Arc::as_ptr(name)),
         }
+    }
+
+    fn is_gone(&self) -> bool {
+        matches!(self, Self::This(name) if name.strong_count() == 0)
     }
 }
 
@@ -91,13 +100,14 @@ fn trigger_armed(name: &ActorName, moment: Moment) -> bool {
         FaultKind::Vanish => moment == Moment::Before,
     };
     let mut faults = FAULTS.lock();
-    let meant = |fault: &Fault| due(fault.kind) && fault.target.is(name);
-    let Some(index) = faults.iter().position(meant) else { return false };
-    let Fault { kind, .. } = faults.remove(index);
+    faults.retain(|fault| !fault.target.is_gone());
+    let index = faults.iter().position(|fault| due(fault.kind) && fault.target.is(name));
+    let kind = index.map(|index| faults.remove(index).kind);
     ARMED.store(!faults.is_empty(), Ordering::Release);
     drop(faults);
     match kind {
-        FaultKind::Panic(_) => panic!("fault injected into {name}"),
-        FaultKind::Vanish => true,
+        Some(FaultKind::Panic(_)) => panic!("{PANIC_PREFIX}{name}"),
+        Some(FaultKind::Vanish) => true,
+        None => false,
     }
 }

@@ -214,7 +214,7 @@ impl Supervisor {
         self.activities().iter().map(|it| Arc::clone(&it.name)).collect()
     }
 
-    /// What the supervised actors are doing.
+    /// What the supervised actors are doing, in the order of their first starts.
     #[must_use]
     pub fn activities(&self) -> Vec<Arc<Activity>> {
         self.0.children.lock().iter().filter_map(Weak::upgrade).collect()

@@ -343,3 +343,18 @@ fn an_injected_fault_hits_the_named_actor_once() {
         }
     });
 }
+
+#[test]
+fn a_probe_makes_an_injected_fault_hit_an_idle_actor() {
+    run(|supervisor| async move {
+        let sibling = SupervisedCounter::start(0, &supervisor, |_| false);
+        let chosen = SupervisedCounter::start(0, &supervisor, |_| false);
+        assert_eq!(ask(&chosen.latest().0, Count).await.unwrap(), 1);
+        let activity = supervisor.activities().pop().unwrap();
+        assert_eq!(activity.kind(), "counter");
+        fault::inject(&activity.name, fault::FaultKind::Panic(fault::Moment::Before));
+        activity.probe();
+        chosen.until_generation(2).await;
+        assert_eq!(sibling.built.load(Ordering::SeqCst), 1);
+    });
+}

@@ -17,8 +17,7 @@ pub(super) async fn take(supervisor: &Supervisor, filter: &str) -> ActorReport {
     let (kinds, failures) = supervisor.view();
     let all = supervisor.activities();
     let chosen = kinds.into_iter().map(|view| {
-        let mut actors: Vec<_> =
-            all.iter().filter(|it| it.name.split(' ').next() == Some(&view.kind)).collect();
+        let mut actors: Vec<_> = all.iter().filter(|it| it.kind() == view.kind).collect();
         let kind = ReportedKind {
             kind: view.kind,
             running: view.running,
