@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::errors::ChangeMembershipError::UncommittedLeaderLog;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode};
-use ottla_runtime::monotonic_ms;
+use ottla_runtime::{InFlight, monotonic_ms};
 use ottla_wire::base::BrokerId;
 
 use super::types::{NodeId, Raft, RaftMembership, broker_id, node_id};
@@ -28,8 +27,8 @@ type Change = ChangeMembers<NodeId, EmptyNode>;
 pub struct Members {
     raft: Raft,
     view: Arc<View>,
-    /// Whether a change is in progress.
-    changing: Arc<AtomicBool>,
+    /// The change in progress, if any.
+    changing: InFlight,
 }
 
 fn is_voter(members: &RaftMembership, id: NodeId) -> bool {
@@ -62,7 +61,7 @@ pub enum RoleChangeError {
 
 impl Members {
     pub(super) fn new(raft: Raft, view: Arc<View>) -> Self {
-        Self { raft, view, changing: Arc::default() }
+        Self { raft, view, changing: InFlight::default() }
     }
 
     /// The voters, in ascending order.
@@ -110,10 +109,11 @@ impl Members {
     }
 
     fn change_in_background(&self, change: Change) {
-        if !self.view.is_leader() || self.changing.swap(true, Ordering::AcqRel) {
+        if !self.view.is_leader() {
             return;
         }
-        let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
+        let Some(changing) = self.changing.begin_alone() else { return };
+        let raft = self.raft.clone();
         let view = Arc::clone(&self.view);
         ottla_runtime::spawn(async move {
             match raft.change_membership(change, true).await {
@@ -128,7 +128,7 @@ impl Members {
                     tracing::debug!(%error, "metadata quorum membership cannot be changed yet");
                 }
             }
-            changing.store(false, Ordering::Release);
+            drop(changing);
         });
     }
 
@@ -160,14 +160,12 @@ impl Members {
                 _ => Err(RoleChangeError::Unchanged),
             }
         })?;
-        if self.changing.swap(true, Ordering::AcqRel) {
-            return Err(RoleChangeError::Unavailable);
-        }
+        let changing = self.changing.begin_alone().ok_or(RoleChangeError::Unavailable)?;
         // The caller may be dropped, but a joint consensus must be completed.
-        let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
+        let raft = self.raft.clone();
         let changed = ottla_runtime::spawn(async move {
             let changed = raft.change_membership(change, role != QuorumRole::NonMember).await;
-            changing.store(false, Ordering::Release);
+            drop(changing);
             changed
         });
         match changed.await {

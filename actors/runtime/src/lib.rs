@@ -20,6 +20,7 @@ pub mod fault;
 #[cfg(unix)]
 mod file_limit;
 mod guest;
+mod in_flight;
 mod join;
 mod log_levels;
 mod memory_budget;
@@ -58,6 +59,7 @@ pub use exit_notice::{ExitNotice, ExitReason};
 pub use fatal_error::FatalError;
 #[cfg(unix)]
 pub use file_limit::raise_file_limit;
+pub use in_flight::{InFlight, InFlightGuard};
 pub use join::Join;
 pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_levels};
 pub use memory_budget::{

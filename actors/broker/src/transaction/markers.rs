@@ -354,10 +354,17 @@ impl MarkerSender {
 
     /// Finds out whether an inherited marker may be sent, in place of an attempt.
     fn clear(&self, mut delivery: Delivery) {
-        let (transactions, addr) = (self.transactions.clone(), Arc::clone(&self.addr));
-        ottla_runtime::spawn(async move {
-            delivery.is_cleared = transactions.may_send(&delivery.order, &delivery.partition).await;
+        let transactions = self.transactions.clone();
+        let addr = Arc::clone(&self.addr);
+        let order = Arc::clone(&delivery.order);
+        let partition = delivery.partition.clone();
+        // The port returns the marker for a retry, also if the task is dropped.
+        let port = ReplyPort::new(move |may_send: Option<bool>| {
+            delivery.is_cleared = may_send == Some(true);
             tell(&addr, MarkersAttempted { lane: None, failed: vec![delivery] });
+        });
+        ottla_runtime::spawn(async move {
+            port.send(Some(transactions.may_send(&order, &partition).await));
         });
     }
 
