@@ -205,10 +205,14 @@ impl FutureLog {
         high_watermark: Option<Offset>,
         now: Tick,
     ) -> Result<(), StorageError> {
-        while self.end() != log.log().log_end_offset() {
+        // Read at least once: a log that was truncated may have grown to the same end again.
+        let mut has_read = false;
+        while !has_read || self.end() != log.log().log_end_offset() {
+            has_read = true;
             self.accepts(now, log.expired().missed_from(self.end()))?;
             let (end, epoch) = (self.end(), self.last_epoch());
             let change = match log.read_after(end, epoch, READ_CHUNK, Offset(i64::MAX)) {
+                Ok(LogRead::Records(_)) if end == log.log().log_end_offset() => break,
                 Ok(LogRead::Records(slice)) => {
                     let records = slice.read_to_vec();
                     let records = records.map_err(|error| {

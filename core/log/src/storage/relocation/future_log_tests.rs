@@ -181,6 +181,20 @@ fn a_future_log_drops_records_that_its_source_has_lost() {
 }
 
 #[test]
+fn a_promotion_notices_a_source_that_was_truncated_and_has_grown_to_the_same_end() {
+    let disk = CrashDisk::new();
+    let dirs = dirs(&disk);
+    let mut log = original(&dirs[0], 10);
+    let mut copy = begin(&dirs[1], None);
+    catch_up(&mut copy, &mut log);
+    log.truncate_in(&dirs[0], Tick::at(1), Offset(8), TruncationReason::Diverged).expect("cut");
+    append(&mut log, 1, 4..10);
+    assert_eq!(copy.end(), log.log().log_end_offset());
+    copy.promote(&mut log, &dirs[0], None, Tick::at(1)).expect("taken");
+    assert_eq!(open(&dirs[1]).epochs().entries(), log.epochs().entries());
+}
+
+#[test]
 fn one_complete_log_survives_a_crash_at_any_point() {
     let mut outcomes = [0; 2];
     for call in 0.. {
