@@ -336,7 +336,7 @@ impl Node {
             partitions: Arc::clone(&self.partitions),
             storage: Arc::clone(&self.storage),
             controller: self.controller.clone(),
-            cores: Arc::clone(&self.cores),
+            supervisor: self.supervisor.clone(),
         }
     }
 }

@@ -13,8 +13,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use crate::controller::{BrokerRequest, CONTROL_CORE, ControllerHandle};
 use crate::partition::{
-    FetchSessionCache, FollowerAbsent, IsrProposalCompleted, PartitionActor, Partitions,
-    PendingIsrChange, ShrinkIsr,
+    FetchSessionCache, FollowerAbsent, PartitionActor, Partitions, PendingIsrChange, ShrinkIsr,
 };
 
 /// How often the followers' fetch sessions are checked.
@@ -86,10 +85,8 @@ impl LeaderActor {
             if !handles.controller.request(BrokerRequest::AlterIsr(changes)).await {
                 return false;
             }
-            for PendingIsrChange { partition, change } in std::mem::take(in_flight) {
-                if let Some(route) = handles.partitions.route(&partition) {
-                    tell(&route.addr, IsrProposalCompleted(change.leader_epoch));
-                }
+            for proposal in std::mem::take(in_flight) {
+                handles.partitions.complete_isr_change(&proposal);
             }
             true
         };

@@ -96,7 +96,7 @@ impl PartitionActor {
         {
             return Err(PartitionError::LEADER_UNKNOWN);
         }
-        self.log().map(|_| epoch)
+        self.log().map(|()| epoch)
     }
 
     fn append_to_log(&mut self, msg: Append, context: AppendContext) {

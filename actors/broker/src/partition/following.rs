@@ -278,7 +278,7 @@ impl Handler<Replicate> for PartitionActor {
                 if let FollowerAction::Append(batches) = &action {
                     self.cell.traffic.replicated(batches.len());
                 }
-                let in_flight = Arc::clone(&self.in_flight_actions);
+                let in_flight = self.in_flight_actions.begin();
                 let reply = ReplyPort::new(move |response| {
                     drop(in_flight);
                     reply.send(response);
@@ -341,13 +341,14 @@ impl PartitionActor {
         let bounds = self.machine.bounds();
         let is_current = epoch == command.epoch
             && (position.start, position.end) == (bounds.log_start, bounds.log_end)
-            && Arc::strong_count(&self.in_flight_actions) == 1;
+            && self.in_flight_actions.is_empty();
         let is_empty = matches!(&command.action, FollowerAction::Append(it) if it.is_empty());
         (is_current && is_empty && command.leader_start <= position.start).then_some(position)
     }
 
     /// Proposes an ISR change to the controller.
     pub(super) fn propose_isr_change(&mut self, proposal: IsrProposal) {
+        *self.cell.isr_proposal.lock() = Some(proposal.clone());
         let IsrProposal { leader_epoch, from, to, joining_epoch } = proposal;
         let spec = self.cell.spec.load();
         let partition = spec.partition.clone();
@@ -366,6 +367,7 @@ impl PartitionActor {
             joining_epoch,
         };
         if !self.proposals.put(PendingIsrChange { partition, change }) {
+            *self.cell.isr_proposal.lock() = None;
             self.machine.on_isr_response(leader_epoch, &mut self.out);
         }
     }

@@ -3,18 +3,18 @@
 
 use std::sync::Arc;
 
-use actix::{ActorContext, AsyncContext, Context, Handler};
+use actix::{AsyncContext, Context, Handler};
 use ottla_log::partition::{PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{FoundOffset, OffsetQuery};
-use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms, tell};
+use ottla_runtime::{ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
     DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, PruneLog, Read,
-    RecordsDeleted, SpecChanged, Stop, SyncReplica, TryRead, Unwatch, Watch, WhenOpen,
+    RecordsDeleted, SpecChanged, SyncReplica, TryRead, Unwatch, Watch,
 };
-use super::{ParkedAck, PartitionActor, Relocated};
-use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
+use super::{ParkedAck, PartitionActor, PartitionSpec};
+use crate::storage::events::LogStartMoved;
 use crate::storage::replies::{ReadOutcome, ReadReply};
 use crate::storage::{
     FindBoundaries, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
@@ -41,7 +41,7 @@ impl PartitionActor {
     /// `waits` says whether the reply waits for a download from tiered storage.
     fn read(&mut self, msg: Read, waits: bool, ctx: &mut Context<Self>) {
         match self.plan_read(&msg) {
-            Ok(plan) if !plan.lookup => msg.reply.send(self.log().map(|_| ReadOutcome::of(&plan))),
+            Ok(plan) if !plan.lookup => msg.reply.send(self.log().map(|()| ReadOutcome::of(&plan))),
             Ok(plan) if plan.is_consumer && self.machine.tiered().is_some() => {
                 self.read_tiered(msg, plan, waits, ctx);
             }
@@ -275,29 +275,16 @@ impl Handler<SpecChanged> for PartitionActor {
 
     fn handle(&mut self, _: SpecChanged, ctx: &mut Context<Self>) {
         let spec = self.cell.spec.load_full();
-        let must_sync = self.machine.must_sync_for(&spec.leadership, spec.rules);
+        self.owes_sync |= self.machine.must_sync_for(&spec.leadership, spec.rules);
         self.machine.on_rules(spec.rules);
-        if self.log().is_ok() {
-            let (config, rules) = (Arc::clone(&spec.log), spec.records.clone());
-            self.tell_log(move |log| Reconfigure { log, config, rules });
-            if self.machine.serves() && self.machine.earliest() > self.machine.bounds().log_start {
-                // Retention has raised the tiered start, and lookups by time must not go below it.
-                let to = self.machine.earliest();
-                let reply = ReplyPort::new(drop);
-                self.tell_log(move |log| MoveLogStart { log, to, if_synced: Offset::NONE, reply });
-            }
-            if must_sync {
-                self.tell_log(|log| SyncLog { log, reply: ReplyPort::new(drop) });
-            }
+        if self.phase.has_log() {
+            self.configure_log(&spec);
+            self.raise_log_start();
         }
-        let is_settled = Arc::strong_count(&self.in_flight_actions) == 1;
-        if !is_settled && self.machine.is_promoted_by(&spec.leadership) {
+        if !self.in_flight_actions.is_empty() && self.machine.is_promoted_by(&spec.leadership) {
             // This broker became the leader while writes that it fetched as a follower are still in
-            // flight, so the log end offset is uncertain. Fail the requests that wait for the log,
-            // and attach to the log again.
-            self.relocation = None;
-            self.machine.on_detached(&mut self.out);
-            self.attach(ctx);
+            // flight, so the log end offset is uncertain.
+            self.reattach(ctx);
         }
         if !spec.leadership.is_consistent() {
             let (partition, leadership) = (&spec.partition, &spec.leadership);
@@ -317,73 +304,24 @@ impl Handler<SpecChanged> for PartitionActor {
     }
 }
 
-impl Handler<WhenOpen> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: WhenOpen, _: &mut Context<Self>) {
-        if self.failed {
-            msg.0.send(Err(PartitionError::StorageError));
-        } else if self.log.is_some() {
-            msg.0.send(Ok(self.machine.bounds()));
-        } else {
-            self.open_waiters.push(msg.0);
+impl PartitionActor {
+    /// Gives the log its settings, and starts the fsync that a change of them may need.
+    pub(super) fn configure_log(&mut self, spec: &PartitionSpec) {
+        let config = Arc::clone(&spec.log);
+        let rules = spec.records.clone();
+        self.tell_log(move |log| Reconfigure { log, config, rules });
+        if std::mem::take(&mut self.owes_sync) {
+            self.tell_log(|log| SyncLog { log, reply: ReplyPort::new(drop) });
         }
     }
-}
 
-impl Handler<Stop> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: Stop, ctx: &mut Context<Self>) {
-        self.stopping = Some(msg);
-        self.stop_if_requested(ctx);
-    }
-}
-
-impl Handler<Attached> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: Attached, ctx: &mut Context<Self>) {
-        if !self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
-            // The message is from a storage actor that has since been replaced.
-            return;
-        }
-        self.replicated = None;
-        match msg.log {
-            Some(AttachedLog { id: log, bounds, unstable }) => {
-                self.log = Some(log);
-                // If the log only moved to another directory, the state machine's offsets are still
-                // right and need no reset.
-                let is_moved = self.relocation.is_some();
-                self.finish_relocation(Relocated::Done);
-                if !is_moved {
-                    self.machine.set_unstable_offsets(unstable);
-                    self.machine.on_attached(bounds, &mut self.out);
-                }
-                self.begin_epoch(false);
-                let opened = Ok(self.machine.bounds());
-                self.open_waiters.drain(..).for_each(|waiter| waiter.send(opened));
-            }
-            None => self.log_failed(),
-        }
-        self.run(ctx);
-        if self.failed && self.stopping.is_none() && self.cell.dir.load().is_online() {
-            // The directory is online, so this log itself is corrupt and a restart would not help.
-            self.exit_notice.set_reason(ExitReason::DiskFailed);
-            return ctx.stop();
-        }
-        self.stop_if_requested(ctx);
-    }
-}
-
-impl Handler<NotOpenYet> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: NotOpenYet, ctx: &mut Context<Self>) {
-        if self.storage.as_ref().is_some_and(|storage| Arc::ptr_eq(storage, &msg.storage)) {
-            self.log_failed();
-            self.run(ctx);
-            self.stop_if_requested(ctx);
+    /// Raises the log start offset to the tiered start, if retention has moved that beyond it.
+    /// Lookups by time must not go below the tiered start.
+    pub(super) fn raise_log_start(&mut self) {
+        let to = self.machine.earliest();
+        if self.machine.serves() && to > self.machine.bounds().log_start {
+            let reply = ReplyPort::new(drop);
+            self.tell_log(move |log| MoveLogStart { log, to, if_synced: Offset::NONE, reply });
         }
     }
 }
@@ -394,39 +332,5 @@ impl Handler<LogStartMoved> for PartitionActor {
     fn handle(&mut self, msg: LogStartMoved, ctx: &mut Context<Self>) {
         self.machine.on_log_start(msg.0, &mut self.out);
         self.run(ctx);
-    }
-}
-
-impl Handler<LogLost> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: LogLost, ctx: &mut Context<Self>) {
-        self.relocation = None;
-        match msg {
-            LogLost::Reattach => {
-                self.failed = false;
-                self.machine.on_detached(&mut self.out);
-                self.attach(ctx);
-            }
-            LogLost::Failed => {
-                self.log = None;
-                self.log_failed();
-            }
-        }
-        self.run(ctx);
-        self.stop_if_requested(ctx);
-    }
-}
-
-impl PartitionActor {
-    /// Marks the log as failed: pending and future requests get a storage error.
-    fn log_failed(&mut self) {
-        if self.relocation.take().is_some() {
-            self.log = None;
-        }
-        self.failed = true;
-        self.machine.on_log_failed(&mut self.out);
-        let failed = Err(PartitionError::StorageError);
-        self.open_waiters.drain(..).for_each(|waiter| waiter.send(failed));
     }
 }

@@ -1,8 +1,6 @@
 //! The writes of a mirror fetcher. The log applies them like a follower's, and the partition
 //! acknowledges them like a producer's with acks=all.
 
-use std::sync::Arc;
-
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
 use ottla_log::mirror::MirrorWrite;
@@ -50,7 +48,7 @@ impl Handler<WriteMirrored> for PartitionActor {
             return msg.refuse(refusal);
         }
         let WriteMirrored { epoch, write, reply, .. } = msg;
-        let in_flight = Arc::clone(&self.in_flight_actions);
+        let in_flight = self.in_flight_actions.begin();
         let reply = ReplyPort::new(move |response| {
             drop(in_flight);
             reply.send(response);

@@ -22,6 +22,7 @@ pub mod messages;
 mod mirroring;
 mod outputs;
 mod partitions;
+mod phase;
 mod relocating;
 mod relocations;
 mod saving;
@@ -42,28 +43,30 @@ mod transaction_tests;
 mod wait;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
+use actix::{Actor, Addr, Context};
 pub(crate) use extent::SALVAGE_REPLICA_ID;
 pub(crate) use followed::FollowedPartition;
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
-    FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch,
-    IsrProposalCompleted, IsrProposals, PendingIsrChange, Replicate, ShrinkIsr,
+    FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch, IsrProposals,
+    PendingIsrChange, Replicate, ShrinkIsr,
 };
 pub(crate) use gate::ClosedGate;
 use messages::{Append, OpenReply, Stop};
 pub(crate) use mirroring::WriteMirrored;
 use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{
-    DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, ReadView, Verifications,
+    DEFAULT_MAX_WAITERS, Output, PartitionMachine, ReadView, Verifications,
 };
 use ottla_log::storage::AppendInfo;
-use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
+use ottla_runtime::{DeadlineDriver, ExitNotice, InFlight, ReplyPort, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use partitions::{Partitions, Refusable};
+use phase::Phase;
 pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
-pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
+pub(crate) use relocations::{FutureClaim, FutureDir, FutureReplicaView, Relocation, Relocations};
 pub(crate) use saving::LedLog;
 use schema_checks::SchemaChecks;
 pub use sessions::FetchSessionCache;
@@ -82,9 +85,9 @@ use wait::Watcher;
 pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
 pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 
+use crate::storage::HighWatermark;
 use crate::storage::events::LogOwner;
 use crate::storage::replies::{AppendReply, DeleteRecordsReply, ReplicateReply};
-use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 use crate::validation::Validation;
 
 /// A reply that waits for the ISR.
@@ -101,7 +104,8 @@ pub(crate) enum ParkedAck {
 ///
 /// Runs on the core that its name hashes to, next to the storage actor that owns its log. Owned by
 /// [`Partitions`]; the mailbox holds 16,384 messages; never blocks. After a panic it restarts and
-/// reattaches to its log; pending requests get a retriable error.
+/// reattaches to its log; pending requests get a retriable error. Its cell keeps what a leader must
+/// not forget: an ISR change in flight, and an expired lease.
 pub struct PartitionActor {
     cell: Arc<PartitionCell>,
     core: usize,
@@ -116,20 +120,21 @@ pub struct PartitionActor {
     schema_checks: SchemaChecks,
     verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
-    storage: Option<Arc<Addr<StorageActor>>>,
-    log: Option<LogId>,
-    /// Set while the log is being moved to another directory.
-    relocation: Option<relocating::PendingRelocation>,
-    failed: bool,
+    phase: Phase,
+    /// How often this actor has requested its log. Only the reply to the last request counts.
+    attach_attempt: u64,
+    /// The requests that wait for the end of [`Phase::Attaching`].
     open_waiters: Vec<ReplyPort<OpenReply>>,
-    stopping: Option<Stop>,
+    /// A request to stop, which waits until the log is neither attaching nor moving.
+    stop_request: Option<Stop>,
+    /// Whether a change of the replicas or the minimum ISR needs an fsync that has not started.
+    owes_sync: bool,
     driver: DeadlineDriver,
     proposals: IsrProposals,
     /// The last leader epoch in which the log was allowed to mark a lost tail.
     marked_epoch: Option<LeaderEpoch>,
-    /// Its reference count tracks the writes from the replica fetcher (`Replicate`) that are in
-    /// flight: each holds a clone until the log has applied it.
-    in_flight_actions: Arc<()>,
+    /// The writes of replica and mirror fetchers that the log has not applied yet.
+    in_flight_actions: InFlight,
     /// The log's position after its last action, if that appended records from this epoch's leader.
     replicated: Option<(LeaderEpoch, FollowerPosition)>,
     exit_notice: ExitNotice,
@@ -144,9 +149,17 @@ impl PartitionActor {
         validation: Arc<Validation>,
         exit_notice: ExitNotice,
     ) -> Self {
+        // The outcome of a proposal is in the spec before the proposal is removed, so the
+        // proposal must be read first.
+        let isr_proposal = cell.isr_proposal.lock().clone();
         let spec = cell.spec.load();
         let leadership = spec.leadership.clone();
-        let machine = PartitionMachine::new(local, leadership, spec.rules, DEFAULT_MAX_WAITERS);
+        let mut machine = PartitionMachine::new(local, leadership, spec.rules, DEFAULT_MAX_WAITERS);
+        let mut out = Vec::new();
+        if let Some(proposal) = &isr_proposal {
+            machine.resume_isr_change(proposal);
+        }
+        machine.set_lease_expired(cell.is_lease_expired.load(Ordering::SeqCst), &mut out);
         let schema_checks = SchemaChecks::new(validation, spec.schemas.is_some());
         drop(spec);
         let high_watermark = Arc::clone(&cell.high_watermark);
@@ -156,71 +169,24 @@ impl PartitionActor {
             cell,
             core,
             machine,
-            out: Vec::new(),
+            out,
             published: None,
             woken: Vec::new(),
             has_woken_readers: false,
             schema_checks,
             verifications: Verifications::default(),
-            storage: None,
-            log: None,
-            relocation: None,
-            failed: false,
+            phase: Phase::Attaching,
+            attach_attempt: 0,
             open_waiters: Vec::new(),
-            stopping: None,
+            stop_request: None,
+            owes_sync: false,
             driver: DeadlineDriver::new(),
             proposals,
             marked_epoch: None,
-            in_flight_actions: Arc::default(),
+            in_flight_actions: InFlight::default(),
             replicated: None,
             exit_notice,
         }
-    }
-
-    /// Requests the log from this core's storage actor.
-    fn attach(&mut self, ctx: &mut Context<Self>) {
-        if self.relocation.is_none() {
-            self.log = None;
-        }
-        let spec = self.cell.spec.load().log_spec();
-        let me: Arc<dyn LogOwner> = Arc::new(ctx.address());
-        // If the storage actor is restarting, the `Attach` message is lost. So register with the
-        // directory first: the restarted storage actor tells every registered partition to attach
-        // again.
-        let dir = self.cell.dir.load();
-        dir.attach(self.core, &spec.partition, &me);
-        self.storage = dir.storage(self.core);
-        let Some(storage) = &self.storage else { return };
-        let attach =
-            Attach { spec, partition: me, high_watermark: Arc::clone(&self.high_watermark) };
-        tell(storage, attach);
-    }
-
-    /// Returns the open log and the storage actor that owns it.
-    fn log(&self) -> Result<(LogId, &Arc<Addr<StorageActor>>), PartitionError> {
-        match (self.log, &self.storage) {
-            (Some(log), Some(storage)) => Ok((log, storage)),
-            _ => Err(self
-                .machine
-                .check_leader(LeaderEpoch::NONE)
-                .err()
-                .unwrap_or(PartitionError::StorageError)),
-        }
-    }
-
-    /// If a stop was requested, releases the log and stops the actor. Does nothing while the log is
-    /// still opening or moving to another directory.
-    fn stop_if_requested(&mut self, ctx: &mut Context<Self>) {
-        if self.relocation.is_some() || self.log.is_none() && !self.failed {
-            return;
-        }
-        let Some(Stop { delete, reply }) = self.stopping.take() else { return };
-        match self.log() {
-            Ok((log, storage)) => tell(storage, Release { log, delete, reply }),
-            Err(_) => reply.send(Some(())),
-        }
-        self.exit_notice.set_reason(ExitReason::Requested);
-        ctx.stop();
     }
 }
 

@@ -15,8 +15,7 @@ impl PartitionActor {
     /// Updates the tail. This must precede every acknowledgement, so that a fetch finds what a
     /// producer was told is there.
     pub(super) fn publish(&mut self, written: Option<(LeaderEpoch, WrittenBatch)>) {
-        let view =
-            self.machine.read_view().filter(|_| self.log.is_some() && self.storage.is_some());
+        let view = if self.phase.has_log() { self.machine.read_view() } else { None };
         if view != self.published || written.is_some() {
             self.published = view;
             self.cell.tail.publish(view, written, &mut self.woken);

@@ -10,24 +10,25 @@ use kafka_protocol::error::ResponseError;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{
-    Child, ConcurrentMap, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route,
-    Supervisor, concurrent_map, offer, tell,
+    Child, ConcurrentMap, InFlight, InFlightGuard, LastResort, OfferError, Registry, ReplyFuture,
+    ReplyPort, Route, Supervisor, concurrent_map, offer, tell,
 };
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
+use parking_lot::Mutex;
 
-use super::following::LeaseExpired;
+use super::following::{IsrProposalCompleted, LeaseExpired};
 use super::gate::{ClosedGate, WriteGate};
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
     PruneLog, Read, SpecChanged, Stop, SyncReplica, TryRead, Unwatch, Watch, WhenOpen,
 };
-use super::relocations::Relocations;
+use super::relocations::{Relocation, Relocations};
 use super::tier_handle::{FindRemoteOffset, RaiseTieredStart, TierHandle};
 use super::tiering::ReadLocalTier;
 use super::traffic::RemovedTotals;
 use super::{
     FindReadReplicas, FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell,
-    PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate, Tail,
+    PartitionSpec, PendingIsrChange, ReadForFutureReplica, Relocate, Relocated, Replicate, Tail,
 };
 use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
@@ -139,6 +140,14 @@ impl Refusable for Unwatch {
     fn refuse(self, _: PartitionError) {}
 }
 
+/// A stop of a partition. Whatever still uses the partition's files holds it, and the stop is
+/// complete when it is dropped.
+pub(super) struct PendingStop {
+    _in_flight: InFlightGuard,
+    /// The lock only lets threads share the port.
+    _reply: Mutex<ReplyPort<()>>,
+}
+
 /// The partitions this broker hosts.
 pub struct Partitions {
     local: BrokerId,
@@ -153,6 +162,8 @@ pub struct Partitions {
     keeps_unsaved: AtomicBool,
     proposals: IsrProposals,
     relocations: Relocations,
+    /// The partitions that have been stopped, but still use their files.
+    stops: InFlight,
     validation: Arc<Validation>,
     pub(super) removed_totals: RemovedTotals,
 }
@@ -177,6 +188,7 @@ impl Partitions {
             keeps_unsaved: AtomicBool::new(false),
             proposals,
             relocations,
+            stops: InFlight::default(),
             removed_totals,
         })
     }
@@ -207,6 +219,22 @@ impl Partitions {
         &self.proposals
     }
 
+    /// Tells a partition that the controller has responded to its ISR proposal.
+    pub(crate) fn complete_isr_change(&self, proposal: &PendingIsrChange) {
+        let PendingIsrChange { partition, change } = proposal;
+        let Some(cell) = self.cell(partition) else { return };
+        if cell.spec.load().topic_id != change.topic_id {
+            return;
+        }
+        // The lock is held until the message is sent, so that an actor that restarts meanwhile
+        // cannot take it for the response to a proposal of its own.
+        let mut pending = cell.isr_proposal.lock();
+        pending.take_if(|it| it.leader_epoch == change.leader_epoch);
+        if let Some(route) = self.route(partition) {
+            tell(&route.addr, IsrProposalCompleted(change.leader_epoch));
+        }
+    }
+
     /// The way to the actors of tiered storage.
     pub(crate) fn tier(&self) -> &TierHandle {
         &self.tier
@@ -215,6 +243,23 @@ impl Partitions {
     /// The replicas that are moving to other log directories.
     pub(crate) fn relocations(&self) -> &Relocations {
         &self.relocations
+    }
+
+    /// Sets the directory that a hosted partition is to move to, replacing any earlier target.
+    /// Returns the move if none was in progress, in which case the caller must carry it out.
+    pub(crate) fn set_move_target(
+        &self,
+        partition: &TopicPartition,
+        target: &Arc<StorageDir>,
+    ) -> Option<Arc<Relocation>> {
+        // The cell stays locked, so that `Self::stop` finds every move of its partition.
+        let cell = self.cells.get(partition)?;
+        let topic_id = cell.spec.load().topic_id;
+        self.relocations.set_target(partition, topic_id, target)
+    }
+
+    fn cell(&self, partition: &TopicPartition) -> Option<Arc<PartitionCell>> {
+        self.cells.get(partition).map(|cell| Arc::clone(&cell))
     }
 
     /// Returns the route to a partition's actor.
@@ -311,7 +356,7 @@ impl Partitions {
     /// Applies changed leadership or settings.
     pub(crate) fn update(&self, spec: PartitionSpec) {
         let partition = spec.partition.clone();
-        let Some(cell) = self.cells.get(&partition).map(|cell| Arc::clone(&cell)) else { return };
+        let Some(cell) = self.cell(&partition) else { return };
         cell.spec.store(Arc::new(spec));
         if let Some(route) = self.routes.get(&partition) {
             tell(&route.addr, SpecChanged);
@@ -322,10 +367,12 @@ impl Partitions {
     /// replicas needs no lease, but it may have had some when the lease expired.
     pub(crate) fn set_lease_expired(&self, is_expired: bool) {
         for partition in self.list() {
-            let is_replicated = |spec: Arc<PartitionSpec>| spec.leadership.is_replicated();
-            if (!is_expired || self.spec(&partition).is_some_and(is_replicated))
-                && let Some(route) = self.route(&partition)
-            {
+            let Some(cell) = self.cell(&partition) else { continue };
+            if is_expired && !cell.spec.load().leadership.is_replicated() {
+                continue;
+            }
+            cell.is_lease_expired.store(is_expired, Ordering::SeqCst);
+            if let Some(route) = self.route(&partition) {
                 tell(&route.addr, LeaseExpired(is_expired));
             }
         }
@@ -381,8 +428,9 @@ impl Partitions {
         self.cells.get(partition).map(|cell| cell.dir.load_full())
     }
 
-    /// Stops a partition and, with `delete`, deletes its log (the files are removed later).
-    /// Resolves when the log is closed or renamed for deletion.
+    /// Stops a partition and its move to another directory, if any. With `delete`, deletes its log
+    /// (the files are removed later). Resolves when the log is closed or renamed for deletion, and
+    /// the move has ended.
     pub(crate) fn stop(&self, partition: &TopicPartition, delete: bool) -> ReplyFuture<()> {
         let (reply, response) = ReplyPort::oneshot();
         let traffic = self.cells.get(partition).map(|cell| Arc::clone(&cell.traffic));
@@ -392,21 +440,32 @@ impl Partitions {
         if cell.offline.load(Ordering::Acquire) {
             self.offline.fetch_sub(1, Ordering::AcqRel);
         }
+        let pending =
+            Arc::new(PendingStop { _in_flight: self.stops.begin(), _reply: reply.into() });
+        if !Bug::MoveOutlivesTopic.is_planted() {
+            self.relocations.abort(&partition, Arc::clone(&pending));
+        }
         let (cores, core) = (Arc::clone(self.supervisor.cores()), route.core);
         let stopped = ReplyPort::new(move |stopped: Option<()>| match stopped {
-            Some(()) => reply.send(()),
+            Some(()) => drop(pending),
             // The actor is dead or died while stopping, so the log must be released from here.
             None => {
                 cores.run_on(core, move || {
                     ottla_runtime::spawn(async move {
                         release_log(&cell, core, &partition, delete).await;
-                        reply.send(());
+                        drop(pending);
                     });
                 });
             }
         });
         tell(&route.addr, Stop { delete, reply: stopped });
         response
+    }
+
+    /// Waits until every [`Self::stop`] has resolved, also one whose caller has died. Before that,
+    /// a new partition of the same name would share its files with the old one.
+    pub(crate) async fn await_stops(&self) {
+        self.stops.wait_until_empty().await;
     }
 
     /// Returns all hosted partitions.
@@ -467,6 +526,8 @@ impl Partitions {
 async fn release_log(cell: &PartitionCell, core: usize, partition: &TopicPartition, delete: bool) {
     let delay_ms = cell.spec.load().log.file_delete_delay_ms;
     while cell.dir.load().is_online() {
+        // A worker thread may still hold the log, which a restarted storage actor does not know.
+        cell.dir.load_full().await_return(partition).await;
         if let Some(storage) = cell.dir.load().storage(core) {
             let (reply, done) = ReplyPort::oneshot();
             let delete = delete.then_some(delay_ms);

@@ -6,21 +6,24 @@ use std::sync::Arc;
 
 use actix::dev::ToEnvelope;
 use actix::{Addr, Context, Handler, Message};
-use ottla_log::partition::ReadPlan;
+use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::relocation::FutureLog;
 use ottla_runtime::{ReplyPort, tell};
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicId};
 
-use super::PartitionActor;
+use super::phase::Phase;
+use super::{FutureClaim, FutureDir, PartitionActor};
 use crate::storage::events::SwapResult;
 use crate::storage::replies::ReadReply;
 use crate::storage::{LogId, PendingSwap, ReadLog, StorageActor, StorageDir, SwapLog};
 
-/// Sent by a log directory move to the partition actor: read what follows the end of a future
-/// replica. Replies immediately, with or without records.
+/// Sent by a mover to the partition actor: read what follows the end of a future replica.
+/// Replies immediately, with or without records.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadForFutureReplica {
+    /// The topic that the future replica belongs to.
+    pub(crate) topic_id: TopicId,
     /// The future replica's log end offset.
     pub(crate) end: Offset,
     /// The leader epoch of the future replica's last record; -1 if it has none.
@@ -29,12 +32,16 @@ pub(crate) struct ReadForFutureReplica {
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Sent by a log directory move to the partition actor: replace the log with its future replica.
+/// Sent by a mover to the partition actor: replace the log with its future replica.
 /// Replies when the log is open in the new directory, or cannot be moved now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Relocate {
+    /// The topic that the future replica belongs to.
+    pub(crate) topic_id: TopicId,
     pub(crate) copy: Box<FutureLog>,
+    /// Held until the swap is over, even if this actor or the mover dies meanwhile.
+    pub(crate) claim: FutureClaim,
     pub(crate) to: Arc<StorageDir>,
     pub(crate) reply: ReplyPort<Option<Relocated>>,
 }
@@ -45,7 +52,7 @@ pub(crate) enum Relocated {
     Done,
     /// The log is busy: retry later with this future replica.
     RetryLater(Box<FutureLog>),
-    /// One of the disks failed, or the partition is stopping.
+    /// One of the disks failed, or the partition is of another topic.
     Failed,
 }
 
@@ -68,21 +75,29 @@ impl PartitionActor {
         M: Message + Send + 'static,
         M::Result: Send,
     {
-        if let Some(hold) = &mut self.relocation {
-            hold.waiting.push(Box::new(move |log, storage| tell(storage, message(log))));
-        } else if let (Some(log), Some(storage)) = (self.log, &self.storage) {
-            tell(storage, message(log));
+        match &mut self.phase {
+            Phase::Open(log) => tell(&log.storage, message(log.id)),
+            Phase::Moving(_, relocation) => {
+                relocation.waiting.push(Box::new(move |log, storage| tell(storage, message(log))));
+            }
+            Phase::Attaching | Phase::Failed => {}
         }
     }
 
-    /// Finishes moving the log to another directory, successfully or not: forwards the queued
-    /// messages to the open log.
+    /// Ends [`Phase::Moving`], successfully or not: forwards the queued messages to the open log.
     pub(super) fn finish_relocation(&mut self, outcome: Relocated) {
-        let Some(PendingRelocation { waiting, reply }) = self.relocation.take() else { return };
-        if let (Some(log), Some(storage)) = (self.log, &self.storage) {
-            waiting.into_iter().for_each(|held| held(log, storage));
-        }
-        reply.send(Some(outcome));
+        let Phase::Moving(log, relocation) = std::mem::replace(&mut self.phase, Phase::Attaching)
+        else {
+            panic!("only a moving log can finish its move");
+        };
+        relocation.waiting.into_iter().for_each(|queued| queued(log.id, &log.storage));
+        relocation.reply.send(Some(outcome));
+        self.phase = Phase::Open(log);
+    }
+
+    /// Whether a future replica of the topic `topic_id` is a copy of this partition.
+    fn is_source_of(&self, topic_id: TopicId) -> bool {
+        topic_id == self.cell.spec.load().topic_id || Bug::MoveOutlivesTopic.is_planted()
     }
 }
 
@@ -90,7 +105,10 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ReadForFutureReplica, _: &mut Context<Self>) {
-        let ReadForFutureReplica { end, last_epoch, max_bytes, reply } = msg;
+        let ReadForFutureReplica { topic_id, end, last_epoch, max_bytes, reply } = msg;
+        if !self.is_source_of(topic_id) {
+            return reply.send(Err(PartitionError::UnknownTopicId));
+        }
         let bounds = self.machine.bounds();
         // Uncommitted records are copied too: the future replica needs the whole log.
         let plan = ReadPlan {
@@ -122,15 +140,22 @@ impl Handler<Relocate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Relocate, _: &mut Context<Self>) {
-        let Relocate { copy, to, reply } = msg;
-        if self.relocation.is_some() || self.log().is_err() {
-            return reply.send(Some(Relocated::RetryLater(copy)));
+        let Relocate { topic_id, copy, mut claim, to, reply } = msg;
+        if !self.is_source_of(topic_id) {
+            return reply.send(Some(Relocated::Failed));
         }
-        let (cell, there) = (Arc::clone(&self.cell), Arc::clone(&to));
-        let on_swapped = Box::new(move || cell.dir.store(there));
+        let Phase::Open(log) = &self.phase else {
+            return reply.send(Some(Relocated::RetryLater(copy)));
+        };
+        let cell = Arc::clone(&self.cell);
+        let there = Arc::clone(&to);
+        let on_swapped = Box::new(move || {
+            cell.dir.store(there);
+            *claim = FutureDir::Promoted;
+        });
         let pending_swap = Box::new(PendingSwap { copy, to, on_swapped });
-        self.tell_log(|log| SwapLog { log, pending_swap });
-        self.relocation = Some(PendingRelocation { waiting: Vec::new(), reply });
+        tell(&log.storage, SwapLog { log: log.id, pending_swap });
+        self.phase = Phase::Moving(log.clone(), PendingRelocation { waiting: Vec::new(), reply });
     }
 }
 
@@ -138,7 +163,7 @@ impl Handler<SwapResult> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: SwapResult, ctx: &mut Context<Self>) {
-        if self.relocation.is_none() {
+        if !matches!(self.phase, Phase::Moving(..)) {
             // The partition has lost its log in the meantime and reattaches in its current
             // directory.
             return;

@@ -5,21 +5,50 @@ use std::sync::Arc;
 use ottla_log::storage::RealDisk;
 use ottla_log::storage::relocation::FutureLog;
 use ottla_runtime::{ReplyPort, new_id, now, tell};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{Offset, TopicId, TopicPartition};
+use tokio::sync::Mutex;
 
 use super::super::testing::{PanicNow, Rig, batch, spec, until};
 use super::{Relocate, Relocated};
+use crate::partition::PartitionSpec;
 use crate::storage::messages::PanicNow as StoragePanicNow;
 use crate::storage::{StorageDir, StorageOptions};
 
 /// Replaces a partition's log with an initially empty future replica in `to`.
 async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -> bool {
     let spec = rig.partitions.spec(partition).expect("it runs");
+    swap_in(rig, &spec, spec.topic_id, to).await
+}
+
+/// Asks for a swap in the name of `topic_id`, with a future replica that is created for `spec`.
+async fn swap_in(rig: &Rig, spec: &PartitionSpec, topic_id: TopicId, to: &Arc<StorageDir>) -> bool {
     let copy = FutureLog::open(to.log_dir(), spec.future_log_spec(), None, now(), new_id());
     let (reply, response) = ReplyPort::oneshot();
     let copy = Box::new(copy.expect("a copy"));
-    rig.partitions.send(partition, Relocate { copy, to: Arc::clone(to), reply });
+    let claim = Arc::new(Mutex::default()).lock_owned().await;
+    let relocate = Relocate { topic_id, copy, claim, to: Arc::clone(to), reply };
+    rig.partitions.send(&spec.partition, relocate);
     matches!(response.await, Some(Relocated::Done))
+}
+
+#[actix::test]
+async fn a_partition_checks_the_topic_before_a_swap_and_the_offsets_after_it() {
+    let roots = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let paths = roots.each_ref().map(tempfile::TempDir::path);
+    let rig = Rig::over(Arc::new(RealDisk), &paths, StorageOptions::default());
+    let own = spec("a", 0);
+    let other = PartitionSpec { topic_id: TopicId::from_u128(78), ..own.clone() };
+    let to = &rig.storage.dirs()[1];
+    rig.open(own.clone()).await;
+    rig.append(&own.partition, 1, batch(2)).await.expect("appended");
+
+    assert!(!swap_in(&rig, &other, other.topic_id, to).await);
+    assert_eq!(rig.offsets(&own.partition).await, [0]);
+
+    // A damaged topic id makes the new directory start with an empty log.
+    assert!(!swap_in(&rig, &other, own.topic_id, to).await);
+    until(async || rig.partitions.high_watermark(&own.partition) == Some(Offset::ZERO)).await;
+    assert!(rig.close().await);
 }
 
 #[test]

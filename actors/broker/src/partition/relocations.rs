@@ -1,13 +1,18 @@
 //! Tracks the replicas that are moving between this broker's log directories, and their progress.
+//!
+//! A [`Relocation`] is the state of a move that outlives the restarts of its mover. It belongs to
+//! one hosted partition, and is aborted when that partition stops.
 
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use ottla_metadata::MoveReason;
-use ottla_wire::base::{HashMap, Offset, TopicPartition};
+use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, OwnedMutexGuard, Semaphore};
 
+use super::partitions::PendingStop;
 use crate::storage::StorageDir;
 use crate::throttle::{ReassignmentRate, Side, Throttle};
 
@@ -46,6 +51,8 @@ impl Default for Relocations {
 
 /// One replica's move to another log directory, in progress.
 pub(crate) struct Relocation {
+    pub(crate) partition: TopicPartition,
+    pub(crate) topic_id: TopicId,
     target: Mutex<Arc<StorageDir>>,
     /// Why the balancer has started the move; `None` if it is an operator's.
     reason: Mutex<Option<MoveReason>>,
@@ -53,7 +60,28 @@ pub(crate) struct Relocation {
     bytes: AtomicU64,
     /// How many offsets the future replica is behind the current log.
     offset_lag: AtomicI64,
+    future: Arc<tokio::sync::Mutex<FutureDir>>,
+    /// Set once the partition is stopping. Its stop is complete only when this is dropped.
+    stop: OnceLock<Arc<PendingStop>>,
+    /// Wakes the mover when the target has changed or the partition is stopping.
+    changed: Notify,
 }
+
+/// What a move has on disk.
+#[derive(Default)]
+pub(crate) enum FutureDir {
+    /// There is no future replica.
+    #[default]
+    Absent,
+    /// The future replica is in this log directory, at this path.
+    At(Arc<StorageDir>, PathBuf),
+    /// The future replica has become the log.
+    Promoted,
+}
+
+/// The right to change the files of a future replica. It travels with each piece of work on them,
+/// so a mover that has lost track of such work can wait for it, and then read its outcome.
+pub(crate) type FutureClaim = OwnedMutexGuard<FutureDir>;
 
 /// A future replica, as DescribeLogDirs reports it.
 pub(crate) struct FutureReplicaView {
@@ -67,22 +95,28 @@ pub(crate) struct FutureReplicaView {
 impl Relocations {
     /// Sets a replica's target directory, replacing any earlier target. Returns the `Relocation` if
     /// none was in progress, in which case the caller must carry it out.
-    pub(crate) fn set_target(
+    pub(super) fn set_target(
         &self,
         partition: &TopicPartition,
+        topic_id: TopicId,
         target: &Arc<StorageDir>,
     ) -> Option<Arc<Relocation>> {
         let mut in_progress = self.in_progress.lock();
         if let Some(relocation) = in_progress.get(partition) {
-            *relocation.target.lock() = Arc::clone(target);
+            relocation.retarget(target);
             *relocation.reason.lock() = None;
             return None;
         }
         let relocation = Arc::new(Relocation {
+            partition: partition.clone(),
+            topic_id,
             target: Mutex::new(Arc::clone(target)),
             reason: Mutex::default(),
             bytes: AtomicU64::new(0),
             offset_lag: AtomicI64::new(0),
+            future: Arc::default(),
+            stop: OnceLock::new(),
+            changed: Notify::new(),
         });
         in_progress.insert(partition.clone(), Arc::clone(&relocation));
         Some(relocation)
@@ -103,17 +137,30 @@ impl Relocations {
     /// Cancels a replica's move, if any, by making its current directory the target.
     pub(crate) fn cancel(&self, partition: &TopicPartition, here: &Arc<StorageDir>) {
         if let Some(relocation) = self.in_progress.lock().get(partition) {
-            *relocation.target.lock() = Arc::clone(here);
+            relocation.retarget(here);
         }
     }
 
-    /// Ends a replica's move to the directory `target`, successful or not. Returns false, and keeps
-    /// the move in progress, if the target has changed in the meantime.
-    pub(crate) fn end(&self, partition: &TopicPartition, target: &StorageDir) -> bool {
+    /// Aborts the move of a partition that is stopping, if any. Keeps `stop` until the mover has
+    /// removed the future replica and ended.
+    pub(super) fn abort(&self, partition: &TopicPartition, stop: Arc<PendingStop>) {
+        let Some(relocation) = self.in_progress.lock().remove(partition) else { return };
+        relocation.stop.get_or_init(|| stop);
+        relocation.changed.notify_one();
+    }
+
+    /// Ends a move to the directory `target`, successful or not. Returns false, and keeps the move
+    /// in progress, if the target has changed in the meantime.
+    pub(crate) fn end(&self, relocation: &Arc<Relocation>, target: &StorageDir) -> bool {
         let mut in_progress = self.in_progress.lock();
-        let is_last = in_progress.get(partition).is_none_or(|it| it.target().id() == target.id());
+        let listed = in_progress.get(&relocation.partition);
+        if !listed.is_some_and(|it| Arc::ptr_eq(it, relocation)) {
+            // The move has been aborted.
+            return true;
+        }
+        let is_last = relocation.target().id() == target.id();
         if is_last {
-            in_progress.remove(partition);
+            in_progress.remove(&relocation.partition);
         }
         is_last
     }
@@ -149,6 +196,33 @@ impl Relocation {
     /// Returns the target directory.
     pub(crate) fn target(&self) -> Arc<StorageDir> {
         Arc::clone(&self.target.lock())
+    }
+
+    fn retarget(&self, target: &Arc<StorageDir>) {
+        *self.target.lock() = Arc::clone(target);
+        self.changed.notify_one();
+    }
+
+    /// Whether the partition has been stopped, so that its name may soon be another's.
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.stop.get().is_some()
+    }
+
+    /// Waits until the target is set again or the move is aborted. Returns at once if that has
+    /// happened since the last call.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Waits until all earlier work on the future replica has ended, and claims its files.
+    pub(crate) async fn claim_future(&self) -> FutureClaim {
+        Arc::clone(&self.future).lock_owned().await
+    }
+
+    /// Makes a new move continue with the future replica that an earlier process has left.
+    pub(crate) fn adopt_future(&self, dir: &Arc<StorageDir>, path: PathBuf) {
+        let mut future = self.future.try_lock().expect("the mover has not started");
+        *future = FutureDir::At(Arc::clone(dir), path);
     }
 
     /// Why the balancer has started the move; `None` if it is an operator's.

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use ottla_config::{
     CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
 };
-use ottla_log::partition::{Leadership, PartitionRules, Writers};
+use ottla_log::partition::{IsrProposal, Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::{InternalTopic, TieredRange};
@@ -18,6 +18,7 @@ use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{
     Compression, MAX_DECOMPRESSED_BYTES, TargetCompression, TimestampType, ValidationRules,
 };
+use parking_lot::Mutex;
 
 use super::gate::WriteGate;
 use super::tail::Tail;
@@ -229,6 +230,10 @@ pub(super) struct PartitionCell {
     pub(super) tier: Arc<TierHandle>,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,
+    /// The leader's last ISR proposal, until the controller has responded.
+    pub(super) isr_proposal: Mutex<Option<IsrProposal>>,
+    /// What the partition was last told about the broker's metadata lease.
+    pub(super) is_lease_expired: AtomicBool,
 }
 
 impl PartitionCell {
@@ -238,10 +243,18 @@ impl PartitionCell {
         gate: Arc<WriteGate>,
         tier: Arc<TierHandle>,
     ) -> Self {
-        let (spec, offline) = (ArcSwap::from_pointee(spec), AtomicBool::new(false));
-        let dir = ArcSwap::new(dir);
-        let (high_watermark, traffic) = (HighWatermark::unknown(), Arc::default());
-        let (tail, writable_epoch) = (Tail::default(), AtomicI32::new(-1));
-        Self { spec, dir, offline, high_watermark, traffic, tail, gate, tier, writable_epoch }
+        Self {
+            spec: ArcSwap::from_pointee(spec),
+            dir: ArcSwap::new(dir),
+            offline: AtomicBool::new(false),
+            high_watermark: HighWatermark::unknown(),
+            traffic: Arc::default(),
+            tail: Tail::default(),
+            gate,
+            tier,
+            writable_epoch: AtomicI32::new(-1),
+            isr_proposal: Mutex::default(),
+            is_lease_expired: AtomicBool::new(false),
+        }
     }
 }

@@ -10,6 +10,7 @@ use ottla_log::partition::{Isolation, Leadership, LogBounds, PartitionRules, Rea
 use ottla_log::storage::{
     AppendOrigin, Disk, LogConfig, LogDir, Owner, PartitionLogRules, RealDisk,
 };
+use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::{Cores, ReplyFuture, ReplyPort, RestartPolicy, Supervisor, new_id, now, tell};
 use ottla_wire::base::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicPartition,
@@ -41,12 +42,14 @@ impl Rig {
 
     /// Creates a rig with several log directories.
     pub(crate) fn over(disk: Arc<dyn Disk>, paths: &[&Path], options: StorageOptions) -> Self {
+        Self::of(paths.iter().map(|path| open_dir(&disk, path)).collect(), options)
+    }
+
+    /// Creates a rig with log directories that are already open.
+    pub(crate) fn of(dirs: Vec<LogDir>, options: StorageOptions) -> Self {
         let cores = Arc::new(Cores::start(2, false).expect("cores"));
         let policy = RestartPolicy { initial_backoff_ms: 1, ..RestartPolicy::default() };
         let supervisor = Supervisor::new(cores, policy);
-        let owner = Owner { node_id: 1, cluster_id: "AAAAAAAAAAAAAAAAAAAAAA".to_owned() };
-        let open = |path: &&Path| LogDir::open(Arc::clone(&disk), path, &owner, new_id(), now());
-        let dirs = paths.iter().map(|path| open(path).expect("log dir")).collect();
         let storage = Storage::start(&supervisor, dirs, options);
         let partitions = Partitions::new(BROKER, supervisor.clone());
         Self { supervisor, storage, partitions }
@@ -111,6 +114,20 @@ impl Rig {
         }
     }
 
+    /// Makes the actors whose names begin with `prefix` panic, and waits until they run again.
+    pub(crate) async fn restart(&self, prefix: &str) {
+        let mut actors = self.supervisor.activities();
+        actors.retain(|actor| actor.name.starts_with(prefix));
+        assert!(!actors.is_empty(), "no actor is called {prefix}");
+        for actor in actors {
+            until(async || actor.is_running()).await;
+            let restarts = actor.restarts();
+            fault::inject(&actor.name, FaultKind::Panic(Moment::Before));
+            actor.probe();
+            until(async || actor.restarts() > restarts && actor.is_running()).await;
+        }
+    }
+
     /// Shuts down; returns true if the shutdown was clean.
     pub(crate) async fn close(self) -> bool {
         self.supervisor.close();
@@ -126,6 +143,11 @@ impl Rig {
         let cores = Arc::clone(self.supervisor.cores());
         cores.stop().await;
     }
+}
+
+pub(crate) fn open_dir(disk: &Arc<dyn Disk>, path: &Path) -> LogDir {
+    let owner = Owner { node_id: 1, cluster_id: "AAAAAAAAAAAAAAAAAAAAAA".to_owned() };
+    LogDir::open(Arc::clone(disk), path, &owner, new_id(), now()).expect("log dir")
 }
 
 pub(crate) fn spec(topic: &str, partition: i32) -> PartitionSpec {

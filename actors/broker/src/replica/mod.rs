@@ -2,15 +2,16 @@
 //!
 //! `ReplicaManager` turns each new image into partitions to start, update or stop (`plan.rs`), and
 //! assigns those that other brokers lead to replica fetchers (`assignments.rs`, `fetcher.rs`).
-//! Where it may have missed changes, it compares the disks with the image (`reconcile.rs`). Moves
-//! between log directories are in `relocate.rs`. An election after a power loss takes reports
-//! (`log_reports.rs`), and then a merge of the logs (`merge.rs`).
+//! Where it may have missed changes, it compares the disks with the image (`reconcile.rs`). A move
+//! between log directories starts in `relocate.rs`, and has an actor (`mover.rs`). An election
+//! after a power loss takes reports (`log_reports.rs`), and then a merge of the logs (`merge.rs`).
 
 mod assignments;
 mod fetcher;
 mod log_reports;
 mod manager;
 mod merge;
+mod mover;
 mod placement;
 mod plan;
 mod reconcile;

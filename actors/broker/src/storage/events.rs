@@ -7,7 +7,7 @@ use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{LogBounds, PartitionError, UnstableOffsets};
 use ottla_log::storage::WrittenBatch;
 use ottla_runtime::{ReplyPort, tell};
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
 
 use super::replies::{AppendReply, ReplicateReply};
 use super::{AckPort, LogId, PendingSwap, ReadLog, StorageActor};
@@ -53,11 +53,15 @@ pub(crate) struct Attached {
     pub(crate) log: Option<AttachedLog>,
     /// The storage actor that sent this reply and owns the log.
     pub(crate) storage: Arc<Addr<StorageActor>>,
+    /// The number of the request.
+    pub(crate) attempt: u64,
 }
 
 /// An open log and its offsets.
 pub(crate) struct AttachedLog {
     pub(crate) id: LogId,
+    /// The topic that the log was opened for.
+    pub(crate) topic_id: TopicId,
     pub(crate) bounds: LogBounds,
     pub(crate) unstable: UnstableOffsets,
 }
@@ -67,8 +71,8 @@ pub(crate) struct AttachedLog {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct NotOpenYet {
-    /// The storage actor that tried to open the log.
-    pub(crate) storage: Arc<Addr<StorageActor>>,
+    /// The number of the request.
+    pub(crate) attempt: u64,
 }
 
 /// Sent by the storage actor to the partition actor: the reply to `AppendLog`, in append order.

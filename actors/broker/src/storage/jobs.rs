@@ -10,7 +10,7 @@ use ottla_log::storage::{
     Checkpoint, LogDir, OpenLog, PartitionLog, ReplaceError, StorageError, read_partition_metadata,
     write_partition_metadata,
 };
-use ottla_runtime::{blocking, new_id, now, tell};
+use ottla_runtime::{InFlight, blocking, new_id, now, tell};
 use ottla_wire::base::Offset;
 
 use super::dir::DisplacedLog;
@@ -49,6 +49,8 @@ pub(super) struct Jobs {
     scans: Lane,
     offloads: Lane,
     others: Lane,
+    /// The running jobs of this actor and its predecessors that hold no claim on a log.
+    unclaimed: InFlight,
 }
 
 struct Lane {
@@ -67,7 +69,7 @@ impl Lane {
 }
 
 impl Jobs {
-    pub(super) fn new(recovery_threads: usize) -> Self {
+    pub(super) fn new(recovery_threads: usize, unclaimed: InFlight) -> Self {
         Self {
             opens: Lane::new(recovery_threads),
             write_backs: Lane::new(MAX_WRITE_BACKS),
@@ -75,13 +77,21 @@ impl Jobs {
             scans: Lane::new(1),
             offloads: Lane::new(MAX_OFFLOADS),
             others: Lane::new(1),
+            unclaimed,
         }
     }
 
+    /// Returns a future that waits for the running jobs, except those that hold a claim on a log.
+    pub(super) fn unclaimed_done(&self) -> impl Future<Output = ()> + Send + use<> {
+        let unclaimed = self.unclaimed.clone();
+        async move { unclaimed.wait_until_empty().await }
+    }
+
     pub(super) fn push(&mut self, job: Job, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
+        let unclaimed = self.unclaimed.clone();
         let lane = self.lane(job.lane());
         lane.queue.push_back(job);
-        lane.start(me, dir);
+        lane.start(me, dir, &unclaimed);
     }
 
     /// Records that a job in the queue `lane` has finished on its worker thread, and starts the
@@ -92,9 +102,10 @@ impl Jobs {
         me: &Arc<Addr<StorageActor>>,
         dir: &Arc<StorageDir>,
     ) {
+        let unclaimed = self.unclaimed.clone();
         let lane = self.lane(lane);
         lane.running = lane.running.saturating_sub(1);
-        lane.start(me, dir);
+        lane.start(me, dir, &unclaimed);
     }
 
     fn lane(&mut self, name: LaneName) -> &mut Lane {
@@ -125,7 +136,7 @@ impl JobDone {
 }
 
 impl Lane {
-    fn start(&mut self, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
+    fn start(&mut self, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>, unclaimed: &InFlight) {
         while let Some(next) = self.queue.front() {
             let is_flush = matches!(next, Job::Flush(..));
             let limit = match next {
@@ -142,6 +153,7 @@ impl Lane {
             (self.running, self.is_flushing) = (self.running + 1, is_flush);
             let lane = job.lane();
             let (me, dir) = (Arc::clone(me), Arc::clone(dir));
+            let in_flight = (!matches!(lane, LaneName::Offload)).then(|| unclaimed.begin());
             ottla_runtime::spawn(async move {
                 if let Job::Open(batch) = &job {
                     for attach in batch {
@@ -150,6 +162,7 @@ impl Lane {
                 }
                 let done = blocking(move || job.run(&dir)).await;
                 tell(&me, done.unwrap_or(JobDone::Panicked(lane)));
+                drop(in_flight);
             });
         }
     }

@@ -33,7 +33,13 @@ impl StorageActor {
                 Err(_) => self.delete_unopened(&name, delete, reply),
             };
         }
+        let topic_id = attach.spec.topic_id;
         let attach = later.unwrap_or(attach);
+        if attach.spec.topic_id != topic_id {
+            // The log was opened for a partition that has ended, and its topic has been replaced.
+            drop(log);
+            return self.attach(attach);
+        }
         if log.is_err() && self.dir.has_moved_out(&name) {
             // The log has moved, and its partition already knows the new directory.
             self.dir.detach(self.core, &name);
@@ -44,10 +50,10 @@ impl StorageActor {
                 let bounds =
                     log.bounds(self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, &name));
                 let unstable = log.unstable_offsets(Some(bounds.high_watermark));
-                let topic_id = attach.spec.topic_id;
                 let partition = Arc::clone(&attach.partition);
+                let high_watermark = Arc::clone(&attach.high_watermark);
                 let mut slot =
-                    Slot::new(log, topic_id, partition, attach.high_watermark, self.dir.dirty());
+                    Slot::new(log, topic_id, partition, high_watermark, self.dir.dirty());
                 if !self.dir.log_dir().take_high_watermark_confirmation(&name) {
                     slot.commits.distrust_below(bounds.log_end);
                 }
@@ -57,22 +63,20 @@ impl StorageActor {
                     self.sweep.touched(id, slot);
                     self.sweep.note_deletions(id, slot);
                 }
-                self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds, unstable }));
+                self.send_attached(&attach, Some(AttachedLog { id, topic_id, bounds, unstable }));
             }
-            Ok(_) => self.send_attached(&*attach.partition, None),
+            Ok(_) => self.send_attached(&attach, None),
             // The topic that has the name may be about to be deleted.
             Err(error) if error.may_pass() || matches!(error, StorageError::NameTaken { .. }) => {
                 tracing::warn!(partition = %name, %error, "cannot open the log yet, will retry");
                 self.dir.log_dir().health().handle_error(error);
-                if let Some(storage) = self.me.clone() {
-                    attach.partition.notify(NotOpenYet { storage });
-                }
+                attach.partition.notify(NotOpenYet { attempt: attach.attempt });
                 self.sweep.reopen.push(attach.partition);
             }
             Err(error) => {
                 tracing::error!(partition = %name, %error, "cannot open the log");
                 self.dir.log_dir().health().handle_error(error);
-                self.send_attached(&*attach.partition, None);
+                self.send_attached(&attach, None);
                 self.check_health();
             }
         }
@@ -143,9 +147,9 @@ impl StorageActor {
         reply.send(Some(()));
     }
 
-    fn send_attached(&self, partition: &dyn super::events::LogOwner, log: Option<AttachedLog>) {
+    fn send_attached(&self, attach: &Attach, log: Option<AttachedLog>) {
         if let Some(storage) = self.me.clone() {
-            partition.notify(Attached { log, storage });
+            attach.partition.notify(Attached { log, storage, attempt: attach.attempt });
         }
     }
 
@@ -157,7 +161,7 @@ impl StorageActor {
         self.check_health();
         for (_, later) in std::mem::take(&mut self.opening) {
             if let Some(attach) = later {
-                self.send_attached(&*attach.partition, None);
+                self.send_attached(&attach, None);
             }
         }
         for partition in self.dir.attached(self.core) {
@@ -182,7 +186,7 @@ impl Handler<Attach> for StorageActor {
 impl StorageActor {
     pub(super) fn attach(&mut self, msg: Attach) {
         if self.closed {
-            return self.send_attached(&*msg.partition, None);
+            return self.send_attached(&msg, None);
         }
         let name = &msg.spec.partition;
         let known = self.slots.by_name(name);
@@ -197,8 +201,9 @@ impl StorageActor {
             let same = slot.topic_id == msg.spec.topic_id;
             slot.partition = Arc::clone(&msg.partition);
             slot.high_watermark = Arc::clone(&msg.high_watermark);
-            let log = AttachedLog { id, bounds, unstable: slot.log.unstable_offsets(None) };
-            return self.send_attached(&*msg.partition, same.then_some(log));
+            let unstable = slot.log.unstable_offsets(None);
+            let log = AttachedLog { id, topic_id: slot.topic_id, bounds, unstable };
+            return self.send_attached(&msg, same.then_some(log));
         }
         if let Some(later) = self.opening.get_mut(name) {
             *later = Some(msg);

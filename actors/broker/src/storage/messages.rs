@@ -101,6 +101,8 @@ pub(crate) struct Attach {
     pub(crate) partition: Arc<dyn LogOwner>,
     /// The cell in which the partition publishes its high watermark.
     pub high_watermark: Arc<HighWatermark>,
+    /// Numbers the requests of one partition actor, and is repeated in the reply.
+    pub attempt: u64,
 }
 
 /// The pending acknowledgment of an append; travels to storage and back.

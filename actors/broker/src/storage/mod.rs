@@ -76,7 +76,7 @@ pub(crate) use messages::{
     Release, SyncLog,
 };
 use ottla_log::storage::{AppendActivity, AppendOutcome};
-use ottla_runtime::{ExitNotice, now, run_interval, tell};
+use ottla_runtime::{ExitNotice, InFlight, now, pause_until, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
 pub(crate) use repair::{Install, RepairLog, RepairStep};
 pub(crate) use replace::{CleaningPause, ReplaceSegments};
@@ -93,7 +93,8 @@ use self::events::{LogLost, LogOwner};
 ///
 /// Runs on the same core as the partitions it serves. Owned by [`Storage`]. Only those partitions
 /// feed its mailbox, one message per admitted request. Blocks only for writes to the page cache.
-/// After a panic it restarts: its partitions attach again, and their logs are opened with recovery.
+/// After a panic it restarts and waits for the jobs that are still running. Then its partitions
+/// attach again, and their logs are opened with recovery.
 pub(crate) struct StorageActor {
     dir: Arc<StorageDir>,
     core: usize,
@@ -131,6 +132,7 @@ impl StorageActor {
         dir: Arc<StorageDir>,
         core: usize,
         options: StorageOptions,
+        running_jobs: InFlight,
         exit_notice: ExitNotice,
     ) -> Self {
         Self {
@@ -141,7 +143,7 @@ impl StorageActor {
             slots: Slots::default(),
             opening: HashMap::default(),
             evicted: HashMap::default(),
-            jobs: Jobs::new(options.recovery_threads),
+            jobs: Jobs::new(options.recovery_threads, running_jobs),
             handles: handles::Handles::new(options.open_files),
             sweep: sweep::Sweep::new(),
             moved: VecDeque::new(),
@@ -203,6 +205,8 @@ impl Actor for StorageActor {
         }
         self.sweep.begin(now(), self.options.first_retention_check_ms());
         run_interval(ctx, sweep::PERIOD, Self::tick);
+        // A worker thread may still be recovering or closing a log for a predecessor.
+        pause_until(ctx, self.jobs.unclaimed_done(), |_, _| {});
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use actix::Addr;
 use ottla_config::Settings;
 use ottla_log::storage::{FreeSpaceConfig, LogDir};
-use ottla_runtime::{Child, LastResort, ReplyFuture, ReplyPort, Route, Supervisor, blocking, tell};
+use ottla_runtime::{
+    Child, InFlight, LastResort, ReplyFuture, ReplyPort, Route, Supervisor, blocking, tell,
+};
 use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
@@ -211,8 +213,9 @@ fn start_actor(
     let name = format!("storage {} on core {core}", dir.log_dir().path().display());
     let (owner, published, given_up) = (Arc::clone(dir), Arc::clone(dir), Arc::clone(dir));
     let offline = LastResort::offline(move |_| given_up.fail_permanently());
+    let running_jobs = InFlight::default();
     let child = Child::new(name, core, offline, move |_, exit_notice| {
-        StorageActor::new(Arc::clone(&owner), core, options, exit_notice)
+        StorageActor::new(Arc::clone(&owner), core, options, running_jobs.clone(), exit_notice)
     });
     #[expect(unsafe_code, reason = "see Child::migrating")]
     // SAFETY: the actor spawns nothing into its context but the runtime's timers.

@@ -220,6 +220,17 @@ impl<A, W> PartitionMachine<A, W> {
         out.push(Output::ProposeIsr(IsrProposal { leader_epoch, from, to, joining_epoch }));
     }
 
+    /// Takes over an ISR proposal that an earlier machine has made, and that has no response yet.
+    pub fn resume_isr_change(&mut self, proposal: &IsrProposal) {
+        if proposal.leader_epoch == self.leadership.epoch
+            && let Some(leading) = self.role.leading()
+        {
+            let joining = proposal.to.iter().copied().filter(|id| !proposal.from.contains(id));
+            leading.set_pending_isr_change(Some(joining.collect()));
+            leading.has_resigned = proposal.to.is_empty();
+        }
+    }
+
     /// Handles the controller's response to an ISR proposal made in `epoch`. If it was accepted,
     /// the new leadership has already been applied here.
     pub fn on_isr_response(&mut self, epoch: LeaderEpoch, out: &mut Vec<Output<A, W>>) {

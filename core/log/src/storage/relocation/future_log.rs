@@ -180,17 +180,6 @@ impl FutureLog {
         Ok(())
     }
 
-    /// Discards the future replica.
-    ///
-    /// # Errors
-    /// Fails if its directory cannot be renamed.
-    pub fn discard(self, now: Tick, unique: Uuid) -> Result<(), StorageError> {
-        let Self { log, path, dir, .. } = self;
-        let partition = log.log().partition().clone();
-        drop(log);
-        dir.discard_future(&partition, &path, unique, now)
-    }
-
     /// Makes this future replica the partition's current log: copies the remaining records from
     /// `log`, which is in the log directory `from`, and then replaces `log`. There must be no
     /// concurrent appends. Afterwards the caller opens the partition's log in the new log directory
