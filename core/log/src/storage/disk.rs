@@ -43,6 +43,11 @@ pub struct DirEntry {
 pub struct FileStat {
     /// Size in bytes.
     pub len: u64,
+    /// The bytes that the file occupies on the disk; fewer than `len` if it is sparse.
+    pub allocated: u64,
+    /// Creation, in milliseconds since the Unix epoch. It is the last modification if that is
+    /// earlier, as in a copy, or if the file system does not record it.
+    pub created_ms: i64,
     /// Last modification, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
     /// Whether the path is a directory.
@@ -51,15 +56,19 @@ pub struct FileStat {
 
 /// A held lock file; dropping it releases the lock.
 pub trait DirLock: Send + Sync + fmt::Debug {
-    /// Syncs the whole file system that holds the lock file (`syncfs`), which is cheaper than an
-    /// fsync for each of thousands of files. Fails if any write-back has failed since the lock was
-    /// taken. Only available if [`Disk::syncs_file_system`].
+    /// Syncs the whole file system that holds the lock file (`syncfs`), and those to which the logs
+    /// beside it have links. That is cheaper than an fsync for each of thousands of files. Fails if
+    /// any write-back has failed since the lock was taken. Only available if
+    /// [`Disk::syncs_file_system`].
     fn sync_file_system(&self) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
 /// The file system operations that logs need. All calls block and may be made from any thread.
+///
+/// They follow symbolic links, except that a rename or a removal acts on the link itself. A link
+/// without a target is an error, and never a missing file.
 pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Creates `dir` and its missing parents.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;

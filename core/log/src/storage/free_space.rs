@@ -121,7 +121,9 @@ impl SpaceGuard {
     /// Creates the guard for `dir`; `None` if the file system does not report its free space.
     pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, rules: FreeSpaceConfig) -> Option<Self> {
         let rules = rules.capped_for(disk.space(dir)?);
-        let held = disk.stat(&dir.join(RESERVE)).ok().flatten().map_or(0, |file| file.len);
+        // A sparse copy of the directory keeps the length of the file, but not its blocks.
+        let reserve = disk.stat(&dir.join(RESERVE)).ok().flatten();
+        let held = reserve.map_or(0, |file| file.len.min(file.allocated));
         Some(Self {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),

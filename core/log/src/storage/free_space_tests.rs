@@ -172,3 +172,19 @@ fn sizes_are_short() {
     }
     assert_eq!(Size(u64::MAX).to_string(), "16777215 TB");
 }
+
+#[test]
+fn a_sparse_reserve_file_counts_as_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(crate::storage::RealDisk);
+    let path = dir.path().join(RESERVE);
+    disk.open(&path, OpenMode::Create).unwrap().set_len(MB).unwrap();
+    let allocated = || disk.stat(&path).unwrap().unwrap().allocated;
+    if allocated() > 0 {
+        // This file system has no sparse files.
+        return;
+    }
+    let rules = FreeSpaceConfig { min_free: 0, reserve: MB };
+    let guard = SpaceGuard::new(&disk, dir.path(), rules).unwrap();
+    assert_eq!(*guard.reserve_bytes.lock(), 0);
+}

@@ -9,14 +9,14 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 
-use super::DirLock;
 use super::shortage::retry_on_shortage;
+use super::{DirLock, links};
 
 /// Identifies a file by device and inode number, regardless of its path.
 type Inode = (u64, u64);
@@ -29,6 +29,8 @@ static HELD: Mutex<Vec<Inode>> = Mutex::new(Vec::new());
 struct LockFile {
     file: Option<File>,
     inode: Inode,
+    /// The directory that holds the file.
+    dir: PathBuf,
 }
 
 /// Acquires the lock file `path`; `None` if this or another process holds it.
@@ -48,7 +50,7 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
     let found = file.metadata()?;
     let inode = (found.dev(), found.ino());
     held.push(inode);
-    Ok(Some(Box::new(LockFile { file: Some(file), inode })))
+    Ok(Some(Box::new(LockFile { file: Some(file), inode, dir: path.with_file_name(".") })))
 }
 
 /// Takes both the `fcntl` lock and the `flock` lock, or only the former on file systems where they
@@ -77,10 +79,8 @@ fn lock(file: &File) -> io::Result<bool> {
 
 impl DirLock for LockFile {
     fn sync_file_system(&self) -> io::Result<()> {
-        match &self.file {
-            Some(file) => crate::os::sync_file_system(file),
-            None => Err(io::ErrorKind::NotFound.into()),
-        }
+        crate::os::sync_file_system(self.file.as_ref().ok_or(io::ErrorKind::NotFound)?)?;
+        links::sync_linked_file_systems(&self.dir)
     }
 }
 

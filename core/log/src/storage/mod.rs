@@ -55,6 +55,7 @@ mod free_space;
 mod health;
 mod index;
 mod layer;
+mod links;
 mod lock_file;
 mod log;
 mod metadata;

@@ -11,13 +11,13 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::io::Errno;
 
 use super::names::METADATA_LOG_DIR;
 use super::shortage::retry_on_shortage;
-use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file};
+use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, links, lock_file};
 use crate::os;
 
 /// The maximum number of slices passed to one `pwritev`.
@@ -37,16 +37,49 @@ const OTHERS_ACCESS: u32 = 0o077;
 /// The table of file systems mounted at boot.
 const FSTAB: &str = "/etc/fstab";
 
-/// The mount points in an fstab that are persistent and mounted automatically.
-fn mount_points(table: &str) -> impl Iterator<Item = PathBuf> {
+/// Linux's table of the current mounts, in the same format.
+const MOUNTS: &str = "/proc/self/mounts";
+
+/// The unit in which `stat` counts a file's blocks.
+const STAT_BLOCK_BYTES: u64 = 512;
+
+/// One line of a mount table.
+struct Mount {
+    point: PathBuf,
+    /// Whether it is persistent and mounted automatically.
+    is_expected: bool,
+}
+
+fn mounts(table: &str) -> impl Iterator<Item = Mount> {
     table.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
         let (point, kind, options) = (fields.next()?, fields.next()?, fields.next().unwrap_or(""));
         let asked_for = options.split(',').any(|option| option == "noauto");
         // fstab escapes a space in a path as its octal code.
         let point = PathBuf::from(point.replace("\\040", " "));
-        (point.is_absolute() && !asked_for && kind != "tmpfs").then_some(point)
+        point.is_absolute().then_some(Mount { point, is_expected: !asked_for && kind != "tmpfs" })
     })
+}
+
+/// The mount point in `fstab` that is to hold `path`, if the table of the `current` mounts has
+/// nothing at or below it that does. Links are resolved first, because they decide where files go.
+fn missing_mount(path: &Path, fstab: &str, current: &str) -> Option<PathBuf> {
+    let written = std::path::absolute(path).ok()?;
+    let real = RealDisk.real_path(path).ok()?;
+    // The device numbers work without that table, but show no bind mount within a file system.
+    let mounted = mounts(current).map(|it| it.point).chain(RealDisk.mounted_at(path));
+    let mounted: Vec<PathBuf> = mounted.filter(|point| real.starts_with(point)).collect();
+    mounts(fstab).filter(|it| it.is_expected).map(|it| it.point).find(|point| {
+        // An unrelated mount point is not resolved, because that may wait for a dead file server.
+        let resolved = written.starts_with(point).then(|| RealDisk.real_path(point).ok());
+        let point = resolved.flatten().unwrap_or_else(|| point.clone());
+        real.starts_with(&point) && !mounted.iter().any(|it| it.starts_with(&point))
+    })
+}
+
+/// A file's time in milliseconds since the Unix epoch, if it has one.
+fn epoch_ms(time: io::Result<SystemTime>) -> Option<i64> {
+    i64::try_from(time.ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
 /// The operating system's file system.
@@ -63,12 +96,13 @@ impl Disk for RealDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in retry_on_shortage(|| fs::read_dir(dir))? {
+        let listing = retry_on_shortage(|| fs::read_dir(dir));
+        for entry in listing.map_err(|error| links::explain(dir, error))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             // A file may vanish between listing the directory and reading the file's metadata,
             // because another thread deletes old segments.
-            let metadata = match entry.metadata() {
+            let metadata = match links::metadata(&entry, &name) {
                 Ok(metadata) => metadata,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
@@ -97,7 +131,8 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
-        let file = retry_on_shortage(|| options.open(path))?;
+        let file = retry_on_shortage(|| options.open(path));
+        let file = file.map_err(|error| links::explain(path, error))?;
         if !matches!(mode, OpenMode::Read) {
             os::skip_access_times(&file);
         }
@@ -109,10 +144,12 @@ impl Disk for RealDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        links::warn_if_target_stays(path);
         fs::remove_file(path)
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
+        links::warn_if_target_stays(dir);
         retry_on_shortage(|| fs::remove_dir_all(dir))
     }
 
@@ -159,11 +196,9 @@ impl Disk for RealDisk {
     }
 
     fn awaits_mount(&self, path: &Path) -> Option<PathBuf> {
-        let table = fs::read_to_string(FSTAB).ok()?;
-        let absolute = std::path::absolute(path).ok()?;
-        let mounted = self.mounted_at(path)?;
-        mount_points(&table)
-            .find(|point| absolute.starts_with(point) && !mounted.starts_with(point))
+        let fstab = fs::read_to_string(FSTAB).ok()?;
+        let current = fs::read(MOUNTS).unwrap_or_default();
+        missing_mount(path, &fstab, &String::from_utf8_lossy(&current))
     }
 
     fn syncs_file_system(&self) -> bool {
@@ -187,18 +222,20 @@ impl Disk for RealDisk {
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
-        let metadata = match fs::metadata(path) {
+        let metadata = match fs::metadata(path).map_err(|error| links::explain(path, error)) {
             Ok(metadata) => metadata,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let modified_ms = metadata
-            .modified()
-            .ok()
-            .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
-            .and_then(|age| i64::try_from(age.as_millis()).ok())
-            .unwrap_or(0);
-        Ok(Some(FileStat { len: metadata.len(), modified_ms, is_dir: metadata.is_dir() }))
+        let modified_ms = epoch_ms(metadata.modified()).unwrap_or(0);
+        let created_ms = epoch_ms(metadata.created()).filter(|ms| *ms > 0).unwrap_or(modified_ms);
+        Ok(Some(FileStat {
+            len: metadata.len(),
+            allocated: metadata.blocks().saturating_mul(STAT_BLOCK_BYTES),
+            created_ms: created_ms.min(modified_ms),
+            modified_ms,
+            is_dir: metadata.is_dir(),
+        }))
     }
 
     fn file_identity(&self, path: &Path) -> Option<u64> {

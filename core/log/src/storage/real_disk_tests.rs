@@ -47,7 +47,8 @@ fn mount_points_are_read_from_the_systems_table() {
     let table = "# a comment\nUUID=1 / ext4 defaults 0 1\n/dev/sdb1 /mnt/two\\040words xfs rw 0 0\n\
                  tmpfs /tmp tmpfs rw 0 0\n/dev/sdc1 /later ext4 noauto,rw 0 0\n\
                  /swap none swap sw 0 0\n\n";
-    let points: Vec<PathBuf> = mount_points(table).collect();
+    let points: Vec<PathBuf> =
+        mounts(table).filter(|it| it.is_expected).map(|it| it.point).collect();
     assert_eq!(points, [PathBuf::from("/"), PathBuf::from("/mnt/two words")]);
     // The root is always mounted, as is the file system of any existing directory.
     assert_eq!(RealDisk.awaits_mount(Path::new("/")), None);
@@ -60,4 +61,27 @@ fn links_are_resolved_in_the_path_of_a_missing_directory() {
     std::os::unix::fs::symlink(&real, real.join("link")).unwrap();
     assert_eq!(RealDisk.real_path(&real.join("link/a/b")).unwrap(), real.join("a/b"));
     assert_eq!(RealDisk.real_path(&real.join("link")).unwrap().as_os_str(), real.as_os_str());
+}
+
+#[test]
+fn a_mount_is_awaited_only_where_the_files_would_go() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    let [var, disk, alias] = ["var", "disk", "alias"].map(|name| root.join(name));
+    fs::create_dir(&var).unwrap();
+    fs::create_dir_all(disk.join("ottla")).unwrap();
+    std::os::unix::fs::symlink(disk.join("ottla"), var.join("ottla")).unwrap();
+    std::os::unix::fs::symlink(&disk, &alias).unwrap();
+    let table = |points: &[&PathBuf]| {
+        let lines = points.iter().map(|point| format!("/dev/sdb1 {} ext4 rw\n", point.display()));
+        lines.collect::<Vec<_>>().concat()
+    };
+    // All of these have one device number, as bind mounts within a file system do.
+    let (both, log_dir) = (table(&[&var, &disk]), var.join("ottla/new"));
+    assert_eq!(missing_mount(&log_dir, &both, &both), None);
+    assert_eq!(missing_mount(&log_dir, &both, &table(&[&var])), Some(disk.clone()));
+    assert_eq!(missing_mount(&var.join("new"), &both, &table(&[&disk])), Some(var));
+    let (linked, log_dir) = (table(&[&alias]), alias.join("new"));
+    assert_eq!(missing_mount(&log_dir, &linked, &table(&[&disk])), None);
+    assert_eq!(missing_mount(&log_dir, &linked, ""), Some(alias));
 }

@@ -267,7 +267,7 @@ impl Tree {
             None if is_dir => 0,
             None => return None,
         };
-        Some(FileStat { len, modified_ms: 0, is_dir })
+        Some(FileStat { len, allocated: len, created_ms: 0, modified_ms: 0, is_dir })
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {

@@ -14,10 +14,11 @@ use crate::partition::decode_snapshot;
 use crate::storage::dir::{
     CLEAN_SHUTDOWN, LOCK, check_not_restoring, has_segments, read_checkpoint, read_move_target,
 };
+use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::{
-    Checkpoint, DirOrigin, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
+    Checkpoint, DirEntry, DirOrigin, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
     read_partition_metadata,
 };
 
@@ -166,6 +167,7 @@ fn dir(
     }
     // A malformed checkpoint is ignored, as it is when the directory is opened.
     seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
+    check_linked_logs(disk, &seen, &entries)?;
     if seen.meta.is_none() && !seen.has_metadata {
         let inside: Vec<&str> =
             entries.iter().filter(|e| e.is_dir).map(|entry| entry.name.as_str()).collect();
@@ -173,6 +175,25 @@ fn dir(
         seen.awaits_mount = disk.awaits_mount(path);
     }
     Ok(seen)
+}
+
+/// Fails if a log that the directory has had is now a link without a target. It is not missing, and
+/// so must not be recreated empty.
+fn check_linked_logs(
+    disk: &dyn Disk,
+    dir: &DirInventory,
+    entries: &[DirEntry],
+) -> Result<(), StorageError> {
+    for entry in entries.iter().filter(|entry| !entry.is_dir) {
+        let is_log = match names::classify_dir(&entry.name) {
+            DirKind::Partition(partition) => dir.checkpointed.contains_key(&partition),
+            _ => entry.name == METADATA_LOG_DIR,
+        };
+        if is_log {
+            exists(disk, &dir.path.join(&entry.name))?;
+        }
+    }
+    Ok(())
 }
 
 /// Finds a log directory that is not in `log.dirs`, one level above or below a new one.
