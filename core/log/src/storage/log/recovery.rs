@@ -399,6 +399,9 @@ impl<'a> Opening<'a> {
                     let jitter = last.jitter_ms();
                     last = Segment::new(last.base_offset(), open.now.wall_ms, jitter);
                 }
+                if last.size() > 0 {
+                    last.restore_age(self.location(), open.now.wall_ms)?;
+                }
                 // Most logs stay idle, so file handles are opened on demand.
                 last.close();
                 last

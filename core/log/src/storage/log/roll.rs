@@ -72,8 +72,8 @@ impl Log {
     }
 
     /// Whether the active segment has records and is older than `age_ms`, both by its first
-    /// timestamp and since it was created or opened. The second condition keeps records with old
-    /// timestamps from getting a segment each.
+    /// timestamp and since it was created. The second condition keeps records with old timestamps
+    /// from getting a segment each.
     #[must_use]
     pub fn is_active_older(&self, now: Tick, age_ms: i64) -> bool {
         self.active.size() > 0 && self.active.age_ms(now.wall_ms) > age_ms

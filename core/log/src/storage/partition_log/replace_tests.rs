@@ -415,3 +415,28 @@ fn the_cleaner_state_follows_truncation_and_ends_with_the_log() {
     rig.append(0..18, 0);
     assert_eq!(rig.dir.cleaner_state(rig.log.log()), CleanerState::default());
 }
+
+#[test]
+fn a_restart_does_not_make_the_active_segment_young_again() {
+    // The only batch has the timestamp 1,000.
+    let age_ms = NOW.wall_ms - 1_000;
+    let rig = Rig::filled(1);
+    assert!(!rig.log.log().is_active_older(NOW, 0), "the segment is new, unlike its record");
+    let mut rig = rig.restart(Survival::Written);
+    assert!(!rig.log.roll_if_older(NOW, age_ms).unwrap());
+    assert!(rig.log.roll_if_older(NOW, age_ms - 1).unwrap());
+}
+
+#[test]
+fn a_segment_without_a_usable_timestamp_is_as_old_as_its_file() {
+    for timestamp in [-1, NOW.wall_ms + 1] {
+        let mut rig = Rig::filled(0);
+        let mut batch = BatchBuilder::new();
+        batch.push(timestamp, Some(b"k"), Some(b"v"), &[]);
+        let batch = batch.build(Offset::ZERO, LeaderEpoch(0), Compression::None);
+        rig.log.append_as_follower(NOW, &batch).unwrap();
+        // The simulated disk dates every file at 0.
+        let rig = rig.restart(Survival::Written);
+        assert!(rig.log.log().is_active_older(NOW, NOW.wall_ms - 1), "timestamp {timestamp}");
+    }
+}

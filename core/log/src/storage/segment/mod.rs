@@ -76,7 +76,8 @@ pub(crate) struct Segment {
     largest: Option<TimestampOffset>,
     /// The largest timestamp of the first batch, from which `segment.ms` is measured.
     first_timestamp: Option<i64>,
-    /// The wall-clock time at which the segment was created or opened.
+    /// The wall-clock time at which the segment was created. For a closed one that was loaded from
+    /// the disk, it is the time of the loading.
     created_ms: i64,
     /// The jitter subtracted from `segment.ms` (`segment.jitter.ms`).
     jitter_ms: i64,

@@ -27,6 +27,25 @@ impl Segment {
         now_ms.saturating_sub(self.created_ms.max(first_timestamp.unwrap_or(-1)))
     }
 
+    /// Dates a segment that was loaded from the disk, so that a restart does not make it young
+    /// again. Its first timestamp does that, unless it is missing or in the future.
+    pub(crate) fn restore_age(
+        &mut self,
+        location: LogLocation<'_>,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        self.created_ms = match self.first_timestamp {
+            Some(first) if (0..=now_ms).contains(&first) => first,
+            _ => {
+                let path = location.path(self.base_offset, names::LOG);
+                let stat = location.disk.stat(&path);
+                let stat = stat.map_err(|error| StorageError::io("stat", &path, error))?;
+                stat.map_or(now_ms, |file| file.created_ms.min(now_ms))
+            }
+        };
+        Ok(())
+    }
+
     /// The first batch from `from` on that has a record of at least `timestamp`.
     pub(crate) fn find_timestamp(
         &mut self,
