@@ -154,6 +154,7 @@ async fn follow_up(
         Step::Continue => Ok(None),
         Step::Done(state) => Ok(Some(state)),
         Step::Replace(replacement) => {
+            location.dir.damaged().wait_out_source_pause(replacement.partition()).await;
             let (reply, replaced) = ReplyPort::oneshot();
             // The storage actor now has the files, so the claim must last until it is done.
             let claim = Arc::clone(claim);

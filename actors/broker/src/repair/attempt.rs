@@ -2,12 +2,14 @@
 //! segment. If no replica is compacted alike, it copies the log from its start.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_log::storage::{
     Damage, DamageCause, RepairPlan, ReplaceError, Rewrite, RewriteStep, Rewritten,
 };
-use ottla_runtime::{ReplyPort, blocking, monotonic_ms};
+use ottla_runtime::{ReplyPort, blocking, monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
 use super::sources::{Answer, Sources};
@@ -18,6 +20,11 @@ use crate::storage::{DamagedLog, Install, RepairStep};
 /// How long readers wait for a range that all other replicas say they lack. A replica of an older
 /// release serves nothing above its high watermark, which may be late.
 const ABANDON_AFTER_MS: u64 = 3_000;
+
+/// How often one attempt begins a copy, if the leader keeps deleting the offsets that it is at.
+const MAX_COPY_STARTS: u32 = 20;
+/// The pause before the next start, in which this replica may learn the new log start offset.
+const COPY_RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 const NO_FITTING_SOURCE: &str = "no running replica has supplied a whole copy, and their parts \
     could bring back deleted or aborted records: start a replica that is intact, or accept that \
@@ -41,6 +48,7 @@ pub(super) enum Wait {
     Records,
     Cleaner,
     Changed,
+    Overtaken,
 }
 
 impl fmt::Display for Wait {
@@ -51,6 +59,9 @@ impl fmt::Display for Wait {
             Self::Records => f.write_str("no other replica has supplied the records"),
             Self::Cleaner => f.write_str("the log cleaner is still working on the log"),
             Self::Changed => f.write_str("the log has changed during the last attempt"),
+            Self::Overtaken => {
+                f.write_str("the leader deletes records faster than they are copied")
+            }
         }
     }
 }
@@ -74,12 +85,9 @@ pub(super) async fn attempt(
         return Outcome::Waiting(Wait::Log);
     };
     let log = LogAddress { partition: partition.clone(), storage };
-    let Some(plan) = log.ask(|reply| RepairStep::Plan(sources.topic_id(), reply)).await else {
-        return Outcome::Waiting(Wait::Log);
-    };
+    let mut repair = Repair { handles: &handles, log: &log, sources, misfit_end: None };
+    let Some(plan) = repair.plan().await else { return Outcome::Waiting(Wait::Log) };
     let is_overdue = damaged.found_ms + ABANDON_AFTER_MS <= monotonic_ms();
-    let mut repair =
-        Repair { handles: &handles, log: &log, plan: &plan, sources, misfit_end: None };
     let mut wait = Wait::Records;
     for damage in plan.damage() {
         if Some(damage.offsets.start) < repair.misfit_end {
@@ -91,10 +99,9 @@ pub(super) async fn attempt(
             Answer::Supplied(supply) if !damage.awaits_repair && !supply.has_records() => {}
             Answer::Supplied(supply) => {
                 let lost = plan.wanted(damage).lost_with(&supply);
-                if let Some(outcome) = repair.try_sources(damage, || plan.rewrite(damage)).await {
-                    if let (Outcome::Repaired, Some(lost)) = (&outcome, lost) {
-                        handles.storage.damaged().note_loss(&partition, lost);
-                    }
+                if let Some(outcome) =
+                    repair.try_sources(damage, lost, || plan.rewrite(damage)).await
+                {
                     return outcome;
                 }
             }
@@ -110,52 +117,79 @@ pub(super) async fn attempt(
             }
         }
     }
-    match plan.damage().first().filter(|_| repair.misfit_end.is_some()) {
-        Some(first) => repair.copy(first).await,
-        None => Outcome::Waiting(wait),
+    if repair.misfit_end.is_none() {
+        return Outcome::Waiting(wait);
     }
+    // The plan holds segments that may have expired since.
+    drop(plan);
+    repair.copy().await
 }
 
 /// The rewrites of one attempt.
 struct Repair<'a> {
     handles: &'a RepairHandles,
     log: &'a LogAddress,
-    plan: &'a RepairPlan,
     sources: Sources<'a>,
     /// The end of the last segment into which the fetched batches did not fit.
     misfit_end: Option<Offset>,
 }
 
 impl Repair<'_> {
-    async fn copy(&mut self, damage: &Damage) -> Outcome {
-        let (plan, partition) = (self.plan, &self.log.partition);
-        let mut outcome = self.try_sources(damage, || plan.copy(false)).await;
+    async fn plan(&self) -> Option<RepairPlan> {
+        self.log.ask(|reply| RepairStep::Plan(self.sources.topic_id(), reply)).await
+    }
+
+    /// Copies the log from its start. Retention waits only on this replica, so the leader's may
+    /// overtake the copy. All that was copied is then deleted, and beginning again loses nothing.
+    async fn copy(&mut self) -> Outcome {
+        for _ in 0..MAX_COPY_STARTS {
+            match self.copy_from_current_start().await {
+                Outcome::Waiting(Wait::Overtaken) => sleep(COPY_RESTART_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+        Outcome::Waiting(Wait::Overtaken)
+    }
+
+    async fn copy_from_current_start(&mut self) -> Outcome {
+        let Some(plan) = self.plan().await else { return Outcome::Waiting(Wait::Log) };
+        let Some(damage) = plan.damage().first() else { return Outcome::Waiting(Wait::Changed) };
+        let partition = &self.log.partition;
+        let mut outcome = self.try_sources(damage, None, || plan.copy(false)).await;
         let topic_id = self.sources.topic_id();
         if outcome.is_none()
             && self.handles.image.load().allows_unclean(topic_id, partition.partition)
         {
             tracing::warn!(%partition, "unclean repair: deleted or aborted records may return");
-            outcome = self.try_sources(damage, || plan.copy(true)).await;
+            outcome = self.try_sources(damage, None, || plan.copy(true)).await;
         }
         outcome.unwrap_or_else(|| Outcome::Failed(NO_FITTING_SOURCE.to_owned()))
     }
 
-    /// Begins the rewrite with each replica in turn; `None` if every result is a misfit.
+    /// Begins the rewrite with each replica in turn; `None` if every result is a misfit. `lost` are
+    /// the offsets of `damage` that no replica has.
     async fn try_sources(
         &mut self,
         damage: &Damage,
+        lost: Option<Range<Offset>>,
         begin: impl Fn() -> Rewrite,
     ) -> Option<Outcome> {
         for source in self.sources.candidates() {
             self.sources.prefer(source);
-            if let Some(result) = self.run(damage, begin()).await.transpose() {
+            if let Some(result) = self.run(damage, lost.clone(), begin()).await.transpose() {
                 return Some(result.unwrap_or_else(Outcome::Failed));
             }
         }
         None
     }
 
-    async fn run(&mut self, damage: &Damage, rewrite: Rewrite) -> Result<Option<Outcome>, String> {
+    async fn run(
+        &mut self,
+        damage: &Damage,
+        lost: Option<Range<Offset>>,
+        rewrite: Rewrite,
+    ) -> Result<Option<Outcome>, String> {
+        let plan = rewrite.plan().clone();
         let Some(claim) = self.handles.cleaner.claim(&self.log.partition) else {
             return Ok(Some(Outcome::Waiting(Wait::Cleaner)));
         };
@@ -168,7 +202,7 @@ impl Repair<'_> {
             let step;
             (step, work) = match stepped.map_err(|error| error.to_string())? {
                 Ok(stepped) => stepped,
-                Err(_) if !self.plan.is_current() => {
+                Err(_) if !plan.is_current() => {
                     return Ok(Some(Outcome::Waiting(Wait::Changed)));
                 }
                 Err(error) => return Err(error.to_string()),
@@ -179,9 +213,20 @@ impl Repair<'_> {
                     if let Answer::Supplied(supplied) = self.sources.fetch(&wanted).await {
                         supply = Some(supplied);
                     }
+                    if work.rewrite.is_copy() && self.sources.is_deleted_on_leader() {
+                        blocking(move || drop(work)).await.map_err(|error| error.to_string())?;
+                        return Ok(Some(Outcome::Waiting(Wait::Overtaken)));
+                    }
                 }
                 RewriteStep::Done(done) => {
-                    return Ok(Some(self.install(damage, done, work.claim, started_ms).await));
+                    // A replica that was copied from a compacted log has gaps that it cannot
+                    // explain, but then its segment comes out as it was.
+                    let lost = if done.has_old_size { None } else { lost };
+                    let outcome = self.install(damage, done, work.claim, started_ms).await;
+                    if let (Outcome::Repaired, Some(lost)) = (&outcome, lost) {
+                        self.handles.storage.damaged().note_loss(&self.log.partition, lost);
+                    }
+                    return Ok(Some(outcome));
                 }
                 RewriteStep::Unchanged => return Ok(Some(Outcome::Waiting(Wait::Records))),
                 RewriteStep::Misfit(end) => {

@@ -39,6 +39,8 @@ pub(super) struct Sources<'a> {
     topic_id: TopicId,
     /// In the order in which they are asked: the ISR first, until one has supplied something.
     brokers: Vec<BrokerId>,
+    /// Whether the last [`Self::fetch`] was out of range on the leader.
+    is_deleted_on_leader: bool,
 }
 
 impl<'a> Sources<'a> {
@@ -50,7 +52,13 @@ impl<'a> Sources<'a> {
         let mut brokers: Vec<_> = others.collect();
         brokers.sort_by_key(|id| !state.isr.contains(id));
         let topic_id = image.topic(&partition.topic)?.id;
-        Some(Self { handles, partition: partition.clone(), topic_id, brokers })
+        Some(Self {
+            handles,
+            partition: partition.clone(),
+            topic_id,
+            brokers,
+            is_deleted_on_leader: false,
+        })
     }
 
     pub(super) fn topic_id(&self) -> TopicId {
@@ -74,6 +82,12 @@ impl<'a> Sources<'a> {
         self.brokers.sort_by_key(|id| *id != broker);
     }
 
+    /// Whether the leader has deleted the offset that was fetched last. This replica is then about
+    /// to learn of a new log start offset.
+    pub(super) fn is_deleted_on_leader(&self) -> bool {
+        self.is_deleted_on_leader
+    }
+
     fn state(&self) -> Option<PartitionImage> {
         self.handles
             .image
@@ -85,6 +99,7 @@ impl<'a> Sources<'a> {
     /// Fetches the start of `wanted` or, if no replica has it, the first part that one has. That is
     /// found with steps that double until one succeeds, and then by bisection.
     pub(super) async fn fetch(&mut self, wanted: &Wanted) -> Answer {
+        self.is_deleted_on_leader = false;
         let mut best = self.fetch_start(wanted).await;
         if !matches!(best, Answer::Lacking) {
             return best;
@@ -128,7 +143,7 @@ impl<'a> Sources<'a> {
         }
     }
 
-    async fn fetch_from(&self, broker: BrokerId, wanted: &Wanted) -> Option<Answer> {
+    async fn fetch_from(&mut self, broker: BrokerId, wanted: &Wanted) -> Option<Answer> {
         let state = self.state()?;
         let is_in_sync = [broker, self.handles.broker_id].iter().all(|id| state.isr.contains(id));
         // Without a leader epoch, so that a handover does not interrupt the repair.
@@ -148,6 +163,10 @@ impl<'a> Sources<'a> {
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
         match ResponseError::try_from_code(data.error_code) {
             None => {}
+            Some(ResponseError::OffsetOutOfRange) if broker == state.leader => {
+                self.is_deleted_on_leader = true;
+                return Some(Answer::Lacking);
+            }
             Some(ResponseError::CorruptMessage | ResponseError::OffsetOutOfRange) => {
                 return Some(Answer::Lacking);
             }

@@ -127,6 +127,7 @@ impl Handler<PlanCleaning> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: PlanCleaning, _: &mut Context<Self>) {
+        self.catch_up_retention(msg.log);
         self.submit(msg.log, LogOp::PlanCleaning(msg));
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use ottla_log::storage::Damage;
-use ottla_runtime::monotonic_ms;
+use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -151,9 +152,25 @@ impl DamagedLogs {
         sources.insert(partition, now_ms + SOURCE_PAUSE_MS);
     }
 
+    /// Waits while a repair from this log pauses its compaction, but not for much longer than one
+    /// fetch causes. A replica asks again and again for records that no other has, and each time
+    /// would otherwise cancel a running pass.
+    pub(crate) async fn wait_out_source_pause(&self, partition: &TopicPartition) {
+        const POLL_MS: u64 = 100;
+        for _ in 0..2 * SOURCE_PAUSE_MS / POLL_MS {
+            if !self.is_source(partition) {
+                return;
+            }
+            sleep(Duration::from_millis(POLL_MS)).await;
+        }
+    }
+
+    fn is_source(&self, partition: &TopicPartition) -> bool {
+        self.state.lock().sources.get(partition).is_some_and(|it| *it > monotonic_ms())
+    }
+
     /// Whether a repair, of this log or from it, forbids compacting it.
     pub(super) fn pauses_cleaning(&self, partition: &TopicPartition) -> bool {
-        self.awaits_repair(partition)
-            || self.state.lock().sources.get(partition).is_some_and(|it| *it > monotonic_ms())
+        self.awaits_repair(partition) || self.is_source(partition)
     }
 }

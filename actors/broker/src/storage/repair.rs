@@ -58,10 +58,13 @@ impl Handler<RepairLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, RepairLog { partition, step }: RepairLog, _: &mut Context<Self>) {
-        match self.slots.by_name(&partition) {
-            Some(id) => self.submit(id, LogOp::Repair(Box::new(step))),
-            None => self.dir.damaged().remove(&partition, self.dir.id()),
+        let Some(id) = self.slots.by_name(&partition) else {
+            return self.dir.damaged().remove(&partition, self.dir.id());
+        };
+        if matches!(step, RepairStep::Plan(..)) {
+            self.catch_up_retention(id);
         }
+        self.submit(id, LogOp::Repair(Box::new(step)));
     }
 }
 

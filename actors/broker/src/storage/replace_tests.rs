@@ -46,6 +46,28 @@ impl Handler<GetRecoveryPoint> for StorageActor {
     }
 }
 
+/// Sent by a test to the storage actor: delete offset 0 and apply retention. Returns whether that
+/// has had to wait.
+#[derive(Message)]
+#[rtype(result = "bool")]
+struct TrimFirstSegment(LogId);
+
+impl Handler<TrimFirstSegment> for StorageActor {
+    type Result = bool;
+
+    fn handle(&mut self, TrimFirstSegment(id): TrimFirstSegment, _: &mut Context<Self>) -> bool {
+        if self.slots.idle(id).is_none() {
+            return false;
+        }
+        let slot = self.slots.get_mut(id).expect("open");
+        slot.log.advance_log_start(Offset(1)).expect("in range");
+        let retained = slot.retain(now());
+        let is_delayed = slot.log.log().is_retention_delayed();
+        self.retained(id, retained);
+        is_delayed
+    }
+}
+
 fn heavy() -> TopicPartition {
     TopicPartition::new("heavy", 0)
 }
@@ -240,6 +262,45 @@ fn a_log_that_a_worker_holds_is_assessed_and_planned_when_it_returns() {
         second.await.expect("appended");
         assert!(backlog.await.is_some_and(|it| it.backlog.due.is_some()));
         assert!(matches!(plan.await, Some(Ok(_))));
+        assert!(fixture.rig.close().await);
+    });
+}
+
+#[test]
+fn delayed_retention_runs_before_the_next_pass_is_planned() {
+    run(async |path| {
+        let fixture = Fixture::new(path, i64::MAX).await;
+        fixture.snapshot(4).await;
+        let log = fixture.listed().await;
+        let plan = async || {
+            let (reply, plan) = ReplyPort::oneshot();
+            tell(&*fixture.storage, PlanCleaning { log, reply, synced: ReplyPort::new(drop) });
+            plan.await.transpose().expect("planned")
+        };
+        let mut first = None;
+        until(async || {
+            first = plan().await;
+            first.is_some()
+        })
+        .await;
+        until(async || ask(&fixture.storage, TrimFirstSegment(log)).await.expect("running")).await;
+        assert_eq!(fixture.snapshot(4).await.segments()[0].base_offset, Offset::ZERO);
+        drop(first);
+        let second = plan().await.expect("a pass is still due");
+        assert_eq!(second.snapshot().segments()[0].base_offset, Offset(1));
+        assert!(fixture.rig.close().await);
+    });
+}
+
+#[test]
+fn a_replacement_can_wait_out_the_fetch_of_a_repair() {
+    run(async |path| {
+        let fixture = Fixture::new(path, i64::MAX).await;
+        let snapshot = fixture.snapshot(4).await;
+        let damaged = fixture.rig.storage.damaged();
+        damaged.note_source(heavy());
+        damaged.wait_out_source_pause(&heavy()).await;
+        fixture.replace(&snapshot).await.expect("replaced");
         assert!(fixture.rig.close().await);
     });
 }

@@ -32,6 +32,8 @@ pub(super) struct Sweep {
     pending: VecDeque<LogId>,
     /// The followers' logs whose leaders have deleted segments. They do not wait for a round.
     pub(super) trimmed: BTreeSet<LogId>,
+    /// The logs whose retention has waited for the cleaner or for a repair in this round.
+    delayed: BTreeSet<LogId>,
     /// The logs whose checkpoint entries may be stale.
     touched: Vec<LogId>,
     /// The logs with records or index entries that a timed flush will fsync.
@@ -55,6 +57,7 @@ impl Sweep {
             measure_in: 0,
             pending: VecDeque::new(),
             trimmed: BTreeSet::new(),
+            delayed: BTreeSet::new(),
             touched: Vec::new(),
             unsynced: Vec::new(),
             deleting: Vec::new(),
@@ -154,9 +157,17 @@ impl StorageActor {
             let interval = self.options.retention_check_ms.max(1);
             self.sweep.retention_at = now.monotonic_ms.saturating_add(interval);
             self.sweep.pending = self.slots.ids().into();
+            self.sweep.delayed.clear();
         }
         for _ in 0..SLICE {
             let Some(id) = self.sweep.pending.pop_front() else { return };
+            self.submit(id, LogOp::Retain);
+        }
+    }
+
+    /// Gives retention its turn, if it has waited, before a plan holds the log's segments again.
+    pub(super) fn catch_up_retention(&mut self, id: LogId) {
+        if self.sweep.delayed.remove(&id) {
             self.submit(id, LogOp::Retain);
         }
     }
@@ -180,6 +191,9 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return };
         self.sweep.note_deletions(id, slot);
         self.sweep.touched(id, slot);
+        if slot.log.log().is_retention_delayed() {
+            self.sweep.delayed.insert(id);
+        }
         let awaits_snapshot = slot.log.awaits_snapshot();
         self.handles.used(id, &mut self.slots);
         if awaits_snapshot {

@@ -4,7 +4,8 @@ use ottla_wire::base::{HashMap, Offset, ProducerId, Tick};
 
 use crate::partition::LastRecord;
 use crate::storage::{
-    AbortedIndex, CleanerState, PartitionLog, SegmentInfo, SegmentSnapshot, StorageError,
+    AbortedIndex, CleanerState, PartitionLog, RetentionHold, SegmentInfo, SegmentSnapshot,
+    StorageError,
 };
 
 /// Why a log needs a pass, in ascending order of urgency.
@@ -97,9 +98,11 @@ impl Backlog {
     }
 }
 
-/// All that a pass needs to know about a log, taken at one moment by the log's owner.
+/// All that a pass needs to know about a log, taken at one moment by the log's owner. Retention
+/// waits for the plan and its pass.
 pub struct Plan {
     pub(super) snapshot: SegmentSnapshot,
+    pub(super) hold: RetentionHold,
     pub(super) first_dirty: Offset,
     /// The end of the section whose keys are to be mapped.
     pub(super) end: Offset,
@@ -112,7 +115,7 @@ impl Plan {
     /// Plans the pass that `backlog`, just assessed for `log`, calls for; `None` if it is not due.
     ///
     /// # Errors
-    /// Fails if a transaction index cannot be read.
+    /// Fails if a transaction index cannot be read, or on a log directory error.
     pub fn new(
         log: &mut PartitionLog,
         backlog: &Backlog,
@@ -121,7 +124,9 @@ impl Plan {
         let Some(due) = backlog.due else { return Ok(None) };
         let snapshot = log.log().segment_snapshot();
         let Some(first) = snapshot.segments().first().copied() else { return Ok(None) };
+        log.ensure_expired_file()?;
         Ok(Some(Self {
+            hold: log.log().hold_retention(),
             first_dirty: backlog.first_dirty,
             end: if due == Due::DeleteHorizon { backlog.first_dirty } else { backlog.end },
             aborted: log.aborted_index(first.base_offset, backlog.end)?,

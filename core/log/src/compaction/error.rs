@@ -10,7 +10,7 @@ use crate::storage::{ErrorClass, ReplaceError, StorageError};
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// The log was truncated, deleted, moved or closed, its cleanup policy changed, or retention
-    /// deleted a segment in use.
+    /// deleted a segment in use to free a full disk.
     #[error("the log changed while it was being compacted")]
     Stale,
     /// A file is corrupt, or cannot be read or written.

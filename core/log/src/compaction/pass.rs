@@ -10,7 +10,7 @@ use super::rewriting::Rewriting;
 use super::transactions::Aborted;
 use super::{CleanError, Plan};
 use crate::partition::LastRecord;
-use crate::storage::{CleanerState, Replacement, SegmentInfo, SegmentSnapshot};
+use crate::storage::{CleanerState, Replacement, RetentionHold, SegmentInfo, SegmentSnapshot};
 
 /// What the broker allows one pass.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,7 @@ pub enum Step {
 /// The log as both phases read it.
 pub(super) struct Source {
     pub(super) snapshot: SegmentSnapshot,
+    pub(super) hold: RetentionHold,
     pub(super) aborted: Aborted,
     pub(super) buffer: ReadBuffer,
     pub(super) stats: PassStats,
@@ -93,9 +94,10 @@ impl Pass {
     /// Prepares a pass. Memory is allocated and files are opened only by its steps.
     #[must_use]
     pub fn new(plan: Plan, limits: Limits) -> Self {
-        let Plan { snapshot, first_dirty, end, aborted, producers, now_ms } = plan;
+        let Plan { snapshot, hold, first_dirty, end, aborted, producers, now_ms } = plan;
         let source = Source {
             snapshot,
+            hold,
             aborted: Aborted::new(aborted),
             buffer: ReadBuffer::new(limits.chunk_bytes),
             stats: PassStats::default(),

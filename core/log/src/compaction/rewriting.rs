@@ -108,6 +108,7 @@ impl Rewriting {
     fn open(&mut self, source: &mut Source) -> Result<Cursor, CleanError> {
         let cursor = source.open(self.current)?;
         if self.current == self.group.end {
+            source.hold.release_below(cursor.segment().base_offset);
             let segments = &source.snapshot.segments()[self.current..self.count];
             let len = group_len(segments, source.snapshot.config());
             self.group = self.current..self.current + len;

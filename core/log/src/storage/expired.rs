@@ -27,7 +27,10 @@ impl Expired {
 
     /// Replaces the file in a partition's directory. Blocks on fsync.
     pub(super) fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let text = format!("0 {} {}\n", self.end, self.digest);
-        write_atomically(disk, &dir.join(FILE), text.as_bytes())
+        write_atomically(disk, &dir.join(FILE), self.file_content().as_bytes())
+    }
+
+    pub(super) fn file_content(self) -> String {
+        format!("0 {} {}\n", self.end, self.digest)
     }
 }

@@ -31,6 +31,7 @@
 //!     partition.metadata                    the topic's id
 //!     ottla.segments                        the segments, to recognise a lost one
 //!     ottla.expired                         the tombstones and markers that compaction removed
+//!     ottla.compacted                       how far a former cleanup policy compacted the log
 //!     ottla.moved                           the log directory that this log was moved to
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```
@@ -91,6 +92,7 @@ pub use free_space::{DiskSpace, FreeSpaceConfig};
 pub use health::DirHealth;
 pub use index::AbortedIndex;
 pub use layer::{DiskCall, DiskLayer, FileCall};
+pub(crate) use log::RetentionHold;
 pub use log::repair::{
     Damage, DamageCause, RepairPlan, Rewrite, RewriteStep, Rewritten, ScrubFinding, ScrubJob,
     ScrubStep, Supply, Wanted,

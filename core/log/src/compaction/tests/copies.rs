@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 use uuid::Uuid;
 
-use super::fixture::{Fixture, RETENTION_MS, START};
+use super::fixture::{DIR, Fixture, RETENTION_MS, START};
 use crate::storage::crash::{CrashDisk, Survival};
-use crate::storage::{LogDir, Owner, TruncationReason};
+use crate::storage::{Disk, LogDir, LogState, Owner, TruncationReason};
 
 /// A replica of one history, after its cleaner has made `passes` over it.
 fn replica(passes: usize) -> Fixture {
@@ -107,4 +107,37 @@ fn a_copy_keeps_the_producer_of_a_late_write_and_revives_no_expired_one() {
     }
     assert_eq!(copy.log.expire_producers(leader.now), 0);
     assert_eq!(copy.log.producers().iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [2]);
+}
+
+/// A log that a pass has left as it was, and the state with which a start then opens it.
+fn cleaned_without_a_change() -> (Fixture, LogState) {
+    let mut it = Fixture::new();
+    it.write("a=1 b=1");
+    it.roll();
+    assert_eq!(it.clean().bytes_written, 0);
+    let state = LogState { first_dirty: it.state.first_dirty.unwrap(), ..LogState::default() };
+    (it, state)
+}
+
+#[test]
+fn a_pass_that_changes_nothing_restarts_no_follower() {
+    let (mut it, state) = cleaned_without_a_change();
+    it.flush();
+    it.disk = it.disk.restart(Survival::Synced);
+    it.reopen(state);
+    assert_eq!(it.log.expired().missed_from(Offset(1)), None);
+}
+
+#[test]
+fn removals_without_a_record_are_unknown_and_the_same_after_each_start() {
+    let (mut it, state) = cleaned_without_a_change();
+    it.disk.remove_file(&Path::new(DIR).join("ottla.expired")).unwrap();
+    it.reopen(state);
+    let unknown = it.log.expired();
+    assert_eq!(unknown.end, Offset(2));
+    it.write("c=1");
+    it.roll();
+    it.clean();
+    it.reopen(LogState { first_dirty: it.state.first_dirty.unwrap(), ..state });
+    assert_eq!(it.log.expired(), unknown);
 }

@@ -1,12 +1,13 @@
 //! Corrupt input, a full disk, a power loss and a log that changes under a pass.
 
 use std::collections::BTreeMap;
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
+use std::path::Path;
 
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, Compression, batch_crc};
 
-use super::fixture::{Fixture, RETENTION_MS, config};
+use super::fixture::{DIR, Fixture, RETENTION_MS, config};
 use crate::compaction::{CleanError, Step};
 use crate::storage::crash::{Fault, Survival};
 use crate::storage::{Disk, LogConfig, OpenMode, StorageError, names};
@@ -164,9 +165,33 @@ fn a_truncation_makes_the_pass_stale() {
 }
 
 #[test]
-fn retention_under_a_pass_is_not_a_failure() {
+fn retention_waits_for_the_segments_that_a_pass_still_needs() {
+    let mut it = busy_log();
+    let mut pass = it.begin().unwrap();
+    it.configure(LogConfig { delete: true, retention_ms: 0, ..config() });
+    let mut deleted_meanwhile = 0;
+    loop {
+        deleted_meanwhile += it.log.apply_retention(it.now, Offset(it.end())).unwrap().segments;
+        assert!(it.log.log().is_retention_delayed());
+        match pass.step().unwrap() {
+            Step::Continue => {}
+            Step::Replace(replacement) => it.log.replace_segments(it.now, replacement).unwrap(),
+            Step::Done(_) => break,
+        }
+    }
+    assert!(deleted_meanwhile > 0, "retention need not wait for the first group");
+    drop(pass);
+    it.log.apply_retention(it.now, Offset(it.end())).unwrap();
+    assert!(!it.log.log().is_retention_delayed());
+    assert_eq!(it.text(), "");
+}
+
+#[test]
+fn retention_on_a_full_disk_ends_a_pass_without_a_failure() {
     let mut it = busy_log();
     let pass = it.begin().unwrap();
+    let full = StorageError::io("write", Path::new(DIR), ErrorKind::StorageFull.into());
+    it.log.log().health().handle_error(full);
     it.configure(LogConfig { delete: true, retention_ms: 0, ..config() });
     it.log.apply_retention(it.now, Offset(it.end())).unwrap();
     assert!(matches!(it.finish(pass), Err(CleanError::Stale)));

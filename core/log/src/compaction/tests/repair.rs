@@ -2,6 +2,8 @@
 
 #[path = "cuts.rs"]
 mod cuts;
+#[path = "history.rs"]
+mod history;
 #[path = "readable.rs"]
 mod readable;
 
@@ -369,6 +371,28 @@ fn a_repair_without_a_fitting_source_succeeds_once_an_intact_replica_runs() {
     let mut intact = compacted(true);
     repair(&mut it, &mut intact);
     assert_eq!(table(&mut it), table(&mut intact));
+}
+
+#[test]
+fn retention_waits_for_a_copy() {
+    for start in 1..10 {
+        let (mut it, mut source) = (compacted(false), compacted(true));
+        damage_batch(&mut it, 3);
+        let plan = it.log.plan_repair(it.now).unwrap().unwrap();
+        let copied = run(plan.copy(false), &mut source).unwrap();
+        drop(plan);
+        for replica in [&mut it, &mut source] {
+            replica.log.advance_log_start(Offset(start)).unwrap();
+        }
+        let end = Offset(it.end());
+        assert_eq!(it.log.apply_retention(it.now, end).unwrap().segments, 0);
+        it.log.install_repair(None, it.now, copied).unwrap();
+        it.flush();
+        it.log.apply_retention(it.now, end).unwrap();
+        assert!(!it.log.log().has_segment_below_start() && damaged_offsets(&it).is_empty());
+        assert_eq!(table(&mut it), table(&mut source), "from offset {start}");
+        assert_eq!(it.log.last_stable_offset(end), end);
+    }
 }
 
 #[test]

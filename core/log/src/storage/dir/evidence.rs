@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use ottla_wire::base::{Bug, TopicPartition};
+use ottla_wire::base::Bug;
 
 use super::boot::{self, BootRecord};
 use super::trust::{Evidence, LastWriter, Trust};
 use super::{CLEAN_SHUTDOWN, DirOrigin, LogDir, incarnation, layout};
 use crate::storage::error::exists;
-use crate::storage::{Disk, StorageError, names};
+use crate::storage::{Disk, StorageError, expired, names};
 
 impl Evidence {
     /// Reads the evidence in `dir`, and changes no file.
@@ -66,7 +66,11 @@ impl LogDir {
             }
         }
         if !trust.has_manifests {
-            self.partitions.iter().try_for_each(|partition| self.discard_manifest(partition))?;
+            self.discard_from_logs(names::MANIFEST)?;
+        }
+        if trust.last_writer == LastWriter::Kafka {
+            // Kafka's cleaner has not added what it removed.
+            self.discard_from_logs(expired::FILE)?;
         }
         if trust.has_legacy_loss && !found.has_legacy_loss_marker {
             // The transactions that the loss leaves in doubt may outlast any number of restarts.
@@ -82,12 +86,15 @@ impl LogDir {
         Ok(())
     }
 
-    /// Removes the manifest of a log that Kafka or an earlier release may have changed since.
-    fn discard_manifest(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        let path = self.partition_dir(partition).join(names::MANIFEST);
-        if !exists(&*self.env.disk, &path)? {
-            return Ok(());
+    /// Removes a file that another program has not kept up to date from all logs.
+    fn discard_from_logs(&self, name: &str) -> Result<(), StorageError> {
+        for partition in &self.partitions {
+            let path = self.partition_dir(partition).join(name);
+            if exists(&*self.env.disk, &path)? {
+                let removed = self.env.disk.remove_file(&path);
+                removed.map_err(|error| StorageError::io("delete", &path, error))?;
+            }
         }
-        self.env.disk.remove_file(&path).map_err(|error| StorageError::io("delete", &path, error))
+        Ok(())
     }
 }

@@ -20,10 +20,12 @@ mod aborted;
 mod append;
 mod close;
 mod cold;
+mod compacted;
 mod corruption_scan;
 mod flush;
 mod fsync_mark;
 mod generation;
+mod hold;
 mod leftovers;
 mod manifest;
 mod progress;
@@ -52,6 +54,7 @@ pub use append::Appended;
 pub use cold::{AppendActivity, ColdRange, ColdRead, NextRead};
 pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
 pub use flush::{FlushJob, Flushed};
+pub(crate) use hold::RetentionHold;
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
@@ -142,6 +145,9 @@ pub struct Log {
     deletions: retention::Deletions,
     damage: repair::DamageState,
     generation: generation::Generation,
+    holds: hold::Holds,
+    /// The offset below which an earlier cleanup policy may have left gaps.
+    once_compacted_end: Offset,
     /// The offsets whose segments are being replaced on another thread.
     replacing: Option<Range<Offset>>,
     direct_reads: Option<Box<cold::DirectReads>>,
@@ -196,6 +202,8 @@ impl Log {
             deletions: retention::Deletions::default(),
             damage: repair::DamageState::default(),
             generation: generation::Generation::default(),
+            holds: hold::Holds::default(),
+            once_compacted_end: Offset::ZERO,
             replacing: None,
             direct_reads: None,
         }
@@ -244,7 +252,8 @@ impl Log {
 
     /// Replaces the effective settings.
     pub(crate) fn set_config(&mut self, config: Arc<LogConfig>) {
-        self.config = config;
+        let old = std::mem::replace(&mut self.config, config);
+        self.note_policy_change(&old);
     }
 
     /// The log start offset: the first readable offset.

@@ -115,6 +115,7 @@ impl Log {
         self.env.health.check()?;
         self.check_not_replacing(None)?;
         self.complete_manifest()?;
+        self.holds.delays_retention = false;
         let mut retired = Retired::default();
         let before_start = self.count_before_start(settled);
         self.retire_first(now, before_start, Reason::LogStart, &mut retired)?;
@@ -223,6 +224,7 @@ impl Log {
         reason: Reason,
         retired: &mut Retired,
     ) -> Result<(), StorageError> {
+        let count = self.count_unheld(count);
         if count > self.closed.len() {
             // All segments are to be deleted, but a log always needs an active one, so roll a new
             // segment first. If the disk is too full for that, delete only the closed segments.

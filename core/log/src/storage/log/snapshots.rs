@@ -108,6 +108,27 @@ impl Log {
         self.poison(expired.write(&*self.env.disk, &self.dir))
     }
 
+    /// Replaces a small file whose loss is safe, and leaves its sync to the next flush. A transient
+    /// failure counts as such a loss.
+    pub(crate) fn write_hint(
+        &mut self,
+        name: &'static str,
+        text: &str,
+    ) -> Result<(), StorageError> {
+        self.env.health.check()?;
+        let written = dir::write_unsynced(&*self.env.disk, &self.dir.join(name), text.as_bytes());
+        if written.is_ok() {
+            self.flush.replaced(name);
+            self.flush.sealed();
+        }
+        self.poison(written).or_else(StorageError::ignore_if_transient)
+    }
+
+    /// Reads the record of removed tombstones and markers; `None` if it is missing or malformed.
+    pub(crate) fn read_expired(&self) -> Result<Option<Expired>, StorageError> {
+        Expired::read(&*self.env.disk, &self.dir)
+    }
+
     fn snapshot_path(&self, offset: Offset) -> PathBuf {
         self.dir.join(segment_file(offset, names::SNAPSHOT))
     }

@@ -72,20 +72,38 @@ impl PartitionLog {
         self.set_expired(self.expired.below(self.log.log_end_offset()))
     }
 
+    /// Creates the file of [`Self::expired`] if it is missing; the next flush syncs it. Call it
+    /// before a pass, because the cleaner's checkpoint without the file means unknown removals.
+    pub(crate) fn ensure_expired_file(&mut self) -> Result<(), StorageError> {
+        if self.is_expired_stored || self.log.read_expired()?.is_some() {
+            return Ok(());
+        }
+        self.changed = true;
+        self.log.write_hint(FILE, &self.expired.file_content())
+    }
+
+    /// Takes over what `original`, of which this log is a copy, knows about its gaps.
+    pub(crate) fn inherit_compacted_end(&mut self, original: &Self) -> Result<(), StorageError> {
+        self.log.raise_compacted_end(original.log.compacted_end())
+    }
+
+    /// Loads what is known about the log's compaction.
     pub(super) fn load_expired(
         &mut self,
         open: &OpenLog<'_>,
         files: &[DirEntry],
     ) -> Result<(), StorageError> {
         let is_listed = files.iter().any(|file| file.name == FILE);
-        let stored = if is_listed { Expired::read(&*open.env.disk, open.dir)? } else { None };
+        let stored = if is_listed { self.log.read_expired()? } else { None };
         let cleaned = open.state.first_dirty.min(self.log.active_base_offset());
         if let Some(stored) = stored {
             (self.expired, self.is_expired_stored) = (stored, true);
         } else if cleaned > Offset::ZERO {
             // Kafka and earlier releases compact without a record of what they remove.
             self.expired = Expired::unknown(cleaned, open.now.wall_ms.cast_unsigned());
+            // Another digest after each restart would make unfinished copies begin again.
+            self.ensure_expired_file()?;
         }
-        Ok(())
+        self.log.load_compacted_end(files, cleaned)
     }
 }

@@ -199,7 +199,7 @@ impl PartitionLog {
     pub fn epoch_end_for_consumer(&mut self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let log_end = self.log.log_end_offset();
         let (epoch, end) = self.epoch_end(epoch)?;
-        if !self.log.config().compact || end >= log_end {
+        if end >= log_end.min(self.log.compacted_end()) {
             return Some((epoch, end));
         }
         // The consumer's next fetch reports a segment that cannot be read.

@@ -103,14 +103,21 @@ impl PartitionLog {
         now: Tick,
         repaired: Rewritten,
     ) -> Result<bool, ReplaceError> {
-        let Rewritten { replacement, snapshot, corrupt, epochs, expired_end, is_copy, .. } =
-            repaired;
+        let Rewritten {
+            replacement,
+            snapshot,
+            corrupt,
+            epochs,
+            expired_end,
+            is_copy,
+            is_compacted,
+            ..
+        } = repaired;
         if !self.log.can_replace(&replacement) {
             return Err(ReplaceError::Stale);
         }
         let range = replacement.range();
         let mut bases: BTreeSet<Offset> = replacement.bases().collect();
-        let is_compacted = self.log.config().compact;
         if is_compacted {
             // Aborted batches may be back, whose entries the cleaner has taken from later indexes.
             let later = snapshot.segments().iter().map(|it| it.base_offset);

@@ -440,3 +440,16 @@ fn a_segment_without_a_usable_timestamp_is_as_old_as_its_file() {
         assert!(rig.log.log().is_active_older(NOW, NOW.wall_ms - 1), "timestamp {timestamp}");
     }
 }
+
+#[test]
+fn the_record_of_removals_is_not_believed_after_kafka_had_the_log() {
+    let mut rig = Rig::filled(18);
+    rig.compact(0..2, only(&[5])).unwrap();
+    let state = CleanerState { first_dirty: Some(Offset(16)), delete_horizon_ms: None };
+    rig.dir.set_cleaner_state(&rig.log.log().segment_snapshot(), state);
+    rig.checkpoint();
+    let rig = rig.restart(Survival::Written);
+    assert_eq!(rig.log.expired().end, Offset::ZERO);
+    LogDir::begin_takeover(&rig.disk, Path::new("/logs"), rig.dir.partitions().iter()).unwrap();
+    assert_eq!(rig.restart(Survival::Written).log.expired().end, Offset(16));
+}

@@ -223,6 +223,7 @@ impl FutureLog {
             self.change(now, change, &[])?;
         }
         self.log.advance_log_start(log.log().log_start_offset())?;
+        self.log.inherit_compacted_end(log)?;
         if let Some(job) = self.log.close(now)? {
             let upto = job.run()?;
             self.log.flushed(upto);

@@ -262,3 +262,15 @@ fn a_disk_that_fails_leaves_the_log_as_it_was() {
         assert!(!disk.exists(&home.join(names::MOVED)).expect("asked"), "call {call}");
     }
 }
+
+#[test]
+fn a_moved_log_remembers_how_far_an_earlier_policy_compacted_it() {
+    let disk = CrashDisk::new();
+    let dirs = dirs(&disk);
+    let mut log = original(&dirs[0], 3);
+    log.set_config(Arc::new(LogConfig { compact: true, ..LogConfig::default() }), rules());
+    log.set_config(config(), rules());
+    append(&mut log, 0, 3..5);
+    begin(&dirs[1], None).promote(&mut log, &dirs[0], None, Tick::at(1)).expect("promoted");
+    assert_eq!(open(&dirs[1]).log().compacted_end(), Offset(6));
+}

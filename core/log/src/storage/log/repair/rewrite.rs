@@ -29,8 +29,8 @@ use crate::storage::segment::{
     BatchMeta, Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner,
 };
 use crate::storage::{
-    CleanedSegment, DiskFile, Expired, Problem, Replacement, SegmentInfo, SegmentSnapshot,
-    SegmentWriter, StorageError, names,
+    CleanedSegment, DiskFile, Expired, Problem, Replacement, RetentionHold, SegmentInfo,
+    SegmentSnapshot, SegmentWriter, StorageError, names,
 };
 
 /// The local bytes that one step copies.
@@ -39,13 +39,17 @@ const STEP_BYTES: u32 = 1 << 20;
 const NO_ROOM_TO_RESTORE: &str = "the missing records would leave too little space for new ones: \
     free some, or delete the oldest records on all replicas with `ottla trim`";
 
-/// The damage of a log at one moment, with all that is needed to repair it.
+/// The damage of a log at one moment, with all that is needed to repair it. Retention waits for the
+/// plan and for its results.
 #[derive(Clone, Debug)]
 pub struct RepairPlan {
     snapshot: SegmentSnapshot,
     epochs: Arc<LeaderEpochCache>,
     damage: Vec<Damage>,
     expired: Expired,
+    /// The offset below which the replicas may have gaps from compaction.
+    compacted_end: Offset,
+    hold: RetentionHold,
 }
 
 impl Log {
@@ -58,7 +62,14 @@ impl Log {
         let (snapshot, damage) = (self.segment_snapshot(), self.damage());
         let end = snapshot.segments().last()?.end_offset;
         let is_ready = damage.iter().all(|it| it.offsets.end <= end) && expired.end <= end;
-        is_ready.then(|| RepairPlan { snapshot, epochs: Arc::new(epochs.clone()), damage, expired })
+        is_ready.then(|| RepairPlan {
+            snapshot,
+            epochs: Arc::new(epochs.clone()),
+            damage,
+            expired,
+            compacted_end: self.compacted_end().max(expired.end),
+            hold: self.hold_retention(),
+        })
     }
 }
 
@@ -94,7 +105,7 @@ impl RepairPlan {
             is_lost: false,
             follows_loss: false,
             expired_end: self.expired.end,
-            is_compacted: self.snapshot.config().compact,
+            compacted_end: self.compacted_end,
         }
     }
 
@@ -176,6 +187,11 @@ pub enum RewriteStep {
 pub struct Rewritten {
     pub(crate) replacement: Replacement,
     pub(crate) snapshot: SegmentSnapshot,
+    _hold: RetentionHold,
+    /// Whether the replicas may be compacted differently in the range of the segments.
+    pub(crate) is_compacted: bool,
+    /// Whether the segments have come out at their intact size, and so lack nothing that they had.
+    pub has_old_size: bool,
     /// The base offsets of the segments that still have corrupt bytes.
     pub(crate) corrupt: Vec<Offset>,
     /// The leader epochs of the fetched batches.
@@ -209,6 +225,8 @@ struct Output {
     fetched_bytes: Option<u64>,
     splice: Splice,
     dropped: Vec<Dropped>,
+    /// Whether a segment differs in size from the intact one.
+    is_resized: bool,
 }
 
 /// A run of valid local batches, of which a copy lacks at least the first and the last.
@@ -219,6 +237,18 @@ struct Dropped {
 }
 
 impl Rewrite {
+    /// The plan that the rewrite carries out.
+    #[must_use]
+    pub fn plan(&self) -> &RepairPlan {
+        &self.plan
+    }
+
+    /// Whether the log is copied from its start.
+    #[must_use]
+    pub fn is_copy(&self) -> bool {
+        self.is_copy
+    }
+
     /// Does a bounded part of the work. `supply` answers a preceding [`RewriteStep::Fetch`].
     ///
     /// # Errors
@@ -240,7 +270,7 @@ impl Rewrite {
         let end = segment.info.end_offset;
         let is_misfit = match self.is_copy {
             true => self.output.splice == Splice::Misfit && !self.is_unclean,
-            false => segment.next == end && !segment.fits(&self.plan, self.output.splice),
+            false => segment.next == end && !segment.fits(&self.plan, &self.output),
         };
         if is_misfit {
             // Removing the files blocks, so it is not left to the caller.
@@ -255,6 +285,7 @@ impl Rewrite {
                 "the repair of {} would drop intact batches below offset {end}",
                 self.plan.snapshot.partition()
             );
+            self.output.is_resized |= !segment.has_old_size(&self.plan);
             self.output.segments.push(segment.writer.finish()?);
         }
         Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch))
@@ -274,14 +305,25 @@ impl Rewrite {
     }
 
     fn finish(&mut self) -> Result<RewriteStep, StorageError> {
-        let Output { segments, corrupt, epochs, expired_end, fetched_bytes, dropped, .. } =
-            std::mem::take(&mut self.output);
+        let Output {
+            segments,
+            corrupt,
+            epochs,
+            expired_end,
+            fetched_bytes,
+            dropped,
+            is_resized,
+            ..
+        } = std::mem::take(&mut self.output);
         let Some(fetched_bytes) = fetched_bytes else { return Ok(RewriteStep::Unchanged) };
         dropped.into_iter().try_for_each(|it| self.quarantine(it))?;
         let (snapshot, is_copy) = (self.plan.snapshot.clone(), self.is_copy);
         let mut replacement = snapshot.replacement(&self.old, segments)?;
         replacement.is_repair = true;
         let done = Rewritten {
+            _hold: self.plan.hold.clone(),
+            is_compacted: replacement.range().start < self.plan.compacted_end.max(expired_end),
+            has_old_size: !is_resized && corrupt.is_empty(),
             replacement,
             snapshot,
             corrupt,
@@ -473,15 +515,21 @@ impl SegmentRewrite {
         Ok(())
     }
 
-    /// Whether the complete new segment fits between the log's other segments.
-    fn fits(&self, plan: &RepairPlan, mut splice: Splice) -> bool {
+    /// Whether the complete new segment is as large as the old one was before its damage.
+    fn has_old_size(&self, plan: &RepairPlan) -> bool {
         let SegmentInfo { end_offset, size, .. } = self.info;
         let missing = DamageCause::Corrupt(Problem::Missing);
         let was_longer =
             plan.damage.iter().any(|it| it.cause == missing && it.offsets.end == end_offset);
-        let has_old_size = !was_longer && self.writer.size() + self.deleted_bytes == size;
-        splice.extend(end_offset..Offset(i64::MAX), 0, plan.expired);
-        has_old_size || splice != Splice::Misfit || !self.snapshot.config().compact
+        !was_longer && self.writer.size() + self.deleted_bytes == size
+    }
+
+    /// Whether the complete new segment fits between the log's other segments.
+    fn fits(&self, plan: &RepairPlan, output: &Output) -> bool {
+        let mut splice = output.splice;
+        splice.extend(self.info.end_offset..Offset(i64::MAX), 0, plan.expired);
+        let is_compacted = self.info.base_offset < plan.compacted_end.max(output.expired_end);
+        self.has_old_size(plan) || splice != Splice::Misfit || !is_compacted
     }
 
     /// Copies a run of local batches. Returns the range to fetch, if that is what ended the run.

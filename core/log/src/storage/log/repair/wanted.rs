@@ -23,7 +23,8 @@ pub struct Wanted {
     pub(super) epochs: Arc<LeaderEpochCache>,
     /// Whether only a batch of the expected leader epoch is better than the local one.
     pub(super) needs_epoch: bool,
-    pub(super) is_compacted: bool,
+    /// The offset up to which a gap may come from compaction.
+    pub(super) compacted_end: Offset,
     /// Whether this log has nothing in the range, so that a later part of it is of use too.
     pub(super) is_lost: bool,
     /// Whether this is such a later part.
@@ -42,8 +43,8 @@ pub struct Supply {
     pub(super) next: Offset,
     /// Whether no replica has the part of the range before the batches.
     pub(super) follows_loss: bool,
-    /// The number of offsets that the replica lacks at the start, although the log is not
-    /// compacted. Another replica may have them.
+    /// The number of offsets that the replica lacks at the start, although the log was never
+    /// compacted there. Another replica may have them.
     pub gap: i64,
     /// The tombstones and markers that the replica has removed; `None` from an older release.
     pub expired: Option<Expired>,
@@ -71,7 +72,7 @@ impl Wanted {
     pub fn lost_with(&self, supply: &Supply) -> Option<Range<Offset>> {
         let first = supply.headers.iter().find(|it| it.records_count > 0);
         let lost = self.offsets.start..first.map_or(supply.next, |it| it.base_offset);
-        let is_loss = supply.gap > 0 || first.is_none() && !self.is_compacted;
+        let is_loss = supply.gap > 0 || first.is_none() && lost.end > self.compacted_end;
         (is_loss && !lost.is_empty()).then_some(lost)
     }
 
@@ -103,7 +104,7 @@ impl Wanted {
             if !is_same || first < floor || last < next || verify_crc(batch.bytes).is_err() {
                 break;
             }
-            if first > next && !self.is_compacted && !header.is_wrapper() {
+            if first > next.max(self.compacted_end) && !header.is_wrapper() {
                 if !headers.is_empty() || self.needs_epoch {
                     break;
                 }
