@@ -85,9 +85,9 @@ use wait::Watcher;
 pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
 pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 
-use crate::storage::HighWatermark;
 use crate::storage::events::LogOwner;
 use crate::storage::replies::{AppendReply, DeleteRecordsReply, ReplicateReply};
+use crate::storage::{HighWatermark, StorageDir};
 use crate::validation::Validation;
 
 /// A reply that waits for the ISR.
@@ -121,6 +121,8 @@ pub struct PartitionActor {
     verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
     phase: Phase,
+    /// The directory in which this actor last requested its log.
+    attached_dir: Arc<StorageDir>,
     /// How often this actor has requested its log. Only the reply to the last request counts.
     attach_attempt: u64,
     /// The requests that wait for the end of [`Phase::Attaching`].
@@ -166,6 +168,7 @@ impl PartitionActor {
         high_watermark.set(Offset::NONE);
         Self {
             high_watermark,
+            attached_dir: cell.dir.load_full(),
             cell,
             core,
             machine,

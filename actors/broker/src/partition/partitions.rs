@@ -162,8 +162,8 @@ pub struct Partitions {
     keeps_unsaved: AtomicBool,
     proposals: IsrProposals,
     relocations: Relocations,
-    /// The partitions that have been stopped, but still use their files.
-    stops: InFlight,
+    /// The work that closes or removes the logs of partitions that are no longer hosted.
+    removals: InFlight,
     validation: Arc<Validation>,
     pub(super) removed_totals: RemovedTotals,
 }
@@ -188,7 +188,7 @@ impl Partitions {
             keeps_unsaved: AtomicBool::new(false),
             proposals,
             relocations,
-            stops: InFlight::default(),
+            removals: InFlight::default(),
             removed_totals,
         })
     }
@@ -441,7 +441,7 @@ impl Partitions {
             self.offline.fetch_sub(1, Ordering::AcqRel);
         }
         let pending =
-            Arc::new(PendingStop { _in_flight: self.stops.begin(), _reply: reply.into() });
+            Arc::new(PendingStop { _in_flight: self.begin_removal(), _reply: reply.into() });
         if !Bug::MoveOutlivesTopic.is_planted() {
             self.relocations.abort(&partition, Arc::clone(&pending));
         }
@@ -462,10 +462,15 @@ impl Partitions {
         response
     }
 
-    /// Waits until every [`Self::stop`] has resolved, also one whose caller has died. Before that,
-    /// a new partition of the same name would share its files with the old one.
-    pub(crate) async fn await_stops(&self) {
-        self.stops.wait_until_empty().await;
+    /// Registers work that closes or removes the logs of partitions that are not hosted.
+    pub(crate) fn begin_removal(&self) -> InFlightGuard {
+        self.removals.begin()
+    }
+
+    /// Waits for all such work, which includes every [`Self::stop`], even if its caller has died.
+    /// Before that, a new partition could share its files with an old one of the same name.
+    pub(crate) async fn await_removals(&self) {
+        self.removals.wait_until_empty().await;
     }
 
     /// Returns all hosted partitions.

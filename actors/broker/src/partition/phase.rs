@@ -66,8 +66,13 @@ impl PartitionActor {
         // If the storage actor is restarting, the `Attach` message is lost. So register with the
         // directory first: the restarted storage actor tells every registered partition to attach
         // again.
-        let dir = self.cell.dir.load();
+        let dir = self.cell.dir.load_full();
         dir.attach(self.core, &spec.partition, &me);
+        let previous = std::mem::replace(&mut self.attached_dir, Arc::clone(&dir));
+        if previous.id() != dir.id() {
+            // The log has moved, so a failure of the old directory no longer concerns it.
+            previous.detach(self.core, &spec.partition);
+        }
         let Some(storage) = dir.storage(self.core) else { return };
         let high_watermark = Arc::clone(&self.high_watermark);
         let attempt = self.attach_attempt;

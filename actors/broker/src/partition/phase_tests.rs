@@ -47,10 +47,10 @@ async fn a_stop_can_be_awaited_after_its_caller_has_died() {
     let dir = TempDir::new().unwrap();
     let (rig, disk, old) = attaching(&dir).await;
     drop(rig.partitions.stop(&old.partition, true));
-    let was_complete = rig.partitions.await_stops().now_or_never().is_some();
+    let was_complete = rig.partitions.await_removals().now_or_never().is_some();
     disk.writes.set(false);
     assert!(!was_complete);
-    rig.partitions.await_stops().await;
+    rig.partitions.await_removals().await;
     rig.open(PartitionSpec { topic_id: TopicId::from_u128(78), ..old.clone() }).await;
     rig.append(&old.partition, 1, batch(1)).await.unwrap();
     assert_eq!(rig.offsets(&old.partition).await, [0]);

@@ -12,6 +12,7 @@ use super::super::testing::{PanicNow, Rig, batch, spec, until};
 use super::{Relocate, Relocated};
 use crate::partition::PartitionSpec;
 use crate::storage::messages::PanicNow as StoragePanicNow;
+use crate::storage::slow_disk::SlowDisk;
 use crate::storage::{StorageDir, StorageOptions};
 
 /// Replaces a partition's log with an initially empty future replica in `to`.
@@ -23,11 +24,21 @@ async fn relocate(rig: &Rig, partition: &TopicPartition, to: &Arc<StorageDir>) -
 /// Asks for a swap in the name of `topic_id`, with a future replica that is created for `spec`.
 async fn swap_in(rig: &Rig, spec: &PartitionSpec, topic_id: TopicId, to: &Arc<StorageDir>) -> bool {
     let copy = FutureLog::open(to.log_dir(), spec.future_log_spec(), None, now(), new_id());
+    send_swap(rig, &spec.partition, topic_id, copy.expect("a copy"), to).await
+}
+
+async fn send_swap(
+    rig: &Rig,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    copy: FutureLog,
+    to: &Arc<StorageDir>,
+) -> bool {
     let (reply, response) = ReplyPort::oneshot();
-    let copy = Box::new(copy.expect("a copy"));
+    let copy = Box::new(copy);
     let claim = Arc::new(Mutex::default()).lock_owned().await;
     let relocate = Relocate { topic_id, copy, claim, to: Arc::clone(to), reply };
-    rig.partitions.send(&spec.partition, relocate);
+    rig.partitions.send(partition, relocate);
     matches!(response.await, Some(Relocated::Done))
 }
 
@@ -109,4 +120,35 @@ fn appends_and_reads_wait_for_a_log_on_its_way() {
         assert_eq!(bounds.log_end, Offset(end));
         assert!(rig.close().await);
     });
+}
+
+#[actix::test]
+async fn a_swap_leaves_nothing_in_the_old_directory_if_the_storage_actor_panics() {
+    let roots = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let paths = roots.each_ref().map(tempfile::TempDir::path);
+    let disk = SlowDisk::default();
+    let rig = Rig::over(Arc::new(disk.clone()), &paths, StorageOptions::default());
+    let [from, to] = rig.storage.dirs() else { panic!("two directories") };
+    let partition = TopicPartition::new("heavy", 0);
+    rig.open(spec("heavy", 0)).await;
+    rig.append(&partition, 1, batch(2)).await.expect("appended");
+    let swap = async {
+        let spec = rig.partitions.spec(&partition).expect("it runs");
+        let copy = FutureLog::open(to.log_dir(), spec.future_log_spec(), None, now(), new_id());
+        disk.writes.set(true);
+        send_swap(&rig, &partition, spec.topic_id, copy.expect("a copy"), to).await
+    };
+    let fault = async {
+        until(async || *disk.writes.waiting.lock() > 0).await;
+        rig.restart("storage").await;
+        disk.writes.set(false);
+    };
+    futures_util::join!(swap, fault);
+
+    until(async || rig.append(&partition, 1, batch(2)).await.is_ok()).await;
+    assert_eq!(rig.offsets(&partition).await, [0, 2]);
+    assert_eq!(rig.partitions.dir(&partition).expect("it has a log").id(), to.id());
+    assert!(!from.log_dir().has_partition_dir(&partition).expect("asked"));
+    assert_eq!(from.log_count(), 0);
+    assert!(rig.close().await);
 }

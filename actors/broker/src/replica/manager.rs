@@ -283,8 +283,8 @@ async fn execute(
     let deleting = plan.delete.iter().map(|partition| partitions.stop(partition, true));
     let closing = plan.close.iter().map(|partition| partitions.stop(partition, false));
     join_all(deleting.chain(closing)).await;
-    // A manager that has panicked may have left stops behind.
-    partitions.await_stops().await;
+    // A manager that has panicked may have left stops or a reconciliation running.
+    partitions.await_removals().await;
     let cordoned = handles.dynamic.load().cordoned_log_dirs.clone();
     let mut placement =
         Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs, &cordoned);

@@ -28,7 +28,9 @@ struct Removed {
 /// No partition may start or stop meanwhile.
 pub(super) async fn reconcile_logs(handles: &ReplicaHandles, image: &Arc<MetadataImage>) {
     let (handles, image) = (handles.clone(), Arc::clone(image));
+    let in_flight = handles.partitions.begin_removal();
     let removed = blocking(move || {
+        let _in_flight = in_flight;
         let mut removed = Removed::default();
         // Most runs find nothing, and need not read the metadata log.
         let deleted = LazyCell::new(|| deleted_topics(&*handles.disk, &handles.metadata_dir));

@@ -141,7 +141,7 @@ impl StorageDir {
         }
     }
 
-    pub(super) fn detach(&self, core: usize, partition: &TopicPartition) {
+    pub(crate) fn detach(&self, core: usize, partition: &TopicPartition) {
         if let Some(attached) = self.attached.get(core) {
             attached.lock().remove(partition);
         }

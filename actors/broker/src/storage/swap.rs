@@ -7,7 +7,7 @@ use std::sync::Arc;
 use actix::{Context, Handler, Message};
 use ottla_log::storage::StorageError;
 use ottla_log::storage::relocation::FutureLog;
-use ottla_runtime::{ReplyPort, now};
+use ottla_runtime::{new_id, now};
 
 use super::events::SwapResult;
 use super::messages::LogId;
@@ -66,7 +66,7 @@ impl StorageActor {
         self.offload(id, OffloadTask::Swap(pending_swap));
     }
 
-    /// Tells the partition whether its log was replaced by the future replica. On success, deletes
+    /// Tells the partition whether its log was replaced by the future replica. On success, drops
     /// the old log.
     pub(super) fn swap_done(&mut self, id: LogId, result: Result<(), StorageError>) {
         if let Err(error) = result {
@@ -85,13 +85,15 @@ impl StorageActor {
         for synced in slot.waiting.drain(..) {
             synced.reply.send(&*slot.partition);
         }
+        self.dir.detach(self.core, slot.log.log().partition());
         slot.partition.notify(SwapResult::Swapped);
-        self.release(slot.log, true, ReplyPort::new(|_| {}));
+        self.check_health();
     }
 }
 
 impl Slot {
-    /// Replaces the log with its future replica; runs on a worker thread.
+    /// Replaces the log with its future replica, and deletes it. Runs on a worker thread, so that
+    /// no second copy stays behind if the storage actor panics meanwhile.
     pub(super) fn swap_log(
         &mut self,
         from: &StorageDir,
@@ -105,8 +107,12 @@ impl Slot {
         // Count the log as already opened in the new directory, so that the directory's
         // clean-shutdown marker is not applied to it.
         to.first_open(partition);
-        on_swapped();
         from.mark_moved_out(partition);
+        from.damaged().remove(partition, from.id());
+        if let Err(error) = from.log_dir().delete_replaced_log(self.log.log(), new_id(), now()) {
+            tracing::error!(%partition, %error, "cannot delete the log in its old directory");
+        }
+        on_swapped();
         Ok(())
     }
 }

@@ -90,6 +90,21 @@ impl LogDir {
         moved
     }
 
+    /// Like [`Self::delete_log`], for a log that a future replica has replaced, and that its owner
+    /// closes later.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be renamed.
+    pub fn delete_replaced_log(
+        &self,
+        log: &Log,
+        unique: Uuid,
+        now: Tick,
+    ) -> Result<(), StorageError> {
+        log.mark_dir_renamed();
+        self.delete_unopened(log.partition(), log.config().file_delete_delay_ms, unique, now)
+    }
+
     /// Durably renames a future replica to its partition's name.
     fn rename_future(&self, path: &Path, partition: &TopicPartition) -> Result<(), StorageError> {
         self.claim_name(partition)?;
