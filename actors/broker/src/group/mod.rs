@@ -14,7 +14,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_coordinator::group::{
-    Call, Caller, GroupCoordinator, GroupView, Request, Response, TopicChange,
+    Call, Caller, DeletedTopic, GroupCoordinator, GroupView, Request, Response, TopicChange,
 };
 use ottla_metadata::{ImageDelta, MetadataImage};
 use ottla_wire::record::Marker;
@@ -64,8 +64,9 @@ impl GroupsHandle {
         self.0.on_image(host, image, delta);
         let deleted = delta.map_or(&[][..], |delta| &delta.deleted_topics);
         if !deleted.is_empty() {
-            let names = deleted.iter().map(|topic| Arc::clone(&topic.name));
-            self.0.publish(TopicChange::Deleted(names.collect()));
+            let topics =
+                deleted.iter().map(|it| DeletedTopic { id: it.id, name: Arc::clone(&it.name) });
+            self.0.publish(TopicChange::Deleted(topics.collect()));
         }
         if delta.is_none_or(|delta| may_add_partitions(image, delta)) {
             self.0.publish(TopicChange::PartitionsAdded);

@@ -131,7 +131,7 @@ pub enum Request {
     /// OffsetDelete, for existing partitions only.
     DeleteOffsets(OffsetDeleteRequest),
     /// Removes the group's offsets for these deleted topics.
-    PurgeTopics(GroupId, Arc<[TopicName]>),
+    PurgeTopics(GroupId, Arc<[DeletedTopic]>),
     /// Removes the group's offsets that were committed for these topic ids.
     PurgeTopicIds(GroupId, Arc<[TopicId]>),
     /// Gives the group its position in a topic that is being recovered, whatever members it has.
@@ -313,11 +313,20 @@ pub enum Event {
     ShareStateChanged(GroupId, Result<(), ResponseError>),
 }
 
+/// A topic that was deleted. Its name may be another topic's by the time a coordinator hears of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedTopic {
+    /// Its id.
+    pub id: TopicId,
+    /// Its name, which alone identifies the offsets that were stored without an id.
+    pub name: TopicName,
+}
+
 /// News of the topics, whose offsets are removed when they are deleted.
 #[derive(Clone)]
 pub enum TopicChange {
     /// These topics were deleted.
-    Deleted(Arc<[TopicName]>),
+    Deleted(Arc<[DeletedTopic]>),
     /// Partitions may have been added to existing topics.
     PartitionsAdded,
     /// Deletions may have been missed. The function tells whether a topic exists in the newest

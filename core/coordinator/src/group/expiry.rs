@@ -10,8 +10,8 @@ use super::offsets::tombstone;
 use super::state::Group;
 use super::writes::Completion;
 use super::{
-    Call, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType,
-    OffsetKey, Outputs, Request, Waiter,
+    Call, CommittedOffset, DeletedTopic, GroupCoordinator, GroupId, GroupRecord, GroupState,
+    GroupType, OffsetKey, Outputs, Request, Waiter,
 };
 
 impl GroupCoordinator {
@@ -104,11 +104,12 @@ impl GroupCoordinator {
     pub(super) fn purge_in_all_groups(
         &mut self,
         now: Tick,
-        topics: &Arc<[TopicName]>,
+        topics: &Arc<[DeletedTopic]>,
         out: &mut Outputs,
     ) {
-        let mut groups = self.offsets.groups_with(topics);
-        let pending = self.pending_offsets.keys().filter(|key| topics.contains(&key.topic));
+        let names: Vec<TopicName> = topics.iter().map(|topic| Arc::clone(&topic.name)).collect();
+        let mut groups = self.offsets.groups_with(&names);
+        let pending = self.pending_offsets.keys().filter(|key| names.contains(&key.topic));
         groups.extend(pending.map(|key| Arc::clone(&key.group)));
         for group in groups {
             let request = Request::PurgeTopics(group, Arc::clone(topics));
@@ -116,10 +117,22 @@ impl GroupCoordinator {
         }
     }
 
-    /// Removes the group's offsets for deleted topics, regardless of the group state.
-    pub(super) fn purge_topics(&mut self, id: &GroupId, topics: &[TopicName], out: &mut Outputs) {
-        let topics: BTreeSet<&TopicName> = topics.iter().collect();
-        let keys = self.offset_keys(id).into_iter().filter(|key| topics.contains(&key.topic));
+    /// Removes the group's offsets for deleted topics, regardless of the group state. Those that
+    /// it has committed, or is committing, for new topics of the same names stay.
+    pub(super) fn purge_topics(
+        &mut self,
+        id: &GroupId,
+        topics: &[DeletedTopic],
+        out: &mut Outputs,
+    ) {
+        let names: BTreeSet<&TopicName> = topics.iter().map(|topic| &topic.name).collect();
+        let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
+        let is_stale =
+            |offset: &CommittedOffset| offset.topic_id.is_nil() || ids.contains(&offset.topic_id);
+        let keys = self
+            .offset_keys(id)
+            .into_iter()
+            .filter(|key| names.contains(&key.topic) && self.candidates(key).all(is_stale));
         self.purge_offsets(id, keys.collect(), out);
     }
 

@@ -48,7 +48,9 @@ mod writes;
 
 use std::sync::Arc;
 
-pub use calls::{Call, Caller, ClientLibrary, Effect, Event, Request, Response, TopicChange};
+pub use calls::{
+    Call, Caller, ClientLibrary, DeletedTopic, Effect, Event, Request, Response, TopicChange,
+};
 pub use cluster::{Cluster, Topic};
 pub use consumer::{Assignor, TopicFilter};
 pub use coordinator::{GroupCoordinator, GroupSettings};

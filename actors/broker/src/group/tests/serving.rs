@@ -4,7 +4,7 @@ use actix::{Context, Handler, Message};
 use bytes::Bytes;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{HeartbeatRequest, SyncGroupRequest};
-use ottla_coordinator::group::TopicChange;
+use ottla_coordinator::group::{DeletedTopic, TopicChange};
 use ottla_runtime::tell;
 use ottla_wire::base::TopicName;
 
@@ -140,7 +140,8 @@ fn offsets_of_deleted_topics_are_removed() {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
         assert_eq!(coordinated.commit("simple", 7).await, 0);
-        coordinated.groups.0.publish(TopicChange::Deleted([TopicName::from("t")].into()));
+        let deleted = DeletedTopic { id: ottla_runtime::new_id(), name: TopicName::from("t") };
+        coordinated.groups.0.publish(TopicChange::Deleted([deleted].into()));
         until(async || coordinated.committed("simple").await.is_none()).await;
         assert!(coordinated.rig.close().await);
     });

@@ -89,3 +89,17 @@ fn offsets_of_a_missed_deletion_go_but_not_those_of_the_new_topic() {
     let left = [("t".to_owned(), 1, 5), ("v".to_owned(), 0, 5)];
     assert_eq!(harness.reloaded().fetch_all(true).unwrap(), left);
 }
+
+#[test]
+fn a_late_deletion_spares_the_offsets_of_the_new_topic() {
+    let mut harness = Harness::new();
+    // The partitions have offsets without a topic id, of the deleted topic, and of its successor.
+    for partition in 0..3_u8 {
+        let mut request = super::committing(super::GROUP, "", -1, "t", 5);
+        request.topics[0].topic_id = ottla_wire::base::TopicId::from_u128(partition.into());
+        request.topics[0].partitions[0].partition_index = partition.into();
+        harness.call("client", crate::group::Request::Commit(request));
+    }
+    harness.delete_topic("t");
+    assert_eq!(harness.reloaded().fetch_all(true).unwrap(), [("t".to_owned(), 2, 5)]);
+}

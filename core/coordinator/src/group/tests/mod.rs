@@ -120,8 +120,10 @@ impl Harness {
         self.advance(100);
     }
 
+    /// Deletes the topic of this name, whose id is 1.
     pub(super) fn delete_topic(&mut self, topic: &str) {
-        self.image(TopicChange::Deleted(Arc::from([Arc::from(topic)])));
+        let id = ottla_wire::base::TopicId::from_u128(1);
+        self.image(TopicChange::Deleted(Arc::from([DeletedTopic { id, name: Arc::from(topic) }])));
     }
 
     pub(super) fn call(&mut self, client: &str, request: Request) -> Waiter {
