@@ -162,11 +162,12 @@ impl Shared {
         PartitionActor: Handler<M>,
     {
         let image = self.node.image.load();
-        match image.partition(&partition.topic, partition.partition) {
-            Some(found) => {
+        let topic = image.topic(&partition.topic);
+        match topic.zip(image.partition(&partition.topic, partition.partition)) {
+            Some((topic, found)) => {
                 let missing =
                     PartitionError::NotLeader { leader: found.leader, epoch: found.leader_epoch };
-                self.node.partitions.send_or(partition, message, missing);
+                self.node.partitions.send_to(topic.id, partition, message, missing);
             }
             None => message.refuse(PartitionError::UnknownPartition),
         }

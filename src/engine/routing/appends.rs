@@ -116,7 +116,8 @@ impl PartitionAppends {
         let conditions = AppendConditions { expected_offset, ..AppendConditions::default() };
         let append =
             Append { records, acks, timeout_ms, origin: AppendOrigin::Client, conditions, reply };
-        self.partitions.send_or(&self.partition, append, PartitionError::LEADER_UNKNOWN);
+        let missing = PartitionError::LEADER_UNKNOWN;
+        self.partitions.send_to(self.id.topic_id, &self.partition, append, missing);
     }
 }
 

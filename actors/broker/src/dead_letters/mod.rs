@@ -18,10 +18,11 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::{DEAD_LETTER_ENABLE, Settings, accepts_dead_letters, topic_config};
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendOrigin;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, now};
-use ottla_wire::base::{BrokerId, Bug, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
 use crate::access::AccessControl;
@@ -89,6 +90,13 @@ pub(crate) struct DeadLetterWriter {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) controller: ControllerHandle,
     pub(crate) brokers: BrokerClient,
+}
+
+/// A partition of a dead-letter topic.
+struct Target {
+    topic_id: TopicId,
+    partition: TopicPartition,
+    leader: BrokerId,
 }
 
 impl DeadLetterWriter {
@@ -173,11 +181,8 @@ impl DeadLetterWriter {
         Ok(())
     }
 
-    /// The partition that takes the letters of `route`, and its leader.
-    fn target(
-        &self,
-        route: &DeadLetterRoute,
-    ) -> Result<(TopicPartition, BrokerId), DeadLetterError> {
+    /// The partition that takes the letters of `route`.
+    fn target(&self, route: &DeadLetterRoute) -> Result<Target, DeadLetterError> {
         let image = self.image.load();
         let topic = image.topic(&route.topic).ok_or(DeadLetterError::Missing)?;
         if !accepts_dead_letters(&image.topic_config(&route.topic)) {
@@ -190,13 +195,17 @@ impl DeadLetterWriter {
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let index = route.source.partition % count.max(1);
         match image.partition(&route.topic, index).filter(|it| it.has_leader()) {
-            Some(state) => Ok((TopicPartition::new(topic.name.clone(), index), state.leader)),
+            Some(state) => Ok(Target {
+                topic_id: topic.id,
+                partition: TopicPartition::new(topic.name.clone(), index),
+                leader: state.leader,
+            }),
             None => Err(DeadLetterError::Rejected(ResponseError::LeaderNotAvailable, None)),
         }
     }
 
     async fn append(&self, route: &DeadLetterRoute, records: Bytes) -> Result<(), DeadLetterError> {
-        let (partition, leader) = self.target(route)?;
+        let Target { topic_id, partition, leader } = self.target(route)?;
         if leader != self.broker_id {
             return self.produce(leader, &partition, records).await;
         }
@@ -209,7 +218,7 @@ impl DeadLetterWriter {
             conditions: AppendConditions::default(),
             reply,
         };
-        self.partitions.send(&partition, append);
+        self.partitions.send_to(topic_id, &partition, append, PartitionError::UnknownPartition);
         appended.await.map(drop).map_err(|it| DeadLetterError::Rejected(it.code, it.message))
     }
 

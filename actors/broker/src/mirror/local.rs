@@ -115,7 +115,6 @@ pub(super) fn delete_records(partitions: &Partitions, assignment: &Assignment, b
         timeout_ms: 0,
         reply: ReplyPort::new(drop),
     };
-    if partitions.topic_id(&assignment.partition) == Some(assignment.topic_id) {
-        partitions.send(&assignment.partition, prune);
-    }
+    let missing = PartitionError::UnknownPartition;
+    partitions.send_to(assignment.topic_id, &assignment.partition, prune, missing);
 }

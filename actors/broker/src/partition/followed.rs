@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Route, offer};
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{TopicId, TopicPartition};
 
 use super::{FollowerFetched, PartitionActor, PartitionCell, Partitions, Tail};
 
@@ -17,8 +17,15 @@ pub(crate) struct FollowedPartition {
 
 impl FollowedPartition {
     /// Returns `None` if this broker has no actor for the partition.
-    pub(crate) fn find(partitions: &Partitions, name: TopicPartition) -> Option<Self> {
+    pub(crate) fn find(
+        partitions: &Partitions,
+        topic_id: TopicId,
+        name: TopicPartition,
+    ) -> Option<Self> {
         let cell = Arc::clone(&*partitions.cells.get(&name)?);
+        if cell.spec.load().topic_id != topic_id {
+            return None;
+        }
         Some(Self { cell, route: partitions.route(&name)?, name })
     }
 

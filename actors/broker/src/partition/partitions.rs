@@ -278,9 +278,32 @@ impl Partitions {
         self.send_or(partition, message, PartitionError::UnknownPartition);
     }
 
+    /// Sends a message to a partition of the topic `topic_id`, and rejects it with `missing` if
+    /// this broker has no actor for that.
+    ///
+    /// Whoever has looked the partition up in the metadata must send this way. An image is
+    /// published before it is applied, so the actor of that name may be a deleted topic's.
+    pub fn send_to<M>(
+        &self,
+        topic_id: TopicId,
+        partition: &TopicPartition,
+        message: M,
+        missing: PartitionError,
+    ) where
+        M: Refusable + Message + Send + 'static,
+        M::Result: Send,
+        PartitionActor: Handler<M>,
+    {
+        if self.topic_id(partition) == Some(topic_id) {
+            self.send_or(partition, message, missing);
+        } else {
+            message.refuse(missing);
+        }
+    }
+
     /// Like `Self::send`, with `missing` as the error if this broker has no actor for the
     /// partition.
-    pub fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: PartitionError)
+    pub(crate) fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: PartitionError)
     where
         M: Refusable + Message + Send + 'static,
         M::Result: Send,
@@ -407,14 +430,16 @@ impl Partitions {
         self.cells.get(partition)?.high_watermark.get()
     }
 
-    /// Calls `f` with a hosted partition's published state. `f` must not use `self`, which is
-    /// locked.
+    /// Calls `f` with the published state of a hosted partition of the topic `topic_id`. `f` must
+    /// not use `self`, which is locked.
     pub(crate) fn with_tail<T>(
         &self,
+        topic_id: TopicId,
         partition: &TopicPartition,
         f: impl FnOnce(&Tail) -> T,
     ) -> Option<T> {
-        self.cells.get(partition).map(|cell| f(&cell.tail))
+        let cell = self.cells.get(partition)?;
+        (cell.spec.load().topic_id == topic_id).then(|| f(&cell.tail))
     }
 
     /// Returns the id of the topic that a hosted partition belongs to.

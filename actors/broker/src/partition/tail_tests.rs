@@ -33,7 +33,7 @@ fn at(offset: i64) -> TailRead {
 }
 
 fn read(rig: &Rig, read: TailRead) -> Option<ReadOutcome> {
-    rig.partitions.with_tail(&a0(), |tail| tail.read(&read)).expect("hosted")
+    rig.partitions.with_tail(spec("a", 0).topic_id, &a0(), |tail| tail.read(&read)).expect("hosted")
 }
 
 /// Opens the partition, and waits for its tail, which is published just after the reply.
@@ -52,7 +52,11 @@ fn watch(rig: &Rig, seen: i64) -> (Arc<FetchWait>, oneshot::Receiver<()>) {
     let (wait, woken) = FetchWait::new(1);
     let isolation = Isolation::ReadUncommitted;
     let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 0, deadline_ms: 0, isolation };
-    assert!(rig.partitions.with_tail(&a0(), |tail| tail.watch(Offset(seen), watcher)).unwrap());
+    assert!(
+        rig.partitions
+            .with_tail(spec("a", 0).topic_id, &a0(), |tail| tail.watch(Offset(seen), watcher))
+            .unwrap()
+    );
     (wait, woken)
 }
 
@@ -148,7 +152,9 @@ fn finished_fetches_do_not_accumulate_in_an_idle_partition() {
             // A fetch that is cancelled never closes its wait.
             drop(watch(rig, 0));
         }
-        let held = rig.partitions.with_tail(&a0(), |tail| tail.0.lock().consumers.len());
+        let held = rig
+            .partitions
+            .with_tail(spec("a", 0).topic_id, &a0(), |tail| tail.0.lock().consumers.len());
         assert!(held.unwrap() <= 8, "{held:?} watchers");
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         woken.await.expect("the open fetch is kept");
@@ -163,8 +169,10 @@ fn a_follower_cannot_wait_with_an_outdated_log_start_offset() {
         let ready = Arc::<ReadyPartitions>::default();
         let watcher = |serial| FollowerWatcher { ready: Arc::clone(&ready), number: 0, serial };
         let seen = Offset(0)..Offset(2);
-        let park =
-            |serial| rig.partitions.with_tail(&a0(), |it| it.watch_end(&seen, watcher(serial)));
+        let park = |serial| {
+            rig.partitions
+                .with_tail(spec("a", 0).topic_id, &a0(), |it| it.watch_end(&seen, watcher(serial)))
+        };
         park(1).unwrap().expect("caught up");
         let (reply, deleted) = ReplyPort::oneshot();
         rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), timeout_ms: 1_000, reply });

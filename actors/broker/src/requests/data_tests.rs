@@ -30,7 +30,7 @@ use ottla_client::ByteStream;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 use ottla_runtime::Clock;
-use ottla_wire::base::TopicId;
+use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::codec::ApiKey;
 use ottla_wire::record::BatchIter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -205,6 +205,22 @@ fn with_internals<F: Future<Output = ()>>(
         let done = tokio::time::timeout(Duration::from_secs(30), test).await;
         assert!(done.is_ok(), "the test timed out");
         broker.stop().await;
+    });
+}
+
+#[test]
+fn a_deleted_topics_partition_does_not_serve_its_successor() {
+    with_internals(&[], |internals, mut client, topic| async move {
+        assert_eq!(client.produce(9, &topic, 0).await, (0, 0));
+        // The image and the partition name different topics, as while the replica manager lags.
+        let mut spec =
+            (*internals.node.partitions.spec(&TopicPartition::new("t", 0)).unwrap()).clone();
+        spec.topic_id = ottla_runtime::new_id();
+        internals.node.partitions.update(spec);
+        let not_leader = kafka_protocol::error::ResponseError::NotLeaderOrFollower.code();
+        assert_eq!(client.produce(9, &topic, 0).await.0, not_leader);
+        let response = client.fetch(12, &fetch(12, &topic, &[(0, 0)])).await;
+        assert_eq!(response.responses[0].partitions[0].error_code, not_leader);
     });
 }
 

@@ -15,6 +15,7 @@ use crate::node::Node;
 /// A partition that exists in the metadata.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
+    pub(super) topic_id: TopicId,
     pub(super) partition: TopicPartition,
     /// The error to return while this broker has no actor for the partition.
     pub(super) missing: PartitionError,
@@ -123,6 +124,7 @@ fn named_target(
     let index = usize::try_from(partition).map_err(|_| PartitionError::UnknownPartition)?;
     let found = topic.partitions.get(index).ok_or(PartitionError::UnknownPartition)?;
     Ok(Target {
+        topic_id: topic.id,
         partition: TopicPartition { topic: Arc::clone(name), partition },
         missing: PartitionError::NotLeader { leader: found.leader, epoch: found.leader_epoch },
     })
@@ -141,7 +143,9 @@ where
     crate::partition::PartitionActor: actix::Handler<M>,
 {
     match target {
-        Ok(target) => node.partitions.send_or(&target.partition, message, target.missing),
+        Ok(target) => {
+            node.partitions.send_to(target.topic_id, &target.partition, message, target.missing);
+        }
         Err(refusal) => message.refuse(*refusal),
     }
 }

@@ -131,7 +131,7 @@ impl Loader {
         let (reply, found) = ReplyPort::oneshot();
         let (isolation, current_leader_epoch) = (Isolation::ReadUncommitted, self.source.epoch);
         let query = ListOffset { timestamp, isolation, current_leader_epoch, reply };
-        self.source.partitions.send(&self.source.partition, query);
+        self.source.send(query);
         Ok(found.await.map_err(PartitionError::code)?.map(|it| it.offset))
     }
 
@@ -142,7 +142,7 @@ impl Loader {
         }
         let (reply, found) = ReplyPort::oneshot();
         let query = EpochEnd { epoch, current_leader_epoch: self.source.epoch, reply };
-        self.source.partitions.send(&self.source.partition, query);
+        self.source.send(query);
         Ok(found.await.map_err(PartitionError::code)?.map(|(_, end)| end).filter(|it| it.0 >= 0))
     }
 }

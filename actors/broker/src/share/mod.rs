@@ -167,6 +167,7 @@ impl SharePartitionActor {
     ) -> Self {
         let source = Source {
             partitions: Arc::clone(&shares.host().partitions),
+            topic_id: key.topic_id,
             partition,
             epoch: LeaderEpoch::NONE,
             selection: Selection::PLAIN,

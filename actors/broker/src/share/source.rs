@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use ottla_log::partition::{Isolation, ReadRequest, ReadView};
+use actix::{Handler, Message};
+use ottla_log::partition::{Isolation, PartitionError, ReadRequest, ReadView};
 use ottla_runtime::{ReplyPort, monotonic_ms};
-use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use tokio::sync::oneshot;
 
 use crate::partition::messages::Read;
-use crate::partition::{FetchWait, FetchWatcher, Partitions, Tail, TailRead};
+use crate::partition::{
+    FetchWait, FetchWatcher, PartitionActor, Partitions, Refusable, Tail, TailRead,
+};
 use crate::storage::replies::ReadReply;
 
 /// The settings that shape a scan. When one changes, the unfinished records are scanned again.
@@ -27,27 +30,41 @@ impl Selection {
 #[derive(Clone)]
 pub(super) struct Source {
     pub(super) partitions: Arc<Partitions>,
+    pub(super) topic_id: TopicId,
     pub(super) partition: TopicPartition,
     pub(super) epoch: LeaderEpoch,
     pub(super) selection: Selection,
 }
 
 impl Source {
+    pub(super) fn send<M>(&self, message: M)
+    where
+        M: Refusable + Message + Send + 'static,
+        M::Result: Send,
+        PartitionActor: Handler<M>,
+    {
+        let missing = PartitionError::UnknownPartition;
+        self.partitions.send_to(self.topic_id, &self.partition, message, missing);
+    }
+
+    fn with_tail<T>(&self, f: impl FnOnce(&Tail) -> T) -> Option<T> {
+        self.partitions.with_tail(self.topic_id, &self.partition, f)
+    }
+
     pub(super) fn view(&self) -> Option<ReadView> {
-        self.partitions.with_tail(&self.partition, Tail::view)?
+        self.with_tail(Tail::view)?
     }
 
     pub(super) async fn read(&self, from: Offset, max_bytes: u32) -> ReadReply {
         let request = ReadRequest::at(from, self.selection.isolation);
         let request = ReadRequest { current_leader_epoch: self.epoch, ..request };
         let read = TailRead { request, max_bytes, allows_follower: false, now_ms: monotonic_ms() };
-        if let Some(Some(outcome)) = self.partitions.with_tail(&self.partition, |it| it.read(&read))
-        {
+        if let Some(Some(outcome)) = self.with_tail(|it| it.read(&read)) {
             return Ok(outcome);
         }
         let (reply, outcome) = ReplyPort::oneshot();
         let read = Read { request, max_bytes, allows_follower: false, reply };
-        self.partitions.send(&self.partition, read);
+        self.send(read);
         outcome.await
     }
 
@@ -56,7 +73,7 @@ impl Source {
         let ((wait, woken), isolation) = (FetchWait::new(1), self.selection.isolation);
         let watcher = FetchWatcher { wait, index: 0, deadline_ms: u64::MAX, isolation };
         // A watcher that the tail does not take is dropped, which resolves the receiver.
-        self.partitions.with_tail(&self.partition, |tail| tail.watch(seen, watcher));
+        self.with_tail(|tail| tail.watch(seen, watcher));
         woken
     }
 }

@@ -163,7 +163,12 @@ async fn review_topic(
         let logs = join_all(slice.iter().map(|&(index, epoch)| {
             let (reply, local) = ReplyPort::oneshot();
             let message = ReadLocalTier { epoch, retention_ms: retention.ms, reply };
-            handles.partitions.send(&name(index), message);
+            handles.partitions.send_to(
+                topic.id,
+                &name(index),
+                message,
+                PartitionError::UnknownPartition,
+            );
             timeout(MAX_WAIT, local)
         }));
         let logs = logs.await;

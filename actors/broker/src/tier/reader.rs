@@ -198,7 +198,9 @@ impl RemoteReader {
             Ok(Attempt::Gap(next)) => {
                 msg.read.request.fetch_offset = next;
                 msg.read.request.last_fetched_epoch = LeaderEpoch::NONE;
-                self.handles.partitions.send(&msg.log.partition, msg.read);
+                let topic_id = msg.log.key.topic_id;
+                let missing = PartitionError::UnknownPartition;
+                self.handles.partitions.send_to(topic_id, &msg.log.partition, msg.read, missing);
             }
             Ok(Attempt::Pending) if !msg.waits => {
                 let download = Some(self.progress.subscribe());

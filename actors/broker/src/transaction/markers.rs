@@ -111,7 +111,8 @@ pub(crate) fn write_local(
             return done(result.map(|()| None));
         };
         // A partition publishes its tail before it acknowledges a write.
-        let view = partitions.with_tail(&partition, |tail| tail.view()).flatten();
+        let view =
+            topic_id.and_then(|id| partitions.with_tail(id, &partition, |tail| tail.view())?);
         let bound = topic_id.zip(view.filter(|it| it.is_leader)).map(|(topic_id, view)| {
             MarkerBound { topic_id, leader_epoch: view.epoch, offset: view.bounds.high_watermark }
         });

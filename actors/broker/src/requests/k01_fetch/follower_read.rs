@@ -98,9 +98,10 @@ impl FollowerReads<'_> {
         image: &MetadataImage,
         requested: &FetchRequestPartition,
     ) -> Option<FollowedPartition> {
-        let name = targets::by_ref(image, &requested.topic, requested.partition).ok()?.partition;
+        let Target { topic_id, partition: name, .. } =
+            targets::by_ref(image, &requested.topic, requested.partition).ok()?;
         let is_in_sync = image.partition(&name.topic, name.partition)?.isr.contains(&self.replica);
-        is_in_sync.then(|| FollowedPartition::find(&self.node.partitions, name))?
+        is_in_sync.then(|| FollowedPartition::find(&self.node.partitions, topic_id, name))?
     }
 
     /// Reads partitions through their actors. Returns `None` if the broker is stopping.

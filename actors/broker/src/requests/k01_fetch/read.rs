@@ -159,7 +159,8 @@ impl<'a> FetchRead<'a> {
             // Only the actor counts bytes, which a fetch that takes any amount does not need.
             let in_tail = |tail: &Tail| tail.watch(seen, watcher());
             if missing > 1
-                || self.node.partitions.with_tail(&known.partition, in_tail) != Some(true)
+                || self.node.partitions.with_tail(known.topic_id, &known.partition, in_tail)
+                    != Some(true)
             {
                 targets::deliver(self.node, target, Watch { seen, watcher: watcher() });
                 with_actors.push(index);
@@ -213,7 +214,9 @@ impl<'a> FetchRead<'a> {
         let (request, max_bytes) = read_request(&self.requested[index], &self.limits);
         let read =
             TailRead { request, max_bytes, allows_follower: self.limits.allows_follower, now_ms };
-        self.node.partitions.with_tail(&target.partition, |tail| tail.read(&read))?
+        self.node
+            .partitions
+            .with_tail(target.topic_id, &target.partition, |tail| tail.read(&read))?
     }
 
     fn ask_actor(&self, index: usize, reply: ReplyPort<ReadReply>) {
