@@ -127,6 +127,31 @@ fn a_watcher_that_has_missed_something_is_woken_at_once() {
 }
 
 #[test]
+fn a_deletion_of_records_survives_a_crash_but_not_its_topic() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        rig.open(spec("a", 0)).await;
+        rig.append(&a0(), 1, batch(6)).await.expect("appended");
+        let (reply, deleted) = ReplyPort::oneshot();
+        rig.partitions.send(&a0(), DeleteRecords { before: Offset(4), timeout_ms: 0, reply });
+        assert_eq!(deleted.await, Ok(Offset(4)));
+        rig.crash().await;
+
+        let rig = Rig::real(path);
+        assert_eq!(rig.open(spec("a", 0)).await.log_start, Offset(4));
+        rig.partitions.stop(&a0(), true).await;
+        rig.crash().await;
+
+        let rig = Rig::real(path);
+        let mut successor = spec("a", 0);
+        successor.topic_id = TopicId::from_u128(78);
+        let bounds = rig.open(successor).await;
+        assert_eq!((bounds.log_start, bounds.log_end), (Offset::ZERO, Offset::ZERO));
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
 fn deleted_records_are_out_of_range() {
     run(async |path| {
         let rig = Rig::real(path);

@@ -92,6 +92,11 @@ impl DamagedLogs {
         }
     }
 
+    /// Forgets what a deleted log had lost, which says nothing about the next log of its name.
+    pub(super) fn forget_loss(&self, partition: &TopicPartition) {
+        self.state.lock().losses.remove(partition);
+    }
+
     pub(crate) fn losses(&self) -> BTreeMap<TopicPartition, Range<Offset>> {
         self.state.lock().losses.clone()
     }

@@ -272,7 +272,7 @@ impl Handler<MoveLogStart> for StorageActor {
 }
 
 impl StorageActor {
-    /// Advances the log start offset and notifies the partition.
+    /// Advances the log start offset, notifies the partition, and replies once that is durable.
     pub(super) fn move_log_start(&mut self, msg: MoveLogStart) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
         if !slot.is_synced(msg.if_synced) {
@@ -283,7 +283,7 @@ impl StorageActor {
                 slot.partition.notify(LogStartMoved(start));
                 self.dir.log_dir().update_log_checkpoints(slot.log.log());
                 self.publish_damage(msg.log);
-                msg.reply.send(Ok(start));
+                self.push_job(Job::WriteLogStart(start, msg.reply));
             }
             Err(error) => {
                 let refusal = self.read_failed(msg.log, error);

@@ -277,7 +277,9 @@ impl Slot {
 
     /// Whether applying a follower action waits for an fsync even if it does not truncate.
     pub(super) fn may_sync(&self, message: &FollowLog) -> bool {
-        self.log.pending().is_some() || has_abort_marker(message.records())
+        self.log.pending().is_some()
+            || has_abort_marker(message.records())
+            || message.leader_start > self.log.log().log_start_offset()
     }
 
     /// Whether to truncate to the high watermark before fetching. Without leader epochs, that is
@@ -373,6 +375,9 @@ impl Slot {
             let start = message.leader_start.min(self.log.log().log_end_offset());
             if start > self.log.log().log_start_offset() {
                 self.log.advance_log_start(start)?;
+                // The next fetch reports this offset, which may complete a DeleteRecords request.
+                dir.update_log_checkpoints(self.log.log());
+                dir.write_log_starts()?;
                 is_trimmed = self.log.log().has_segment_below_start();
             }
             Ok(())

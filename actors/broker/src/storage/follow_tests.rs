@@ -29,9 +29,8 @@ fn led_by(leader: BrokerId) -> PartitionSpec {
     PartitionSpec { leadership, ..spec("heavy", 0) }
 }
 
-fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<ReplicateReply> {
-    let (reply, response) = ReplyPort::oneshot();
-    let command = LogCommand {
+fn command(action: FollowerAction, committed: i64) -> LogCommand {
+    LogCommand {
         partition: name(),
         topic_id: spec("heavy", 0).topic_id,
         epoch: EPOCH,
@@ -40,8 +39,12 @@ fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<R
         leader_start: Offset::NONE,
         expired: None,
         late_writes_start: None,
-    };
-    rig.partitions.send(&name(), Replicate { command, reply });
+    }
+}
+
+fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<ReplicateReply> {
+    let (reply, response) = ReplyPort::oneshot();
+    rig.partitions.send(&name(), Replicate { command: command(action, committed), reply });
     response
 }
 
@@ -90,6 +93,22 @@ async fn restarted_as_follower(path: &Path) -> Rig {
 fn run(test: impl AsyncFnOnce(&Path)) {
     let dir = tempfile::tempdir().expect("a directory");
     actix_rt::System::new().block_on(test(dir.path()));
+}
+
+#[test]
+fn a_log_start_offset_that_a_follower_reports_survives_a_crash() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        fill(&rig, END).await;
+        let command = LogCommand { leader_start: Offset(4), ..command(append_of(END..END), END) };
+        let (reply, position) = ReplyPort::oneshot();
+        rig.partitions.send(&name(), Replicate { command, reply });
+        assert_eq!(position.await.expect("applied").start, Offset(4));
+        rig.crash().await;
+        let rig = Rig::real(path);
+        assert_eq!(rig.open(led_by(BrokerId(2))).await.log_start, Offset(4));
+        assert!(rig.close().await);
+    });
 }
 
 #[test]

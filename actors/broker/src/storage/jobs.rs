@@ -11,7 +11,7 @@ use ottla_log::storage::{
     write_partition_metadata,
 };
 use ottla_runtime::{InFlight, blocking, new_id, now, tell};
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 
 use super::dir::DisplacedLog;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
@@ -234,6 +234,9 @@ impl Job {
                 });
                 JobDone::Swept(written)
             }
+            Self::WriteLogStart(start, reply) => {
+                JobDone::LogStartWritten(dir.log_dir().write_log_starts().map(|()| start), reply)
+            }
             Self::Close(logs, good, reply) => {
                 let closed = close_all(dir.log_dir(), logs);
                 if let Err(error) = &closed {
@@ -274,11 +277,14 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         dir.add_displaced(DisplacedLog { partition: partition.clone(), topic_id: other, path });
         exists = false;
     }
+    if !exists {
+        log_dir.clear_stale_checkpoints(&spec.partition)?;
+    }
     let mut state = log_dir.state_of(&spec.partition);
     // The clean-shutdown marker applies only to the first open of a log in this process. After
     // that, the log can be trusted only up to its last checkpoint.
     state.clean &= dir.first_open(&spec.partition);
-    let mut open = OpenLog {
+    let open = OpenLog {
         env: log_dir.env().clone(),
         dir: &path,
         partition: spec.partition.clone(),
@@ -287,16 +293,11 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         now: now(),
         progress: log_dir.progress(),
     };
-    // The partition's directory is missing, so the log starts empty. Keep its checkpointed log
-    // start offset, so that the offsets of deleted records are not reused.
-    if !exists {
-        log_dir.clear_stale_checkpoints(&spec.partition)?;
-        open.state.end = Offset::ZERO;
-    }
-    let mut log = if !exists && open.state.log_start == Offset::ZERO {
-        PartitionLog::create(&open, spec.rules.clone())?
-    } else {
+    let inherits_start = Bug::LogStartInherited.is_planted() && open.state.log_start > Offset::ZERO;
+    let mut log = if exists || inherits_start {
         PartitionLog::open(&open, spec.rules.clone())?.0
+    } else {
+        PartitionLog::create(&open, spec.rules.clone())?
     };
     if log.log().lost_tail_start().is_some() {
         // Above the recovery point, the next recovery would end the log at the skipped offsets.

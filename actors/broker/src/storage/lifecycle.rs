@@ -10,8 +10,8 @@ use ottla_wire::base::TopicPartition;
 use super::StorageActor;
 use super::events::{Attached, AttachedLog, LogLost, NotOpenYet};
 use super::messages::{
-    Attach, CloseAll, Closing, DirectoryFailed, Evict, Job, JobDone, LaneName, LogId, Opened,
-    Reconfigure, Release,
+    Attach, CloseAll, Closing, DirectoryFailed, Evict, FAILED, Job, JobDone, LaneName, LogId,
+    Opened, Reconfigure, Release,
 };
 use super::ops::LogOp;
 use super::slot::Slot;
@@ -106,6 +106,7 @@ impl StorageActor {
         if delete {
             let log_dir = Arc::clone(self.dir.log_dir());
             let name = log.log().partition().to_string();
+            self.dir.damaged().forget_loss(log.log().partition());
             if let Err(error) = log_dir.delete_log(log.into_log(), new_id(), now) {
                 tracing::error!(partition = name, %error, "cannot delete the log");
                 self.check_health();
@@ -230,6 +231,11 @@ impl Handler<JobDone> for StorageActor {
                     tracing::error!(%error, "housekeeping failed");
                     self.check_health();
                 }
+            }
+            JobDone::LogStartWritten(Ok(start), reply) => reply.send(Ok(start)),
+            JobDone::LogStartWritten(Err(_), reply) => {
+                reply.send(Err(FAILED));
+                self.check_health();
             }
             JobDone::Closed(good, reply) => reply.send(Some(good)),
             JobDone::Released(reply) => reply.send(Some(())),

@@ -328,6 +328,8 @@ pub(super) enum JobDone {
     Flushed(LogId, Result<Flushed, StorageError>),
     /// Files were deleted, or checkpoints written.
     Swept(Result<(), StorageError>),
+    /// A new log start offset was checkpointed.
+    LogStartWritten(Result<Offset, StorageError>, ReplyPort<DeleteRecordsReply>),
     /// All logs were fsynced for a clean shutdown.
     Closed(bool, ReplyPort<Option<bool>>),
     /// A released log was fsynced.
@@ -402,6 +404,8 @@ pub(super) enum Job {
     Flush(LogId, FlushJob),
     /// Delete files and, if the flag is set, write the directory's checkpoints.
     Sweep(Vec<DeleteJob>, bool),
+    /// Checkpoint the log start offsets, before this one is reported.
+    WriteLogStart(Offset, ReplyPort<DeleteRecordsReply>),
     /// Close and fsync all logs for a clean shutdown.
     Close(Vec<Closing>, bool, ReplyPort<Option<bool>>),
     /// Fsync a log that was closed because its partition stopped.

@@ -432,3 +432,38 @@ fn manifests_and_the_copy_of_log_starts_count_unless_an_earlier_release_has_run(
         assert_eq!(disk.exists(&log.join(names::MANIFEST)).unwrap(), !has_run);
     }
 }
+
+#[test]
+fn a_new_log_inherits_no_checkpoint_whichever_write_fails_first() {
+    const EMFILE: i32 = 24;
+    let partition = TopicPartition::new("t", 0);
+    for call in 0.. {
+        let disk = CrashDisk::new();
+        let dir = open_data(&disk);
+        for which in Checkpoint::ALL {
+            dir.update_checkpoint(which, &partition, Some(Offset(100)));
+        }
+        dir.write_checkpoints().unwrap();
+        // The process was killed after it had deleted the log, and before the next checkpoint.
+        let disk = disk.restart(Survival::Written);
+        drop(dir);
+        let failing = ErrnoDisk::over(Arc::new(disk.clone()));
+        let path = Path::new("/data");
+        let dir = LogDir::open(Arc::new(failing.clone()), path, &owner(), Uuid::nil(), Tick::at(0))
+            .unwrap();
+        let failed_call = failing.calls() + call;
+        failing.fail(failed_call, 1, EMFILE);
+        let cleared = dir.clear_stale_checkpoints(&partition);
+        let is_last = failing.calls() <= failed_call;
+        if cleared.is_ok() || dir.clear_stale_checkpoints(&partition).is_ok() {
+            let restarted = open_data(&disk.copy(Survival::Synced));
+            for which in Checkpoint::ALL {
+                assert_eq!(dir.checkpoint(which, &partition), None, "call {call}");
+                assert_eq!(restarted.checkpoint(which, &partition), None, "call {call}");
+            }
+        }
+        if is_last {
+            return cleared.unwrap();
+        }
+    }
+}

@@ -34,7 +34,7 @@ pub use layout::{read_partition_metadata, write_partition_metadata};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
-use ottla_wire::base::{HashSet, Offset, Tick, TopicPartition};
+use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use parking_lot::Mutex;
 pub use restore::RestoreTarget;
 pub(super) use restore::check_not_restoring;
@@ -147,12 +147,21 @@ impl Checkpoints {
         }
     }
 
+    fn lists(&self, partition: &TopicPartition) -> bool {
+        self.entries.iter().any(|entries| entries.contains_key(partition))
+    }
+
+    /// Removes the entries of a log that is gone, and notes that the files may still have them.
+    fn forget(&mut self, partition: &TopicPartition) {
+        for which in Checkpoint::ALL {
+            self.set(which, partition, None);
+        }
+        self.deleted.insert(partition.clone());
+    }
+
     /// The deleted logs that will be absent from the next checkpoint files written.
     fn deleted_and_unlisted(&self) -> HashSet<TopicPartition> {
-        let named = |partition: &TopicPartition| {
-            self.entries.iter().any(|entries| entries.contains_key(partition))
-        };
-        self.deleted.iter().filter(|partition| !named(partition)).cloned().collect()
+        self.deleted.iter().filter(|partition| !self.lists(partition)).cloned().collect()
     }
 }
 
@@ -398,22 +407,7 @@ impl LogDir {
         self.keep_incarnation_cached();
         let settled = self.checkpoints.lock().deleted_and_unlisted();
         for which in Checkpoint::ALL {
-            let entries = {
-                let mut checkpoints = self.checkpoints.lock();
-                let flag = checkpoints.changed.get_mut(which.index());
-                if !flag.is_some_and(std::mem::take) {
-                    continue;
-                }
-                checkpoints.entries.get(which.index()).cloned().unwrap_or_default()
-            };
-            let written = checkpoint::write(&*self.env.disk, &self.path, which, &entries);
-            if let Err(error) = written {
-                // Mark the file dirty again so that the next call retries it.
-                if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
-                    *flag = true;
-                }
-                return Err(self.env.health.handle_error(error));
-            }
+            self.write_if_changed(which)?;
         }
         self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
         if self.unopened.lock().is_empty() {
@@ -422,17 +416,61 @@ impl LogDir {
         Ok(())
     }
 
-    /// Clears the checkpoint entries of an older log of the same name, so that they are not applied
-    /// to the new log after a crash. Blocks on fsync if there are any.
+    /// Writes one checkpoint file if it has changed. The caller must hold `writing`.
+    fn write_if_changed(&self, which: Checkpoint) -> Result<(), StorageError> {
+        let entries = {
+            let mut checkpoints = self.checkpoints.lock();
+            let flag = checkpoints.changed.get_mut(which.index());
+            if !flag.is_some_and(std::mem::take) {
+                return Ok(());
+            }
+            checkpoints.entries.get(which.index()).cloned().unwrap_or_default()
+        };
+        checkpoint::write(&*self.env.disk, &self.path, which, &entries).map_err(|error| {
+            // Mark the file dirty again so that the next call retries it.
+            if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
+                *flag = true;
+            }
+            self.env.health.handle_error(error)
+        })
+    }
+
+    /// Makes the recorded log start offsets durable, so that no crash brings deleted records back.
+    /// Blocks on fsync.
+    ///
+    /// # Errors
+    /// Fails if the directory is offline. A full disk only leaves the write to the next checkpoint,
+    /// because deleting records is the way to free it.
+    pub fn write_log_starts(&self) -> Result<(), StorageError> {
+        self.env.health.check()?;
+        let _alone = self.writing.lock();
+        if let Err(error) = self.write_if_changed(Checkpoint::LogStart) {
+            self.env.health.check()?;
+            tracing::warn!(
+                %error,
+                "cannot checkpoint the log start offsets yet: a crash may undo deletions of records"
+            );
+        }
+        Ok(())
+    }
+
+    /// Durably clears the checkpoint entries of an earlier log of the same name. Call it before a
+    /// log is created: the files name no topic id, so an entry is valid only for the directory that
+    /// it was written for. Blocks on fsync if there are any.
     ///
     /// # Errors
     /// Fails if the checkpoint files cannot be written.
     pub fn clear_stale_checkpoints(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        if !self.checkpoints.lock().deleted.remove(partition) {
-            return Ok(());
-        }
-        for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::LogStart) {
-            self.update_checkpoint(which, partition, None);
+        let start = self.checkpoint(Checkpoint::LogStart, partition);
+        {
+            let mut checkpoints = self.checkpoints.lock();
+            if !checkpoints.deleted.contains(partition) && !checkpoints.lists(partition) {
+                return Ok(());
+            }
+            checkpoints.forget(partition);
+            if Bug::LogStartInherited.is_planted() {
+                checkpoints.set(Checkpoint::LogStart, partition, start);
+            }
         }
         self.write_checkpoints()
     }
@@ -580,10 +618,7 @@ impl LogDir {
         self.claim_name(partition)?;
         self.unopened.lock().remove(partition);
         self.confirmed.lock().remove(partition);
-        for which in Checkpoint::ALL {
-            self.update_checkpoint(which, partition, None);
-        }
-        self.checkpoints.lock().deleted.insert(partition.clone());
+        self.checkpoints.lock().forget(partition);
         let from = self.partition_dir(partition);
         let to = self.path.join(name);
         let renamed = self.env.disk.rename(&from, &to);

@@ -82,9 +82,7 @@ impl LogDir {
         });
         let moved = marked.and_then(|()| to.rename_future(path, partition));
         if moved.is_err() {
-            Checkpoint::ALL
-                .into_iter()
-                .for_each(|which| to.update_checkpoint(which, partition, None));
+            to.checkpoints.lock().forget(partition);
             self.remove_move_marker(partition)?;
         }
         moved
