@@ -1,7 +1,7 @@
 //! The lock that lets one owner at a time open the metadata log, and what a process remembers
 //! about its log from one owner to the next.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -20,6 +20,8 @@ pub struct LogLock {
 struct History {
     /// The number of entries that this process has applied.
     applied: AtomicU64,
+    /// Whether this process has caught up with a leader.
+    has_caught_up: AtomicBool,
     /// Why the log must not be used again.
     failure: OnceLock<String>,
 }
@@ -36,6 +38,15 @@ impl LogLock {
     pub(super) async fn acquire(&self) -> LogGuard {
         let held = Arc::new(Arc::clone(&self.mutex).lock_owned().await);
         LogGuard { _held: held, history: Arc::clone(&self.history) }
+    }
+
+    /// Whether an earlier owner has caught up, so that the log is as new as all else on this node.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.history.has_caught_up.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn on_caught_up(&self) {
+        self.history.has_caught_up.store(true, Ordering::Relaxed);
     }
 
     /// Why the log must not be used again, if so.

@@ -14,7 +14,7 @@ use openraft::{Config, ReadPolicy, SnapshotPolicy, StorageHelper};
 use ottla_log::storage::{JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
 use ottla_runtime::{monotonic_ms, random};
-use ottla_wire::base::{BrokerId, Offset, Tick};
+use ottla_wire::base::{BrokerId, Bug, Offset, Tick};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -43,6 +43,12 @@ const SINGLE_VOTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a node logs that it is waiting for the quorum.
 const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The pause before a starting node asks the leader again how far it must catch up.
+const CATCH_UP_BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long it waits for those entries, which a deposed leader never commits.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The range from which the terms that a restored single voter skips are drawn.
 const MIN_SKIPPED_TERMS: u64 = 1_000;
@@ -316,8 +322,11 @@ impl RaftConsensus {
         self.node.voter.set_cluster_exists();
     }
 
-    /// Waits until the quorum has a leader and this node has applied its own log. Returns the image
-    /// at that point, which may be behind the leader's; each later entry goes to the channel.
+    /// Waits until this node has applied every entry that was committed before its process
+    /// started. Returns the image at that point; each later entry goes to the channel.
+    ///
+    /// No earlier image is published. If the node's metadata log was lost or rolled back, its other
+    /// logs are newer than those images, and acting on them would repeat old deletions.
     ///
     /// # Errors
     /// The node has stopped, or a single voter cannot apply its log.
@@ -327,16 +336,16 @@ impl RaftConsensus {
             let applied = it.last_applied.map(|id| id.index);
             it.current_leader.is_some() && applied.is_some() && applied >= it.last_log_index
         };
+        let since_ms = monotonic_ms();
+        let mut logged_ms = since_ms;
         loop {
             let is_single = members.voters() == [view.me] && voter.trust() == LogTrust::Complete;
             let limit = if is_single { SINGLE_VOTER_TIMEOUT } else { WAITING_LOG_INTERVAL };
             let wait = raft.wait(Some(limit));
             match wait.metrics(is_applied, "the metadata log is applied").await {
-                Ok(metrics) if is_single || metrics.current_leader != Some(metrics.id) => break,
-                // This leader may have been deposed without its knowledge.
-                Ok(_) if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok() => break,
-                Ok(_) => tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await,
-                Err(WaitError::Timeout(..)) if !is_single => self.log_waiting(),
+                Ok(metrics) if is_single || self.is_current(&metrics, since_ms).await => break,
+                Ok(_) => tokio::time::sleep(CATCH_UP_BACKOFF).await,
+                Err(WaitError::Timeout(..)) if !is_single => {}
                 Err(error) => {
                     self.settings.check_usable()?;
                     tracing::error!(%error, "the metadata log was not applied in time");
@@ -344,9 +353,33 @@ impl RaftConsensus {
                 }
             }
             self.settings.check_usable()?;
+            if Duration::from_millis(monotonic_ms() - logged_ms) >= WAITING_LOG_INTERVAL {
+                logged_ms = monotonic_ms();
+                self.log_waiting();
+            }
         }
         self.settings.check_usable()?;
+        self.settings.lock.on_caught_up();
         Ok(self.latest.start_publishing())
+    }
+
+    /// Whether this node has, or soon gets, all entries that were committed before `since_ms`.
+    async fn is_current(&self, metrics: &Metrics, since_ms: u64) -> bool {
+        let raft = &self.node.raft;
+        if metrics.current_leader == Some(metrics.id) {
+            // This leader may have been deposed without its knowledge.
+            return raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
+        }
+        // A running broker whose controller restarts must not be left without images meanwhile.
+        if self.settings.lock.has_caught_up() || Bug::OldMetadataApplied.is_planted() {
+            return true;
+        }
+        let elapsed_ms = monotonic_ms() - since_ms;
+        let Some(index) = self.status().await.and_then(|it| it.read_index(elapsed_ms)) else {
+            return false;
+        };
+        let wait = raft.wait(Some(CATCH_UP_TIMEOUT));
+        wait.applied_index_at_least(Some(index), "the leader's log is applied").await.is_ok()
     }
 
     fn log_waiting(&self) {
@@ -354,7 +387,9 @@ impl RaftConsensus {
         let voters = Some(members.voters()).filter(|voters| !voters.is_empty());
         let voters = voters.unwrap_or_else(|| voter.configured().to_vec());
         let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        if voters.is_empty() {
+        if let Some(leader) = self.leader() {
+            tracing::info!(%leader, "waiting for the latest metadata from the active controller");
+        } else if voters.is_empty() {
             tracing::info!(
                 "waiting for the metadata quorum: no active controller is elected; if the other \
                  voters need this node's vote, list all voters in controller.quorum.voters"

@@ -152,6 +152,23 @@ pub struct ReplicaProgress {
     pub silent_ms: i64,
 }
 
+impl QuorumStatus {
+    /// The index up to which a node must apply the log in order to have all that was committed
+    /// `age_ms` ago. `None` unless a majority has followed the leader since then, because it may
+    /// have been deposed before.
+    ///
+    /// This is the leader's last entry, since a new leader does not know yet which are committed.
+    pub(super) fn read_index(&self, age_ms: u64) -> Option<u64> {
+        let has_followed =
+            |voter: &&ReplicaProgress| u64::try_from(voter.silent_ms).is_ok_and(|ms| ms <= age_ms);
+        if self.voters.iter().filter(has_followed).count() <= self.voters.len() / 2 {
+            return None;
+        }
+        let leader = self.voters.iter().find(|voter| voter.id.0 == self.leader)?;
+        u64::try_from(leader.log_end_offset).ok()?.checked_sub(1)
+    }
+}
+
 impl Default for QuorumStatus {
     fn default() -> Self {
         Self { leader: -1, epoch: 0, committed: 0, voters: Vec::new(), observers: Vec::new() }

@@ -340,3 +340,18 @@ fn a_moved_voter_does_not_wait_for_a_removed_one_that_the_settings_still_list() 
         cluster.commit("last").await;
     });
 }
+
+#[test]
+fn a_leader_that_may_have_been_deposed_does_not_say_what_is_current() {
+    let status = |silences: [i64; 3]| {
+        let voters = VOTERS.into_iter().zip(silences);
+        let voters = voters.map(|(id, silent_ms)| crate::wire::ReplicaProgress {
+            id,
+            log_end_offset: 9,
+            silent_ms,
+        });
+        QuorumStatus { leader: 1, committed: 4, voters: voters.collect(), ..Default::default() }
+    };
+    assert_eq!(status([0, 100, -1]).read_index(100), Some(8));
+    assert_eq!(status([0, 101, -1]).read_index(100), None);
+}

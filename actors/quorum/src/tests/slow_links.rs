@@ -73,3 +73,33 @@ fn a_node_catches_up_on_megabytes_of_log_or_snapshot() {
         });
     }
 }
+
+#[test]
+fn a_node_publishes_no_image_from_before_it_has_caught_up() {
+    for loss in ["nothing", "a rollback", "the whole log"] {
+        simulate(1, async || {
+            let mut cluster = Cluster::start(1_000).await;
+            cluster.commit("a").await;
+            cluster.same_image().await;
+            let [leader, node, _] = cluster.roles();
+            let backup = cluster.disks[&node].copy_files();
+            cluster.commit("b").await;
+            cluster.same_image().await;
+            cluster.kill(node, Survival::Written).await;
+            // These entries need many requests.
+            for _ in 0..100 {
+                write(&cluster.running(leader), vec![setting(20_000)]).await;
+            }
+            cluster.commit("last").await;
+            match loss {
+                "a rollback" => cluster.disks.insert(node, backup),
+                "the whole log" => cluster.disks.insert(node, CrashDisk::new()),
+                _ => None,
+            };
+            *cluster.wires.links.lock() = Links { distant: Some(node), ..SLOW };
+            cluster.open_as(node, Quorum::existing).await;
+            let first = cluster.running(node).catch_up().await.unwrap();
+            assert!(first.topic("last").is_some(), "after {loss}");
+        });
+    }
+}
