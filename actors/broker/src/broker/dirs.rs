@@ -12,10 +12,11 @@ use ottla_log::storage::start::{
     inspect, inspect_in_use, summarize_partitions, write_dir_locations,
 };
 use ottla_log::storage::{
-    Disk, ErrorClass, LogDir, MetadataScan, Owner, PendingImport, StorageError, base64_uuid,
-    complete_interrupted_moves, create_dir_durably, quarantine_metadata,
+    Disk, ErrorClass, JoiningMark, LogDir, MetadataFault, MetadataScan, Owner, PendingImport,
+    StorageError, base64_uuid, complete_interrupted_moves, create_dir_durably, quarantine_metadata,
+    write_partition_metadata,
 };
-use ottla_metadata::{MetadataImage, MetadataImport};
+use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
 use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
 use uuid::Uuid;
@@ -80,6 +81,7 @@ pub fn startup_settings(settings: &Settings) -> StartupSettings {
                 || quorum.bootstrap.len() > usize::from(quorum.votes())
         }),
         forms_cluster: false,
+        copies_metadata: false,
     }
 }
 
@@ -132,6 +134,21 @@ pub(super) fn identifies_cluster(seen: &Inventory) -> bool {
     metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some())
 }
 
+/// The id of the node's cluster, if its metadata log is corrupt and no setting says what to do
+/// about that. Another node may have an intact copy.
+pub(super) fn cluster_of_corrupt_metadata<'a>(
+    settings: &Settings,
+    seen: &'a Inventory,
+) -> Option<(&'a str, &'a MetadataFault)> {
+    let fault = seen.metadata.as_ref()?.fault.as_ref()?;
+    let policy = UnknownLogsPolicy::from_name(&settings.ottla_unknown_logs);
+    if policy != UnknownLogsPolicy::Refuse || matches!(fault, MetadataFault::Foreign { .. }) {
+        return None;
+    }
+    let meta = seen.dirs.iter().find_map(|dir| dir.meta.as_ref())?;
+    Some((&meta.cluster_id, fault))
+}
+
 /// Opens every log directory. An unusable one is skipped and logged as an error, as long as another
 /// is usable.
 ///
@@ -156,12 +173,19 @@ fn open_blocking(
     Discovered { scan, cluster, takeover }: Discovered,
 ) -> Result<Opened, StartError> {
     let is_formed = cluster.as_ref().is_some_and(|it| it.is_formed);
-    let asked = StartupSettings {
+    let mut asked = StartupSettings {
         is_takeover: takeover.is_some(),
         forms_cluster: scan.is_none() && !is_formed,
         ..startup_settings(settings)
     };
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
+    asked.copies_metadata = if scan.metadata.as_ref().is_some_and(|it| it.fault.is_some()) {
+        is_formed
+    } else {
+        // The scan overlooks a log that has nothing but this mark.
+        let joining = JoiningMark::of(&metadata_log_in(&scan.metadata_dir));
+        !asked.forms_cluster && joining.is_set(&**disk).map_err(StartError::LogDir)?
+    };
     if scan.metadata.as_ref().is_some_and(|it| it.image.is_drill()) {
         super::check_drill(settings).map_err(StartError::Setting)?;
     }
@@ -242,6 +266,9 @@ fn open_blocking(
     if let Some(takeover) = &takeover {
         takeover::write_topic_ids(&**disk, &scan, takeover).map_err(StartError::LogDir)?;
     }
+    if plan.discard_metadata {
+        discard_metadata(&**disk, &plan.metadata_dir).map_err(StartError::LogDir)?;
+    }
     let pending = renew_metadata(&**disk, &scan, &plan, &dirs).map_err(StartError::LogDir)?;
     let lost = pending.as_ref().map(|it| it.read(&**disk)).transpose();
     let lost = lost.map_err(StartError::LogDir)?;
@@ -252,6 +279,9 @@ fn open_blocking(
             .map(|found| Import::Logs { found, is_metadata_new: is_new || plan.renew_metadata }),
     };
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
+    if settings.quorum.is_some() {
+        restore_topic_ids(&scan, BrokerId(settings.node_id), &dirs);
+    }
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
     let Plan { metadata_dir, lost_dirs: ids, .. } = plan;
     let (cluster_id, last_image) = (cluster_id.into(), last_image.into());
@@ -281,6 +311,52 @@ fn is_unused_node(seen: &Inventory) -> bool {
     let is_blank = |metadata: &MetadataScan| metadata.fault.is_none() && metadata.is_unused;
     seen.metadata.as_ref().is_none_or(is_blank)
         && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
+}
+
+fn metadata_log_in(home: &Path) -> PathBuf {
+    home.join(format!("{CLUSTER_METADATA}-0"))
+}
+
+/// Replaces a corrupt metadata log by an empty one. Its joining mark tells the quorum that this
+/// node has forgotten its votes and entries, and a later start that the copy is not complete.
+fn discard_metadata(disk: &dyn Disk, home: &Path) -> Result<(), StorageError> {
+    let to = quarantine_metadata(disk, home, fresh_id())?;
+    tracing::warn!(
+        to = %to.display(),
+        "corrupt metadata log quarantined; copying the metadata from the cluster"
+    );
+    let path = metadata_log_in(home);
+    if let Err(source) = disk.create_dir_all(&path).and_then(|()| disk.sync_dir(home)) {
+        return Err(StorageError::Io { action: "create directory", path, source });
+    }
+    JoiningMark::of(&path).set_if_new(disk)
+}
+
+/// Rewrites the `partition.metadata` files that a power loss has taken, from the node's own
+/// metadata, which is as old as its logs. The image by which the logs are opened is the cluster's,
+/// in which their names may belong to later topics.
+fn restore_topic_ids(seen: &Inventory, broker: BrokerId, dirs: &[LogDir]) {
+    let Some(metadata) = &seen.metadata else { return };
+    if metadata.fault.is_some() || metadata.is_joining {
+        return;
+    }
+    for found in &seen.dirs {
+        let Some(dir) = dirs.iter().find(|dir| dir.path() == found.path) else { continue };
+        for (partition, _) in found.partitions.iter().filter(|(_, id)| id.is_none()) {
+            let state = metadata.image.partition(&partition.topic, partition.partition);
+            if state.is_some_and(|it| it.replicas.contains(&broker))
+                && dir.partitions().binary_search(partition).is_ok()
+                && let Some(topic) = metadata.image.topic(&partition.topic)
+                && let Err(error) = write_partition_metadata(
+                    &*dir.env().disk,
+                    &dir.partition_dir(partition),
+                    topic.id,
+                )
+            {
+                tracing::warn!(%partition, %error, "cannot restore the topic id of a log");
+            }
+        }
+    }
 }
 
 /// Makes way for a new metadata log, if the plan says so. Returns the old log that is to be

@@ -432,5 +432,8 @@ mod ends_tests;
 mod hang_tests;
 
 #[cfg(test)]
+mod rejoin_tests;
+
+#[cfg(test)]
 #[path = "transaction_tests.rs"]
 mod transaction_tests;

@@ -156,8 +156,8 @@ impl Startup {
         }
     }
 
-    /// Reads the node's cluster from its log directories or, if they name none, asks the other
-    /// nodes. Also binds the controller listener.
+    /// Reads the node's cluster from its log directories or, if they name none or their metadata is
+    /// corrupt, asks the other nodes. Also binds the controller listener.
     async fn discover(&self, clients: &Bound) -> Result<(Discovered, Option<Bound>), StartError> {
         let Some(quorum) = &self.settings.quorum else { return Ok((Discovered::default(), None)) };
         if let Some(zookeeper) =
@@ -165,15 +165,19 @@ impl Startup {
         {
             return self.discover_in(zookeeper, clients).await;
         }
-        if let scan @ Some(_) = dirs::find_metadata(&self.settings, &self.disk).await? {
+        let (transport, announcement) = (&*self.transports.controllers, Announcement::default());
+        let discoverer = Discoverer { settings: quorum, node_id: self.settings.node_id, transport };
+        if let Some(scan) = dirs::find_metadata(&self.settings, &self.disk).await? {
+            let cluster = match dirs::cluster_of_corrupt_metadata(&self.settings, &scan) {
+                Some((id, fault)) => discoverer.find_copy(id, fault, &self.progress).await,
+                None => None,
+            };
             return Ok((
-                Discovered { scan, ..Discovered::default() },
+                Discovered { scan: Some(scan), cluster, takeover: None },
                 self.bind_controllers().await?,
             ));
         }
         self.progress.set("discovering the cluster");
-        let (transport, announcement) = (&*self.transports.controllers, Announcement::default());
-        let discoverer = Discoverer { settings: quorum, node_id: self.settings.node_id, transport };
         let finding = discoverer.find_cluster(&announcement, &self.progress);
         // Listed voters respond only once they have a provisional cluster id.
         if !quorum.voters.is_empty() {

@@ -16,7 +16,7 @@ use ottla_cluster::bootstrap::{
     Answer, Candidacy, Discovery, Formation, ListedVoter, Location, Peer, Role, confirm, discover,
 };
 use ottla_config::QuorumSettings;
-use ottla_log::storage::base64_uuid;
+use ottla_log::storage::{MetadataFault, base64_uuid};
 use ottla_runtime::sleep;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -175,6 +175,37 @@ impl Discoverer<'_> {
                 }
             }
             sleep(if elapsed < STARTING_TOGETHER { FIRST_BACKOFF } else { BACKOFF }).await;
+        }
+    }
+
+    /// Waits until another controller has the metadata of the cluster `id`, for a node whose own
+    /// log has a `fault`. Returns `None` if the settings name no other controller.
+    pub(crate) async fn find_copy(
+        &self,
+        id: &str,
+        fault: &MetadataFault,
+        progress: &StartupProgress,
+    ) -> Option<FoundCluster> {
+        let mut log = WaitLog::default();
+        loop {
+            let (first, targets) = self.targets().await;
+            if targets.is_empty() && first != Location::Shared {
+                return None;
+            }
+            progress.set("the metadata log is corrupt: waiting for a controller that has a copy");
+            let peers = ask_all(self.transport, &targets, false).await;
+            if peers.iter().any(|peer| matches!(&peer.answer, Answer::Formed(it) if it == id)) {
+                return Some(FoundCluster { id: id.to_owned(), is_formed: true });
+            }
+            if log.is_due() {
+                tracing::warn!(
+                    controllers = describe(&peers, |found| found != id),
+                    "{fault}; waiting for a controller that has a copy. If none has one, restore \
+                     __cluster_metadata-0 from a backup, or start once with --override \
+                     ottla.unknown.logs=import"
+                );
+            }
+            sleep(BACKOFF).await;
         }
     }
 

@@ -69,7 +69,13 @@ pub fn decide(settings: &StartupSettings, seen: &Inventory) -> Result<Plan, Star
         check_kafka_import(settings, kafka)?;
     }
     if let Some(fault) = fault.filter(|_| settings.unknown == UnknownLogsPolicy::Refuse) {
-        return Err(StartupConflict::Metadata(fault.clone()));
+        if !settings.copies_metadata {
+            return Err(StartupConflict::Metadata(fault.clone()));
+        }
+        // The logs are reconciled with the copy, once the broker has registered.
+        let metadata_dir = seen.metadata_dir.clone();
+        let plan = Plan { metadata_dir, cluster_id, discard_metadata: true, ..Plan::default() };
+        return check_duplicates(seen, &plan).map(|()| plan);
     }
     if metadata.is_none()
         && settings.metadata_dir.is_none()
@@ -208,6 +214,8 @@ fn sort_logs(
     match settings.unknown {
         // The broker reconciles Kafka's logs with the cluster's metadata once it has registered.
         _ if is_takeover => {}
+        // The rest of the metadata may know these logs.
+        UnknownLogsPolicy::Refuse if settings.copies_metadata => {}
         UnknownLogsPolicy::Refuse if !unknown.is_empty() && !may_have_missed_deletions(seen) => {
             let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
             return Err(StartupConflict::Unknown { logs: unknown, metadata });
@@ -219,7 +227,10 @@ fn sort_logs(
             if settings.has_peers && settings.forms_cluster && !unknown.is_empty() {
                 return Err(StartupConflict::ImportWithPeers);
             }
-            if let Some(logs) = name_conflicts(seen.metadata.as_ref(), &unknown) {
+            // The topics in this node's copy of a cluster's metadata may be the earlier ones.
+            let may_be_old = settings.has_peers || settings.copies_metadata;
+            let metadata = if may_be_old { None } else { seen.metadata.as_ref() };
+            if let Some(logs) = name_conflicts(metadata, &unknown) {
                 return Err(StartupConflict::Namesakes { logs });
             }
             plan.import = unknown;

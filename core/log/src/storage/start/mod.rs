@@ -86,6 +86,9 @@ pub struct StartupSettings {
     pub has_peers: bool,
     /// Whether the node has no metadata, and has found no running cluster to get it from.
     pub forms_cluster: bool,
+    /// Whether the node is copying its metadata log from the cluster, or is about to because its
+    /// own is corrupt. What it has so far may be older than its logs.
+    pub copies_metadata: bool,
 }
 
 /// The state in which an entry of `log.dirs` was found.
@@ -164,6 +167,8 @@ pub struct Plan {
     pub cluster_id: Option<String>,
     /// Whether to quarantine the metadata log and rebuild it from its readable entries.
     pub renew_metadata: bool,
+    /// Whether to quarantine the metadata log and copy the cluster's instead.
+    pub discard_metadata: bool,
     /// Logs to import as topics.
     pub import: Vec<FoundLog>,
     /// Logs of deleted topics, which are renamed.

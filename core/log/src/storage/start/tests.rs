@@ -439,6 +439,23 @@ fn corrupt_metadata_is_rebuilt_only_on_request() {
 }
 
 #[test]
+fn metadata_that_may_be_old_does_not_judge_the_log_of_a_later_topic() {
+    let dirs = || {
+        let partitions = BTreeMap::from([(partition(0, 0), Some(topic_id(9)))]);
+        vec![DirInventory { partitions, ..home_of(dir("/a", A, &[])) }]
+    };
+    let alone = StartupSettings { unknown: UnknownLogsPolicy::TakeIn, ..asked() };
+    let refusal = start(&alone, dirs(), metadata(&[&[A]])).unwrap_err();
+    assert!(matches!(refusal, StartupConflict::Namesakes { .. }), "{refusal}");
+    let rolled_back = StartupSettings { has_peers: true, ..alone };
+    let interrupted = StartupSettings { copies_metadata: true, ..asked() };
+    for settings in [rolled_back, interrupted] {
+        let plan = start(&settings, dirs(), metadata(&[&[A]])).unwrap();
+        assert_eq!(plan.quarantined().count(), 0);
+    }
+}
+
+#[test]
 fn a_removed_log_is_recreated_only_if_another_replica_is_complete() {
     for was_closed in [false, true] {
         let checkpointed = BTreeMap::from([(partition(0, 0), Offset(3))]);

@@ -3,7 +3,7 @@
 use ottla_inspect::doctor::Section;
 use ottla_log::storage::check::Severity;
 use ottla_log::storage::start::{StartupConflict, StartupSettings, decide, inspect};
-use ottla_log::storage::{DirOrigin, RealDisk, StorageError};
+use ottla_log::storage::{DirOrigin, MetadataFault, RealDisk, StorageError};
 
 /// Checks the log directories against the metadata, without changing anything.
 pub(super) fn check(asked: &StartupSettings) -> Section {
@@ -36,12 +36,22 @@ pub(super) fn check(asked: &StartupSettings) -> Section {
                                checks their takeover"
                 .to_owned();
         }
+        Err(StorageError::Refused(it)) if asked.has_peers && is_corrupt_metadata(&it) => {
+            section.summary =
+                "a broker would start only if another node has the metadata".to_owned();
+            section.add(Severity::Error, "log.dirs", it.to_string(), "");
+        }
         Err(error) => {
             section.summary = "a broker would not start".to_owned();
             section.add(Severity::Error, "log.dirs", error.to_string(), "");
         }
     }
     section
+}
+
+fn is_corrupt_metadata(conflict: &StartupConflict) -> bool {
+    use MetadataFault::{Damaged, Missing};
+    matches!(conflict, StartupConflict::Metadata(Damaged { .. } | Missing { .. }))
 }
 
 fn is_kafkas(asked: &StartupSettings) -> bool {
