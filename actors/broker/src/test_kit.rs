@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
-use ottla_log::storage::RealDisk;
+use ottla_log::storage::{Disk, RealDisk};
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, Supervisor};
 use ottla_wire::base::BrokerId;
 use tempfile::TempDir;
@@ -101,6 +101,17 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
 
 /// Starts a broker of a cluster whose only voter is broker 1, at `controller`.
 pub(crate) async fn start_in_cluster(id: &str, controller: &str, dir: &TempDir) -> Broker {
+    start_in_cluster_on(Arc::new(RealDisk), &[], id, controller, dir).await
+}
+
+/// Like [`start_in_cluster`], on `disk` and with `more` settings.
+pub(crate) async fn start_in_cluster_on(
+    disk: Arc<dyn Disk>,
+    more: &[(&str, &str)],
+    id: &str,
+    controller: &str,
+    dir: &TempDir,
+) -> Broker {
     let (roles, listeners) = match id {
         "1" => ("broker,controller", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}")),
         _ => ("broker", "PLAINTEXT://127.0.0.1:0".to_owned()),
@@ -115,5 +126,6 @@ pub(crate) async fn start_in_cluster(id: &str, controller: &str, dir: &TempDir) 
         ("log.dirs", dir.path().to_str().unwrap()),
         ("ottla.cores", "1"),
     ];
-    Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(RealDisk)).await.unwrap()
+    let settings = Settings::with(pairs.into_iter().chain(more.iter().copied())).unwrap();
+    Broker::start(Arc::new(settings), disk).await.unwrap()
 }

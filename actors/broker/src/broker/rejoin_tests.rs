@@ -1,9 +1,17 @@
-//! Tests of a broker that returns to its cluster with metadata that is old or corrupt.
+//! Tests of a broker of a cluster whose own metadata is old or corrupt.
 
 use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, DeleteTopicsRequest, OffsetCommitRequest, OffsetFetchRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
@@ -12,7 +20,8 @@ use tempfile::TempDir;
 use super::Broker;
 use crate::partition::messages::Append;
 use crate::partition::testing::{batch, until};
-use crate::test_kit::start_in_cluster;
+use crate::storage::slow_disk::SlowDisk;
+use crate::test_kit::{start_in_cluster, start_in_cluster_on};
 
 /// A running controller, and the directory of broker 2.
 struct Site {
@@ -38,9 +47,9 @@ impl Site {
         start_in_cluster("2", &self.address, &self.dir).await
     }
 
-    /// Creates the topic with a replica on each of `brokers`, and deletes its predecessor, if any.
-    async fn create_topic(through: &Broker, brokers: &[i32]) {
-        let name = || StrBytes::from_static_str("t").into();
+    /// Creates a topic with a replica on each of `brokers`, and deletes its predecessor, if any.
+    async fn create_topic(through: &Broker, name: &'static str, brokers: &[i32]) {
+        let name = || StrBytes::from_static_str(name).into();
         let request = DeleteTopicsRequest::default().with_topic_names(vec![name()]);
         through.node().controller.delete_topics(request).await.unwrap();
         let ids = brokers.iter().map(|id| (*id).into()).collect();
@@ -58,8 +67,8 @@ impl Site {
     async fn fill(&self) {
         let broker = self.start_broker().await;
         until(async || broker.node().image.load().is_alive(BrokerId(2))).await;
-        Self::create_topic(&broker, &[2]).await;
-        Self::create_topic(&broker, &[2]).await;
+        Self::create_topic(&broker, "t", &[2]).await;
+        Self::create_topic(&broker, "t", &[2]).await;
         let (reply, appended) = ReplyPort::oneshot();
         let append = Append {
             records: batch(3).into(),
@@ -112,11 +121,57 @@ async fn a_log_that_has_lost_its_topic_id_is_not_taken_for_a_later_topics() {
     let site = Site::start().await;
     site.fill().await;
     std::fs::remove_file(site.dir.path().join("t-0/partition.metadata")).unwrap();
-    Site::create_topic(&site.controller, &[1, 2]).await;
+    Site::create_topic(&site.controller, "t", &[1, 2]).await;
     let broker = site.start_broker().await;
     let entries = std::fs::read_dir(site.dir.path()).unwrap();
     let mut names = entries.map(|entry| entry.unwrap().file_name());
     assert!(names.any(|name| name.to_string_lossy().starts_with("t-0.")), "the log was adopted");
+    broker.stop().await;
+    site.controller.stop().await;
+}
+
+#[actix::test]
+async fn an_offset_that_is_set_through_a_lagging_broker_is_that_of_the_new_topic() {
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    let (site, disk) = (Site::start().await, SlowDisk::default());
+    let metadata_dir = TempDir::with_prefix("heavy-").unwrap();
+    let more = [("metadata.log.dir", metadata_dir.path().to_str().unwrap())];
+    let broker =
+        start_in_cluster_on(Arc::new(disk.clone()), &more, "2", &site.address, &site.dir).await;
+    Site::create_topic(&broker, "__consumer_offsets", &[2]).await;
+    Site::create_topic(&broker, "t", &[1]).await;
+    let client = &site.controller.node().brokers;
+    let text = StrBytes::from_static_str;
+    let commit = |offset| {
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(text("t").into())
+            .with_partitions(vec![partition]);
+        let request =
+            OffsetCommitRequest::default().with_group_id(text("g").into()).with_topics(vec![topic]);
+        let response = client.call(BrokerId(2), 7..=7, request, TIMEOUT);
+        async { response.await.is_ok_and(|it| it.topics[0].partitions[0].error_code == 0) }
+    };
+    until(async || commit(1).await).await;
+
+    disk.syncs.set(true);
+    Site::create_topic(&site.controller, "t", &[1]).await;
+    let resume = async {
+        // A commit that did not wait for the metadata would be stored by then.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        disk.syncs.set(false);
+    };
+    assert!(futures_util::future::join(commit(2), resume).await.0);
+
+    assert!(broker.node().controller.catch_up().await);
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(text("t").into())
+        .with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(text("g").into())
+        .with_topics(Some(vec![topic]));
+    let response = client.call(BrokerId(2), 7..=7, request, TIMEOUT).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].committed_offset, 2);
     broker.stop().await;
     site.controller.stop().await;
 }

@@ -49,7 +49,32 @@ pub(crate) fn handle(mut request: Request) {
     }
 }
 
-fn commit(request: Request, mut body: OffsetCommitRequest) {
+/// An offset is stored with the id that its topic has in this broker's image. An administrator may
+/// have created the topic again through another broker just before, so this one first catches up.
+fn commit(request: Request, body: OffsetCommitRequest) {
+    let node = &request.node;
+    if node.controller.cluster().is_none() || !node.may_coordinate() || !is_set_by_hand(&body) {
+        return commit_now(request, body);
+    }
+    ottla_runtime::spawn(async move {
+        // While the quorum does not respond, the image is the best that is known.
+        request.node.controller.catch_up().await;
+        commit_now(request, body);
+    });
+}
+
+fn is_from_member(body: &OffsetCommitRequest) -> bool {
+    body.generation_id_or_member_epoch >= 0 || !body.member_id.is_empty()
+}
+
+/// Whether the offsets come from neither a member nor a fetch, which would give them leader epochs.
+/// Consumers commit too often to ask the quorum each time, and their next commit corrects the id.
+fn is_set_by_hand(body: &OffsetCommitRequest) -> bool {
+    let mut partitions = body.topics.iter().flat_map(|topic| &topic.partitions);
+    !is_from_member(body) && partitions.all(|it| it.committed_leader_epoch < 0)
+}
+
+fn commit_now(request: Request, mut body: OffsetCommitRequest) {
     let ids = TopicIds::of(&request);
     ids.resolve(body.topics.iter_mut().map(|topic| &mut topic.name));
     // Without the right to the group, every partition gets the group's error.
@@ -88,8 +113,7 @@ type ManualCommit = (Requester, String, Vec<(String, i32, i64)>);
 /// Returns what to log about offsets committed by a non-member. Rate-limited: an administrator sets
 /// offsets once, but a consumer without group management commits this way all the time.
 fn manual_commit(request: &Request, body: &OffsetCommitRequest) -> Option<ManualCommit> {
-    let is_member = body.generation_id_or_member_epoch >= 0 || !body.member_id.is_empty();
-    if is_member || !request.session.set_by_hand.should_log(monotonic_ms()) {
+    if is_from_member(body) || !request.session.set_by_hand.should_log(monotonic_ms()) {
         return None;
     }
     let offsets = body.topics.iter().flat_map(|topic| {
