@@ -122,6 +122,7 @@ fn key_of_storage(error: &StorageError, settings: &Settings) -> Option<&'static 
         StorageError::Io { path, .. }
         | StorageError::Corrupt { path, .. }
         | StorageError::Damaged { path, .. }
+        | StorageError::Unverified { path }
         | StorageError::Malformed { path, .. } => Some(key_of_dir(path, settings)),
         StorageError::Offline { dir, .. } | StorageError::Locked { dir } => {
             Some(key_of_dir(dir, settings))

@@ -7,6 +7,7 @@ use ottla_runtime::now;
 use super::StorageActor;
 use super::messages::{FindOffset, Job, LogId, ReadLog};
 use super::ops::{LogOp, Wait};
+use super::repair::RepairStep;
 
 impl From<ReadLog> for LogOp {
     fn from(read: ReadLog) -> Self {
@@ -34,6 +35,15 @@ impl StorageActor {
         }
         self.slots.enqueue(id, request.into(), Wait::Scan);
         None
+    }
+
+    /// Has the corruption that `error` reports looked into, for a request that does not wait.
+    pub(super) fn queue_scan(&mut self, id: LogId, error: StorageError) {
+        let is_first = self.slots.queue(id).is_some_and(|queue| !queue.has_scan_request());
+        if is_first && matches!(error, StorageError::Corrupt { .. }) {
+            let scan = LogOp::Repair(Box::new(RepairStep::Scan(error)));
+            self.slots.enqueue(id, scan, Wait::Turn);
+        }
     }
 
     /// Starts a scan of the segment if the error suggests corruption. Returns false if a scan would
@@ -69,5 +79,6 @@ impl StorageActor {
         if let Some(queue) = self.slots.queue(id) {
             queue.scan_done();
         }
+        self.check_health();
     }
 }

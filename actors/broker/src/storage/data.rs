@@ -176,9 +176,9 @@ impl StorageActor {
         }
     }
 
-    /// Maps a storage error to the reader's error. An unreadable file takes the directory offline,
-    /// as in Kafka. Corruption does not, nor does a resource shortage, for which the reader gets a
-    /// retriable error.
+    /// Maps a storage error to the reader's error. A disk failure takes the directory offline, as
+    /// in Kafka. Corruption, which includes a bad sector, starts a scan or a rebuild instead. For
+    /// that and for a resource shortage the reader gets a retriable error.
     pub(super) fn read_failed(
         &mut self,
         log: messages::LogId,
@@ -199,7 +199,8 @@ impl StorageActor {
             let partition = self.slots.get_mut(log).map(name).unwrap_or_default();
             tracing::error!(partition, %error, "read failed");
         }
-        self.dir.log_dir().health().handle_error(error);
+        let error = self.dir.log_dir().health().handle_error(error);
+        self.queue_scan(log, error);
         self.check_health();
         PartitionError::StorageError
     }

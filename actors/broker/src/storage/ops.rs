@@ -204,6 +204,13 @@ impl OpQueue {
         self.0.iter().any(|queued| matches!(queued.op, LogOp::Assess(_)))
     }
 
+    pub(super) fn has_scan_request(&self) -> bool {
+        self.0.iter().any(|queued| match &queued.op {
+            LogOp::Repair(step) => matches!(**step, RepairStep::Scan(_)),
+            _ => false,
+        })
+    }
+
     /// Whether an operation waits for a scan.
     pub(super) fn awaits_scan(&self) -> bool {
         self.0.iter().any(|queued| queued.wait == Wait::Scan)

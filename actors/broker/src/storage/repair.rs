@@ -29,7 +29,7 @@ pub(crate) enum RepairStep {
     Scrub(Offset, ReplyPort<Option<ScrubJob>>),
     /// Take note of what such a check has found; reply once the damage is published.
     Report(ScrubFinding, ReplyPort<Option<()>>),
-    /// Scan the segment that this error names as corrupt.
+    /// Scan the segment that this error names as corrupt, or rebuild its transaction index.
     Scan(StorageError),
     /// Reply at once.
     Confirm(ReplyPort<Option<()>>),
@@ -93,7 +93,13 @@ impl StorageActor {
                     self.slots.enqueue(id, confirm, Wait::Scan);
                 }
             }
-            RepairStep::Scan(error) => _ = self.start_scan(id, &error),
+            RepairStep::Scan(error) => match error.corrupt_txn_index() {
+                Some(base) => {
+                    self.dir.damaged().count_found();
+                    self.offload(id, OffloadTask::RebuildTxnIndex(base, ReplyPort::new(drop)));
+                }
+                None => _ = self.start_scan(id, &error),
+            },
             RepairStep::Confirm(reply) => reply.send(Some(())),
             RepairStep::Plan(topic_id, reply) => {
                 let may_repair = slot.topic_id == topic_id && slot.log.log().config().replicated;

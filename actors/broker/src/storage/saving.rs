@@ -126,7 +126,8 @@ impl StorageActor {
                 reply.send(bytes.map_err(|error| self.read_failed(id, error)));
             }
             UploadQuery::Deleted { start, max_bytes, plan, reply } => {
-                let read = log.read_deleted(start, max_bytes, plan.limit).and_then(|slice| {
+                let read = log.read_deleted(start, max_bytes, plan.limit).and_then(|mut slice| {
+                    log.verify(start, &mut slice)?;
                     Ok(ReadOutcome {
                         aborted: log.aborted_in(start, &slice)?,
                         expired: log.expired().missed_from(start),

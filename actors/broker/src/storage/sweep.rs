@@ -13,7 +13,7 @@ use ottla_wire::base::Tick;
 use super::events::{LogLost, LogOwner, LogStartMoved};
 use super::messages::{Job, LogId};
 use super::offload::OffloadTask;
-use super::ops::LogOp;
+use super::ops::{LogOp, Wait};
 use super::slot::Place;
 use super::{Slot, StorageActor};
 
@@ -199,10 +199,10 @@ impl StorageActor {
         if awaits_snapshot {
             self.flush(id);
         }
-        if let Err(error) = retained
-            && !error.may_pass()
-            && !self.start_scan(id, &error)
-        {
+        let Err(error) = retained else { return };
+        if self.start_scan(id, &error) {
+            self.slots.enqueue(id, LogOp::Retain, Wait::Scan);
+        } else if !error.may_pass() {
             let slot = self.slots.get_mut(id);
             let partition = slot.map(|slot| slot.log.log().partition().to_string());
             tracing::error!(partition, %error, "retention failed");

@@ -62,6 +62,10 @@ impl Backlog {
                 if min_lag > 0 && timestamps.largest > now.wall_ms.saturating_sub(min_lag) {
                     break;
                 }
+                if min_lag > 0 {
+                    let cutoff_ms = now.wall_ms.saturating_sub(min_lag);
+                    log.verify_largest_timestamp(segment.base_offset, cutoff_ms)?;
+                }
                 if timestamps.first > 0 {
                     let late = now.wall_ms.saturating_sub(max_lag).saturating_sub(timestamps.first);
                     backlog.overdue_ms = backlog.overdue_ms.max(late.max(0).cast_unsigned());

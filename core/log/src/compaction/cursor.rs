@@ -207,7 +207,7 @@ impl Cursor {
 
     /// Fills `target` with the bytes that start `skip` bytes after the position.
     fn read_exact(&self, target: &mut [u8], skip: usize) -> Result<(), StorageError> {
-        let failed = |error: io::Error| StorageError::io("read", &self.path, error);
+        let failed = |error: io::Error| StorageError::read(&self.path, self.position as u64, error);
         let read = self.file.read_at(target, (self.position + skip) as u64).map_err(failed)?;
         if read == target.len() { Ok(()) } else { Err(self.corrupt(Problem::Truncated)) }
     }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::Entry as MapEntry;
+use std::ops::Range;
 
 use ottla_wire::base::{Bug, HashMap, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::Marker;
@@ -715,6 +716,17 @@ impl ProducerStates {
         let expiration_ms = self.expiration_ms;
         self.producers.retain(|_, state| !is_expired(state, now_ms, expiration_ms));
         before - self.producers.len()
+    }
+
+    /// Removes the producers whose last batch is within `offsets` and has an expired timestamp,
+    /// whenever it was written.
+    pub(crate) fn expire_by_timestamp(&mut self, offsets: Range<Offset>, now_ms: i64) {
+        let expiration_ms = self.expiration_ms;
+        self.producers.retain(|_, state| {
+            state.current_txn_first_offset.is_some()
+                || state.last_batch().is_none_or(|batch| !offsets.contains(&batch.last_offset))
+                || now_ms.saturating_sub(state.last_timestamp) < expiration_ms
+        });
     }
 
     /// Changes `producer.id.expiration.ms`.

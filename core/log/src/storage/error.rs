@@ -6,6 +6,8 @@ use std::{fmt, io};
 
 use ottla_wire::base::Offset;
 
+use super::error_class::is_bad_sector;
+use super::names::{self, FileKind};
 use super::{Disk, DiskSpace, ErrorClass, MetadataFault, StartupConflict};
 
 /// Why an operation on a log, an index or a log directory failed.
@@ -73,6 +75,11 @@ pub enum StorageError {
         /// The first offset after the corrupt range.
         next: Offset,
     },
+    /// A segment must be scanned in full before its time index may decide a deletion.
+    Unverified {
+        /// The segment's file.
+        path: PathBuf,
+    },
     /// Another process holds the directory's lock.
     Locked {
         /// The log directory.
@@ -129,6 +136,8 @@ pub enum Problem {
     Missing,
     /// An index whose size is not a whole number of entries, or whose entries are out of order.
     Index,
+    /// The disk cannot read a sector.
+    Unreadable,
 }
 
 impl fmt::Display for Problem {
@@ -142,6 +151,7 @@ impl fmt::Display for Problem {
             Self::Records => "records cannot be decoded",
             Self::Missing => "batches are missing",
             Self::Index => "index entries are out of order",
+            Self::Unreadable => "I/O error",
         })
     }
 }
@@ -150,6 +160,27 @@ impl StorageError {
     /// Wraps an I/O error on `path`.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io { action, path: path.to_owned(), source }
+    }
+
+    /// Wraps an error from reading a segment at `position`. A bad sector or a shortened file is
+    /// corruption: the scan that follows finds out whether the whole disk has failed.
+    pub(crate) fn read(path: &Path, position: u64, source: io::Error) -> Self {
+        let problem = match source.kind() {
+            io::ErrorKind::UnexpectedEof => Problem::Truncated,
+            _ if is_bad_sector(&source) => Problem::Unreadable,
+            _ => return Self::io("read", path, source),
+        };
+        Self::Corrupt { path: path.to_owned(), position, problem }
+    }
+
+    /// The segment's base offset, if this error reports a corrupt transaction index.
+    #[must_use]
+    pub fn corrupt_txn_index(&self) -> Option<Offset> {
+        let Self::Corrupt { path, .. } = self else { return None };
+        match names::classify(path.file_name()?.to_str()?) {
+            FileKind::TxnIndex(base) => Some(base),
+            _ => None,
+        }
     }
 
     /// The error for a broker that cannot start on `dir` because the disk is full.
@@ -175,6 +206,7 @@ impl StorageError {
     #[must_use]
     pub fn may_pass(&self) -> bool {
         matches!(self.trouble(), Some(ErrorClass::Shortage | ErrorClass::Full))
+            || matches!(self, Self::Unverified { .. })
     }
 
     /// Ignores a transient error, for work that can be retried later.
@@ -228,6 +260,9 @@ impl fmt::Display for StorageError {
                 next.0 - 1,
                 path.display()
             ),
+            Self::Unverified { path } => {
+                write!(f, "the time index of {} has not been checked yet", path.display())
+            }
             Self::Locked { dir } => {
                 write!(f, "{} is in use by another process (.lock)", dir.display())
             }

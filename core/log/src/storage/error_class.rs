@@ -61,6 +61,13 @@ impl ErrorClass {
     }
 }
 
+/// Whether a read has failed because of the medium, or of a checksum below the file system. Such
+/// an error may concern only the sectors that were read.
+pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw_os_error);
+    matches!(errno, Some(Errno::IO | Errno::NODATA | Errno::BADMSG | Errno::ILSEQ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,9 @@ use parking_lot::Mutex;
 use super::free_space::{SpaceGuard, SpaceTransition};
 use super::{Disk, DiskLayer, ErrorClass, FreeSpaceConfig, OpenMode, StorageError};
 
+/// The number of segments with bad sectors, since the start, at which a disk counts as failed.
+const MAX_UNREADABLE_SEGMENTS: u64 = 100;
+
 /// Health state shared by a log directory and all its logs. The first disk failure takes the
 /// directory offline.
 ///
@@ -33,6 +36,8 @@ pub struct DirHealth {
     rejection_episodes: AtomicU64,
     /// Whether a warning has been logged for the current period of rejecting records.
     rejection_logged: AtomicBool,
+    /// How many scans of segments have found bad sectors.
+    unreadable_segments: AtomicU64,
     /// Tracks the free space and the reserve file; unset unless `enable_space_guard` has enabled
     /// it.
     space_guard: OnceLock<SpaceGuard>,
@@ -59,6 +64,7 @@ impl DirHealth {
             writes_failing: AtomicBool::new(false),
             rejection_episodes: AtomicU64::new(0),
             rejection_logged: AtomicBool::new(false),
+            unreadable_segments: AtomicU64::new(0),
             space_guard: OnceLock::new(),
             on_failure: OnceLock::new(),
         })
@@ -141,6 +147,15 @@ impl DirHealth {
                 error
             }
             None => error,
+        }
+    }
+
+    /// Counts a segment with bad sectors, and takes the directory offline if it has had too many.
+    pub(crate) fn note_unreadable_segment(&self, path: &Path) {
+        let count = self.unreadable_segments.fetch_add(1, Ordering::Relaxed) + 1;
+        if count >= MAX_UNREADABLE_SEGMENTS {
+            let why = io::Error::other(format!("the disk has had bad sectors in {count} segments"));
+            self.fail(StorageError::io("read", path, why));
         }
     }
 

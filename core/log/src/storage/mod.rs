@@ -30,6 +30,7 @@
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
 //!     ottla.segments                        the segments, to recognise a lost one
+//!     ottla.txn-checksums                   the checksums of the transaction indexes
 //!     ottla.expired                         the tombstones and markers that compaction removed
 //!     ottla.compacted                       how far a former cleanup policy compacted the log
 //!     ottla.moved                           the log directory that this log was moved to
@@ -41,6 +42,7 @@
 //! [`Log::open`] performs.
 #![deny(clippy::indexing_slicing)]
 
+mod bad_sectors;
 mod block_cache;
 mod buffer_pool;
 pub mod check;

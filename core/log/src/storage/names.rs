@@ -53,6 +53,8 @@ pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// The file that lists a log's closed segments.
 pub(crate) const MANIFEST: &str = "ottla.segments";
+/// The file with the checksums of a log's transaction indexes.
+pub(crate) const TXN_CHECKSUMS: &str = "ottla.txn-checksums";
 /// The directory of the metadata log; not a topic's.
 pub const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 /// The marker file that names the log directory to which a partition's log was moved.

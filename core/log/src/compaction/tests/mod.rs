@@ -5,6 +5,7 @@ mod faults;
 mod fixture;
 mod model;
 mod old_formats;
+mod producers;
 mod records;
 mod repair;
 mod segments;

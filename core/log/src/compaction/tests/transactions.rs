@@ -8,7 +8,7 @@ use super::fixture::{Fixture, RETENTION_MS, config};
 use crate::compaction::CleanError;
 use crate::partition::AbortedTxn;
 use crate::storage::crash::Survival;
-use crate::storage::{Disk, LogConfig, OpenMode, names};
+use crate::storage::{Disk, LogConfig, LogState, OpenMode, names};
 
 #[test]
 fn an_aborted_record_never_supersedes_a_committed_one() {
@@ -144,6 +144,12 @@ fn a_transaction_index_that_lacks_an_abort_fails_the_pass() {
     let other = AbortedTxn { producer_id: 8.into(), ..AbortedTxn::decode(&entry).unwrap() };
     let file = it.disk.open(&path, OpenMode::Write).unwrap();
     file.write_at(&[IoSlice::new(&other.encode())], 0).unwrap();
+    let pass = it.begin().unwrap();
+    let Err(CleanError::Storage(error)) = it.finish(pass) else { panic!("the checksum passed") };
+    assert_eq!(error.corrupt_txn_index(), Some(Offset(0)));
+    // Kafka and earlier releases have saved no checksums.
+    it.disk.remove_file(&path.with_file_name(names::TXN_CHECKSUMS)).unwrap();
+    it.reopen(LogState { clean: true, ..LogState::default() });
     let pass = it.begin().unwrap();
     assert!(matches!(it.finish(pass), Err(CleanError::AbortNotIndexed(Offset(2)))));
     assert_eq!(it.layout(9), "0:1 1:1 2:1m");

@@ -4,7 +4,9 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 
-use super::{CrashDisk, Fault};
+use rustix::io::Errno;
+
+use super::{BAD_SECTOR, CrashDisk, Fault};
 use crate::storage::disk::DiskFile;
 
 /// An open file.
@@ -22,7 +24,7 @@ impl fmt::Debug for CrashFile {
 impl DiskFile for CrashFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.disk.state.lock().uncached.remove(&self.inode);
-        self.disk.inspect(|tree| {
+        let count = self.disk.inspect(|tree| {
             let start = usize::try_from(position).unwrap_or(usize::MAX);
             let content = tree.content(self.inode).get(start..).unwrap_or_default();
             let count = content.len().min(buf.len());
@@ -30,7 +32,14 @@ impl DiskFile for CrashFile {
                 to.copy_from_slice(from);
             }
             Ok(count)
-        })
+        })?;
+        let first = (self.inode, position - position % BAD_SECTOR);
+        let end = (self.inode, position + count as u64);
+        if count > 0 && self.disk.state.lock().bad_sectors.range(first..end).next().is_some() {
+            buf.fill(0);
+            return Err(Errno::IO.into());
+        }
+        Ok(count)
     }
 
     fn write_at(&self, bufs: &[IoSlice<'_>], position: u64) -> io::Result<()> {
@@ -54,7 +63,7 @@ impl DiskFile for CrashFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.disk.call(|tree| tree.set_len(self.inode, len))
+        self.disk.set_len(self.inode, len)
     }
 
     fn sync_data(&self) -> io::Result<()> {

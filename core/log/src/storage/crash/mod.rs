@@ -25,6 +25,9 @@ use self::file::CrashFile;
 use self::tree::{State, Tree};
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
 
+/// The size of a sector that [`CrashDisk::spoil_sector`] makes unreadable.
+const BAD_SECTOR: u64 = 4096;
+
 /// A fault to inject at a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -71,6 +74,28 @@ impl CrashDisk {
         self.state.lock().faults.insert(call, fault);
     }
 
+    /// Makes reads of the 4 kB sector that holds byte `position` of a file fail with `EIO`, also
+    /// after a restart. That lasts until the file is replaced, or truncated before the sector.
+    ///
+    /// # Errors
+    /// Fails if the file does not have that byte.
+    pub fn spoil_sector(&self, path: &Path, position: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let inode = state.tree.file(path).ok_or(io::ErrorKind::NotFound)?;
+        if position >= state.tree.content(inode).len() as u64 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        state.bad_sectors.insert((inode, position - position % BAD_SECTOR));
+        Ok(())
+    }
+
+    /// Truncates or extends a file, which frees the bad sectors beyond its end.
+    fn set_len(&self, inode: u64, len: u64) -> io::Result<()> {
+        self.call(|tree| tree.set_len(inode, len))?;
+        self.state.lock().bad_sectors.retain(|(file, at)| *file != inode || *at < len);
+        Ok(())
+    }
+
     /// Sets whether the boot id is unknown, as on Linux without `/proc`.
     pub fn hide_boot_id(&self, is_hidden: bool) {
         self.state.lock().hides_boot_id = is_hidden;
@@ -107,7 +132,8 @@ impl CrashDisk {
         let boots = state.boots + u64::from(survival != Survival::Written);
         let uncached = if boots == state.boots { state.uncached.clone() } else { tree.inodes() };
         let file_copies = state.file_copies;
-        let state = State { tree, boots, file_copies, uncached, ..State::default() };
+        let bad_sectors = state.bad_sectors.clone();
+        let state = State { tree, boots, file_copies, uncached, bad_sectors, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -117,6 +143,7 @@ impl CrashDisk {
     pub fn copy_files(&self) -> Self {
         let copy = self.copy(Survival::Written);
         copy.state.lock().file_copies += 1;
+        copy.state.lock().bad_sectors.clear();
         copy
     }
 
@@ -190,7 +217,7 @@ impl Disk for CrashDisk {
         let found = self.inspect(|tree| Ok(tree.file(path)))?;
         let inode = match (found, mode) {
             (Some(inode), OpenMode::Truncate) => {
-                self.call(|tree| tree.set_len(inode, 0))?;
+                self.set_len(inode, 0)?;
                 inode
             }
             (Some(inode), _) => inode,

@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) file_copies: u64,
     /// The files that have not been read or written since the page cache was emptied.
     pub(super) uncached: BTreeSet<u64>,
+    /// The sectors that cannot be read, as inode and position.
+    pub(super) bad_sectors: BTreeSet<(u64, u64)>,
 }
 
 /// The inode number of the root directory.

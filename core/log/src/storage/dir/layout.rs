@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use ottla_wire::base::TopicId;
 
 use super::meta::{base64_uuid, parse_base64_uuid};
+use crate::storage::error_class::is_bad_sector;
 use crate::storage::names::{self, FileKind, PARTITION_METADATA};
 use crate::storage::{Disk, OpenMode, StorageError};
 
@@ -70,7 +71,14 @@ pub(in crate::storage) fn read_text(
     limit: usize,
 ) -> Result<String, StorageError> {
     let content = disk.read_small(path, limit);
-    let content = content.map_err(|error| StorageError::io("read", path, error))?;
+    let content = content.map_err(|error| {
+        if !is_bad_sector(&error) {
+            return StorageError::io("read", path, error);
+        }
+        // A bad sector has the same outcome as a wrong byte.
+        let expected = "text, but the disk reports an I/O error";
+        StorageError::Malformed { path: path.to_owned(), line: 1, expected }
+    })?;
     String::from_utf8(content.unwrap_or_default()).map_err(|error| {
         let good = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
         let line = good.iter().filter(|byte| **byte == b'\n').count() + 1;

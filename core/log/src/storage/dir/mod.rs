@@ -489,7 +489,7 @@ impl LogDir {
             return Ok(false);
         }
         // The batch that contains the offset is removed as a whole.
-        let end = log.truncated_end(offset)?;
+        let end = log.verified_truncated_end(offset)?;
         self.lower_checkpoints(log, end)?;
         log.truncate_to(now, end, cause)
     }

@@ -20,4 +20,4 @@ pub(crate) use file::{Entry, IndexFile, LogLocation};
 pub(crate) use offset::OffsetEntry;
 pub(crate) use time::TimeEntry;
 pub use transaction::AbortedIndex;
-pub(crate) use transaction::{TxnIndex, TxnSummary};
+pub(crate) use transaction::{TxnChecksum, TxnIndex, TxnSummary};

@@ -1,8 +1,8 @@
 //! A segment's `.txnindex`: the aborted transactions whose markers are in that segment.
 //!
-//! The entries ascend by marker offset and have no checksum, so a torn file is recognised by an
-//! incomplete, impossible or unordered entry. Only a summary is kept in memory, which tells most
-//! reads that they need not open the file.
+//! The entries ascend by marker offset. A torn file is recognised by an incomplete, impossible or
+//! unordered entry. Only a summary is kept in memory, which tells most reads that they need not
+//! open the file. It also has the checksums that the file lacks, and every read checks them.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::ops::ControlFlow;
@@ -13,6 +13,7 @@ use ottla_wire::base::Offset;
 
 use super::LogLocation;
 use crate::partition::AbortedTxn;
+use crate::storage::error_class::is_bad_sector;
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Disk, DiskFile, OpenMode, Problem, StorageError, names};
 
@@ -20,13 +21,44 @@ const ENTRY: u64 = AbortedTxn::SIZE as u64;
 /// The number of entries read at once.
 const CHUNK: usize = 120;
 
+/// The checksum of the first entries of an index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TxnChecksum {
+    /// The number of entries.
+    pub(crate) entries: u64,
+    pub(crate) value: u64,
+}
+
+impl TxnChecksum {
+    /// Adds an entry. Each step is reversible, so a change of any one field changes the value.
+    fn add(&mut self, txn: &AbortedTxn) {
+        const ODD_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+        let AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset } = txn;
+        for field in [producer_id.0, first_offset.0, last_offset.0, last_stable_offset.0] {
+            let mixed = (self.value ^ field.cast_unsigned()).wrapping_mul(ODD_FACTOR);
+            self.value = mixed.rotate_left(29);
+        }
+        self.entries += 1;
+    }
+}
+
+/// The end of a full chunk of entries.
+#[derive(Clone, Copy, Debug)]
+struct ChunkEnd {
+    /// The offset of the chunk's last marker.
+    last_offset: Offset,
+    /// The checksum of all entries up to there.
+    checksum: TxnChecksum,
+}
+
 /// A summary of the valid entries at the start of a file.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct TxnSummary {
     pub(crate) exists: bool,
-    /// Whether invalid bytes follow the valid entries.
+    /// Whether invalid or unreadable bytes follow the valid entries.
     pub(crate) is_torn: bool,
-    entries: u64,
+    checksum: TxnChecksum,
+    chunks: Arc<Vec<ChunkEnd>>,
     /// The lowest first offset of any entry, and the last entry.
     span: Option<(Offset, AbortedTxn)>,
 }
@@ -40,7 +72,15 @@ impl TxnSummary {
     fn add(&mut self, txn: AbortedTxn) {
         let first = self.span.map_or(txn.first_offset, |(first, _)| first.min(txn.first_offset));
         self.span = Some((first, txn));
-        self.entries += 1;
+        self.checksum.add(&txn);
+        if self.entries().is_multiple_of(CHUNK as u64) {
+            let end = ChunkEnd { last_offset: txn.last_offset, checksum: self.checksum };
+            Arc::make_mut(&mut self.chunks).push(end);
+        }
+    }
+
+    fn entries(&self) -> u64 {
+        self.checksum.entries
     }
 }
 
@@ -61,10 +101,31 @@ impl TxnIndex {
         location: LogLocation<'_>,
         base: Offset,
     ) -> Result<TxnSummary, StorageError> {
-        match self.stored {
-            Some(stored) => Ok(stored),
-            None => Ok(*self.stored.insert(summarize(location, base, |_| true)?)),
+        match &self.stored {
+            Some(stored) => Ok(stored.clone()),
+            None => Ok(self.stored.insert(summarize(location, base, |_| true)?).clone()),
         }
+    }
+
+    /// The checksum of the file; `None` if it has no entries, or has not been read.
+    pub(crate) fn checksum(&self) -> Option<TxnChecksum> {
+        let intact = self.stored.as_ref().filter(|it| !it.is_torn && it.entries() > 0);
+        intact.map(|it| it.checksum)
+    }
+
+    /// Whether the first entries of the file have the checksum `expected`.
+    pub(crate) fn starts_with(
+        &mut self,
+        location: LogLocation<'_>,
+        base: Offset,
+        expected: TxnChecksum,
+    ) -> Result<bool, StorageError> {
+        let stored = self.load(location, base)?;
+        if stored.entries() <= expected.entries {
+            return Ok(stored.checksum == expected);
+        }
+        let mut wanted = 0..expected.entries;
+        Ok(summarize(location, base, |_| wanted.next().is_some())?.checksum == expected)
     }
 
     /// Adds entries, which [`Self::write_tail`] writes.
@@ -90,7 +151,7 @@ impl TxnIndex {
         let mut stored = self.load(location, base)?;
         let file = location.open(base, names::TXN_INDEX, OpenMode::Create)?;
         self.is_unsynced = true;
-        let written = write_entries(&*file, stored.entries, &self.tail);
+        let written = write_entries(&*file, stored.entries(), &self.tail);
         let path = location.path(base, names::TXN_INDEX);
         written.map_err(|error| StorageError::io("write", &path, error))?;
         stored.exists = true;
@@ -114,6 +175,9 @@ impl TxnIndex {
         self.tail.retain(|txn| txn.last_offset < from);
         let mut missing = aborted;
         if before.last_offset() >= Some(from) {
+            if summarize(location, base, |_| true)?.checksum != before.checksum {
+                return Err(corrupt(&location.path(base, names::TXN_INDEX), 0));
+            }
             let kept = summarize(location, base, |txn| match missing.split_first() {
                 Some((first, rest)) if first == txn => {
                     missing = rest;
@@ -124,13 +188,14 @@ impl TxnIndex {
             if kept.is_torn {
                 let file = location.open(base, names::TXN_INDEX, OpenMode::Write)?;
                 let path = location.path(base, names::TXN_INDEX);
-                let cut = file.set_len(kept.entries * ENTRY);
+                let cut = file.set_len(kept.entries() * ENTRY);
                 cut.map_err(|error| StorageError::io("truncate", &path, error))?;
             }
             self.stored = Some(TxnSummary { is_torn: false, ..kept });
         }
         self.extend(missing);
-        Ok(!missing.is_empty() || self.stored.is_some_and(|now| now.entries != before.entries))
+        let is_cut = self.stored.as_ref().is_some_and(|now| now.entries() != before.entries());
+        Ok(!missing.is_empty() || is_cut)
     }
 
     /// Replaces the whole file atomically, since a partly written one would look complete. Blocks
@@ -177,13 +242,12 @@ impl TxnIndex {
         let stored = self.load(location, base)?;
         let path = || location.path(base, names::TXN_INDEX);
         if stored.is_torn {
-            return Err(corrupt(&path(), stored.entries));
+            return Err(corrupt(&path(), stored.entries()));
         }
         view.unwritten.extend_from_slice(&self.tail);
         let Some((first, last)) = stored.span else { return Ok(ControlFlow::Continue(())) };
         if last.last_offset >= offsets.start && first < offsets.end {
-            let (entries, last_offset) = (stored.entries, last.last_offset);
-            view.files.push(IndexedFile { path: path(), entries, last_offset });
+            view.files.push(IndexedFile { path: path(), summary: stored });
         }
         let is_complete = last.last_stable_offset >= offsets.end;
         Ok(if is_complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -203,8 +267,7 @@ pub struct AbortedIndex {
 #[derive(Clone, Debug)]
 struct IndexedFile {
     path: PathBuf,
-    entries: u64,
-    last_offset: Offset,
+    summary: TxnSummary,
 }
 
 impl AbortedIndex {
@@ -219,30 +282,52 @@ impl AbortedIndex {
     /// Fails if a file cannot be read, or has changed.
     pub fn collect(&self, from: Offset, upto: Offset) -> Result<Vec<AbortedTxn>, StorageError> {
         let mut found = Vec::new();
-        for indexed in self.files.iter().filter(|file| file.last_offset >= from) {
-            let IndexedFile { path, entries, .. } = indexed;
-            let failed = |error| StorageError::io("read", path, error);
-            let file =
-                self.disk.open(path, OpenMode::Read).map_err(|error| match error.kind() {
-                    // A file that was deleted by hand says nothing about the disk's health.
-                    ErrorKind::NotFound => corrupt(path, 0),
-                    _ => failed(error),
-                })?;
-            let start = first_from(&*file, *entries, from).map_err(failed)?;
-            let mut is_complete = false;
-            let end = read_entries(&*file, start..*entries, |txn| {
-                found.extend(txn.overlaps(from, upto).then_some(txn));
-                is_complete = txn.last_stable_offset >= upto;
-                !is_complete
-            });
-            match end.map_err(failed)? {
-                _ if is_complete => return Ok(found),
-                end if end < *entries => return Err(corrupt(path, end)),
-                _ => {}
+        for indexed in self.files.iter().filter(|file| file.summary.last_offset() >= Some(from)) {
+            if indexed.collect(&*self.disk, from, upto, &mut found)?.is_break() {
+                return Ok(found);
             }
         }
         found.extend(self.unwritten.iter().filter(|txn| txn.overlaps(from, upto)));
         Ok(found)
+    }
+}
+
+impl IndexedFile {
+    /// Adds the transactions that overlap `from..upto` to `found`. Breaks if no later one does.
+    fn collect(
+        &self,
+        disk: &dyn Disk,
+        from: Offset,
+        upto: Offset,
+        found: &mut Vec<AbortedTxn>,
+    ) -> Result<ControlFlow<()>, StorageError> {
+        let Self { path, summary } = self;
+        let file = disk.open(path, OpenMode::Read).map_err(|error| match error.kind() {
+            // A file that was deleted by hand says nothing about the disk's health.
+            ErrorKind::NotFound => corrupt(path, 0),
+            _ => StorageError::io("read", path, error),
+        })?;
+        let skipped = summary.chunks.partition_point(|chunk| chunk.last_offset < from);
+        let (earlier, later) = summary.chunks.split_at(skipped);
+        let mut checksum = earlier.last().map(|chunk| chunk.checksum).unwrap_or_default();
+        let mut is_complete = false;
+        for expected in later.iter().map(|chunk| chunk.checksum).chain([summary.checksum]) {
+            let start = checksum.entries;
+            let read = read_entries(&*file, start..expected.entries, |txn| {
+                checksum.add(&txn);
+                found.extend(txn.overlaps(from, upto).then_some(txn));
+                is_complete |= txn.last_stable_offset >= upto;
+                true
+            });
+            read.map_err(|error| StorageError::read(path, start * ENTRY, error))?;
+            if checksum != expected {
+                return Err(corrupt(path, start));
+            }
+            if is_complete {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 }
 
@@ -272,7 +357,10 @@ fn summarize(
         }
         is_kept
     });
-    summary.is_torn = read.map_err(failed)? * ENTRY < size;
+    summary.is_torn = match read {
+        Err(error) if is_bad_sector(&error) => true,
+        read => read.map_err(failed)? * ENTRY < size,
+    };
     Ok(summary)
 }
 
@@ -286,9 +374,11 @@ fn read_entries(
     let mut chunk = [0; CHUNK * AbortedTxn::SIZE];
     let mut at = range.start;
     while at < range.end {
-        let read = file.read_at(&mut chunk, at * ENTRY)?;
+        let count = (range.end - at).min(CHUNK as u64);
+        let wanted = chunk.get_mut(..(count * ENTRY) as usize).unwrap_or_default();
+        let read = file.read_at(wanted, at * ENTRY)?;
         let mut entries = chunk.get(..read).unwrap_or_default().chunks(AbortedTxn::SIZE);
-        for _ in 0..(range.end - at).min(CHUNK as u64) {
+        for _ in 0..count {
             if !entries.next().and_then(AbortedTxn::decode).is_some_and(&mut each) {
                 return Ok(at);
             }
@@ -296,22 +386,6 @@ fn read_entries(
         }
     }
     Ok(at)
-}
-
-/// The number of the first entry whose marker is at or after `from`, give or take one chunk before
-/// it. An invalid entry counts as such a one, so that the caller meets it.
-fn first_from(file: &dyn DiskFile, entries: u64, from: Offset) -> io::Result<u64> {
-    let (mut low, mut high) = (0, entries);
-    while high - low > CHUNK as u64 {
-        let middle = low.midpoint(high);
-        let mut bytes = [0; AbortedTxn::SIZE];
-        file.read_at(&mut bytes, middle * ENTRY)?;
-        match AbortedTxn::decode(&bytes) {
-            Some(txn) if txn.last_offset < from => low = middle + 1,
-            _ => high = middle,
-        }
-    }
-    Ok(low)
 }
 
 fn write_entries(file: &dyn DiskFile, first: u64, entries: &[AbortedTxn]) -> io::Result<()> {

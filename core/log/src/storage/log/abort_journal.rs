@@ -12,6 +12,7 @@ use ottla_wire::record::{BatchIter, verify_crc};
 
 use super::Log;
 use super::quarantine::{Source, write_quarantined};
+use crate::storage::bad_sectors::BadSectors;
 use crate::storage::error::exists;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, ABORT_JOURNAL};
@@ -86,9 +87,13 @@ impl Log {
     pub(super) fn recover_abort_journal(&self, may_have_lost: bool) -> Result<(), StorageError> {
         let (disk, path) = (&*self.env.disk, self.dir.join(ABORT_JOURNAL));
         let failed = |error| StorageError::io("read", &path, error);
-        let Some(journal) = disk.read_small(&path, usize::MAX).map_err(failed)? else {
-            return Ok(());
+        let file = match disk.open(&path, OpenMode::Read) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened.map_err(failed)?,
         };
+        let mut journal = vec![0; file.len().map_err(failed)? as usize];
+        let read = BadSectors::default().read_at(&*file, &mut journal, 0).map_err(failed)?;
+        journal.truncate(read);
         let end = self.lost_tail_start().unwrap_or(self.next_offset);
         let (mut position, mut next) = (0, Offset::ZERO);
         let intact = BatchIter::new(&journal).map_while(Result::ok);
@@ -103,7 +108,6 @@ impl Log {
             return Ok(());
         }
         if may_have_lost {
-            let file = disk.open(&path, OpenMode::Read).map_err(failed)?;
             let bytes = position as u64..journal.len() as u64;
             let (source, location) =
                 (Source { file: &*file, path: &path, bytes }, LogLocation { disk, dir: &self.dir });

@@ -6,12 +6,19 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 
 use super::Log;
 use crate::partition::AbortedTxn;
 use crate::storage::index::TxnSummary;
 use crate::storage::{AbortedIndex, LogSlice, StorageError, names};
+
+/// Adds those of `replayed` to `indexed` whose markers it lacks. Both ascend by marker offset.
+pub(super) fn add_missing(indexed: &mut Vec<AbortedTxn>, replayed: &[AbortedTxn]) {
+    indexed.extend_from_slice(replayed);
+    indexed.sort_by_key(|txn| txn.last_offset);
+    indexed.dedup_by_key(|txn| txn.last_offset);
+}
 
 impl Log {
     /// Indexes transactions whose markers were just appended. A transient failure is ignored: the
@@ -62,21 +69,51 @@ impl Log {
         self.poison(written)
     }
 
-    /// Makes `aborted` the transactions whose markers are at or after `from`. Returns whether the
-    /// indexes said something else.
+    /// The entries of the transaction index of the segment at `base`; `None` if it is corrupt.
+    pub(super) fn indexed_aborts(
+        &mut self,
+        base: Offset,
+    ) -> Result<Option<Vec<AbortedTxn>>, StorageError> {
+        let mut view = self.no_aborted();
+        let all = Offset::ZERO..Offset(i64::MAX);
+        let added = self.with_segment(self.segment_for(base), |location, segment| {
+            segment.txn_index().add_to(&mut view, location, base, &all)
+        });
+        match added.and_then(|_| view.collect(all.start, all.end)) {
+            Err(StorageError::Corrupt { .. }) => Ok(None),
+            entries => entries.map(Some),
+        }
+    }
+
+    /// Makes `aborted`, the result of a replay, the transactions whose markers are at or after
+    /// `from`. Returns whether the indexes said something else.
+    ///
+    /// Once the replay has skipped corrupt batches, it may have missed markers and the starts of
+    /// transactions. From there on the indexes know better, and only gain entries.
     pub(crate) fn replace_aborted(
         &mut self,
         from: Offset,
         mut aborted: &[AbortedTxn],
     ) -> Result<bool, StorageError> {
         let mut differed = false;
+        let mut has_skipped = false;
+        let intact_end = self.lost_tail_start().unwrap_or(self.next_offset);
         for at in self.segment_for(from)..self.segment_count() {
             let end = self.end_of(at);
-            let (own, later) = aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
+            let (replayed, later) =
+                aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;
+            let segment = self.closed.get(at).unwrap_or(&self.active);
+            has_skipped |= segment.corruptions().iter().any(|it| it.next.unwrap_or(end) > from);
+            let mut own = Vec::new();
+            if has_skipped && !Bug::UnverifiedHeaderReplayed.is_planted() {
+                own = self.indexed_aborts(segment.base_offset())?.unwrap_or_default();
+                own.retain(|txn| (from..end.min(intact_end)).contains(&txn.last_offset));
+            }
+            add_missing(&mut own, replayed);
             let replaced = self.with_segment(at, |location, segment| {
                 let base = segment.base_offset();
-                let differs = segment.txn_index().replace_from(location, base, from, own)?;
+                let differs = segment.txn_index().replace_from(location, base, from, &own)?;
                 segment.txn_index().write_tail(location, base).map(|()| differs)
             });
             differed |= self.poison(replaced)?;
@@ -124,7 +161,7 @@ impl Log {
             let (mut bytes, base) = ([0; 8], segment.base_offset());
             let read = segment.file(location)?.read_at(&mut bytes, behind);
             read.map_err(|error| {
-                StorageError::io("read", &location.path(base, names::LOG), error)
+                StorageError::read(&location.path(base, names::LOG), behind, error)
             })?;
             let next = Offset(i64::from_be_bytes(bytes));
             Ok(if (base.plus(1)..segment_end).contains(&next) { next } else { segment_end })

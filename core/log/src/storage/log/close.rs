@@ -1,11 +1,18 @@
 //! Closing a log, and scanning it sequentially.
 
-use ottla_wire::base::{Offset, Tick};
+use std::sync::Arc;
+
+use ottla_wire::base::{Bug, Offset, Tick};
 use ottla_wire::record::BatchHeader;
 
 use super::Log;
-use crate::storage::segment::{BatchVisitor, read_marker};
+use super::corruption_scan::corrupt_segment;
+use crate::storage::segment::{BatchVisitor, Part, ScanStart, SegmentScanner, read_marker};
 use crate::storage::{FlushJob, LogSlice, Problem, StorageError};
+
+/// Visits the batches of a slice, and advances the offset past those that are done.
+type VisitSlice =
+    fn(&Log, &LogSlice, &mut Offset, &mut dyn BatchVisitor) -> Result<(), StorageError>;
 
 impl Log {
     /// Writes the buffered index entries and the final time index entry, as a clean shutdown
@@ -24,9 +31,9 @@ impl Log {
         self.take_flush_job(now, self.next_offset)
     }
 
-    /// Passes `visitor` the header of every batch from the one that contains `from`, skipping
-    /// corrupt batches. This is how producer state is replayed from a snapshot to the log end
-    /// offset. Blocks on a segment scan when it first meets corruption.
+    /// Passes `visitor` the header of every batch from the one that contains `from`, once it is
+    /// verified, and skips corrupt batches. This is how producer state is replayed from a snapshot
+    /// to the log end offset. Blocks on a segment scan when it first meets corruption.
     pub(crate) fn visit(
         &mut self,
         from: Offset,
@@ -42,27 +49,52 @@ impl Log {
         upto: Offset,
         visitor: &mut dyn BatchVisitor,
     ) -> Result<(), StorageError> {
+        match Bug::UnverifiedHeaderReplayed.is_planted() {
+            true => self.visit_slices(from, upto, visitor, Self::visit_slice_headers),
+            false => self.visit_slices(from, upto, visitor, Self::visit_slice),
+        }
+    }
+
+    /// Like [`Self::visit`], but reads only headers and verifies only markers. What the visitor
+    /// derives from the others must be neither stored nor used to decide about records.
+    pub(crate) fn visit_unverified(
+        &mut self,
+        from: Offset,
+        visitor: &mut dyn BatchVisitor,
+    ) -> Result<(), StorageError> {
+        self.visit_slices(from, self.next_offset, visitor, Self::visit_slice_headers)
+    }
+
+    fn visit_slices(
+        &mut self,
+        from: Offset,
+        upto: Offset,
+        visitor: &mut dyn BatchVisitor,
+        visit_slice: VisitSlice,
+    ) -> Result<(), StorageError> {
         let mut next = from.max(self.first_base_offset());
         visitor.begin(next);
         let held = self.open_files.len();
+        let mut last_scanned = None;
         while next < upto {
             // A log may have more segments than this process may open files.
             self.close_opened_since(held);
-            let slice = match self.read_any(next, u32::MAX, upto, true) {
+            let visited = match self.read_any(next, u32::MAX, upto, true) {
                 Ok(slice) if slice.is_empty() => break,
-                Ok(slice) => slice,
-                Err(StorageError::Damaged { next: behind, .. }) => {
-                    next = behind;
-                    continue;
-                }
-                Err(error) if self.scan_now(&error)? => continue,
-                Err(error) => return Err(error),
+                Ok(slice) => visit_slice(self, &slice, &mut next, visitor),
+                Err(error) => Err(error),
             };
-            match self.visit_slice(&slice, next, visitor) {
-                Ok(end) => next = end,
-                // Retry from the start of the slice, this time skipping the corruption.
-                Err(error) if self.scan_now(&error)? => {}
-                Err(error) => return Err(error),
+            match visited {
+                Ok(()) => {}
+                Err(StorageError::Damaged { next: behind, .. }) => next = behind,
+                Err(error) => {
+                    // The next read skips what the scan finds.
+                    let base = corrupt_segment(&error);
+                    if base <= last_scanned || !self.scan_now(&error)? {
+                        return Err(error);
+                    }
+                    last_scanned = base;
+                }
             }
         }
         self.close_opened_since(held);
@@ -79,40 +111,77 @@ impl Log {
         }
     }
 
-    /// Visits the batches of a slice that contains `next`. Returns one past their last offset.
+    /// Verifies and visits the batches of a slice that contains `next`.
     fn visit_slice(
         &self,
         slice: &LogSlice,
-        mut next: Offset,
+        next: &mut Offset,
         visitor: &mut dyn BatchVisitor,
-    ) -> Result<Offset, StorageError> {
+    ) -> Result<(), StorageError> {
+        let base = slice.segment_base_offset;
+        let path = self.segment_path(base);
+        let position = u32::try_from(slice.position).unwrap_or(u32::MAX);
+        let start = ScanStart { position, offset: base };
+        let limit = Some(self.end_of(self.segment_for(base)));
+        let file = Arc::clone(&slice.file);
+        let mut scanner = SegmentScanner::new(file, base, start, position + slice.length, limit);
+        let failed = |error| StorageError::read(&path, slice.position, error);
+        while let Some(part) = scanner.next().map_err(failed)? {
+            let batch = match part {
+                Part::Batch(batch) => batch,
+                Part::Corruption(corruption) => return Err(corruption.error(&path)),
+            };
+            if batch.header.next_offset() <= *next {
+                let position = batch.position.into();
+                return Err(StorageError::Corrupt { path, position, problem: Problem::Offsets });
+            }
+            let marker = scanner.marker(&batch).map_err(failed)?;
+            visitor.visit(&batch.header);
+            if let Some(marker) = marker {
+                visitor.marker(&batch.header, marker);
+            }
+            *next = batch.header.next_offset();
+        }
+        Ok(())
+    }
+
+    /// Visits the headers of a slice that contains `next`. A corrupt header may only show in the
+    /// one after it, so `next` advances only if the whole slice passes.
+    fn visit_slice_headers(
+        &self,
+        slice: &LogSlice,
+        next: &mut Offset,
+        visitor: &mut dyn BatchVisitor,
+    ) -> Result<(), StorageError> {
         let mut header = [0; BatchHeader::SIZE];
         let mut position = slice.position;
+        let mut reached = *next;
         let end = position + u64::from(slice.length);
         let path = || self.segment_path(slice.segment_base_offset);
         while position < end {
-            let read = slice.file.read_at(&mut header, position);
-            let read = read.map_err(|error| StorageError::io("read", &path(), error))?;
+            let failed = |error| StorageError::read(&path(), position, error);
+            let wanted = header.get_mut(..(end - position).min(BatchHeader::SIZE as u64) as usize);
+            let read = slice.file.read_at(wanted.unwrap_or_default(), position).map_err(failed)?;
             let parsed = header.get(..read).map(BatchHeader::parse_any);
             let corrupt = |problem| StorageError::Corrupt { path: path(), position, problem };
             let Some(Ok(parsed)) = parsed else { return Err(corrupt(Problem::Header)) };
-            if parsed.next_offset() <= next {
+            if parsed.next_offset() <= reached {
                 return Err(corrupt(Problem::Offsets));
             }
             let behind = position + parsed.size_in_bytes() as u64;
             if behind > end {
                 return Err(corrupt(Problem::Truncated));
             }
-            let marker = read_marker(&*slice.file, position, &parsed);
-            let marker = marker.map_err(|error| StorageError::io("read", &path(), error))?;
+            let marker = read_marker(&*slice.file, position, &parsed).map_err(failed)?;
             let marker = marker.map_err(corrupt)?;
             visitor.visit(&parsed);
             if let Some(marker) = marker {
                 visitor.marker(&parsed, marker);
             }
             position = behind;
-            next = parsed.next_offset();
+            reached = parsed.next_offset();
         }
-        Ok(next)
+        *next = reached;
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Corruption handling: the affected segment is scanned in full on a thread that may block, and
 //! reads skip its corrupt ranges from then on.
 
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::storage::{Disk, Problem, StorageError};
 
 /// The minimum interval between full scans of one segment.
 const RESCAN_INTERVAL_MS: u64 = 60_000;
-/// The same after a checksum mismatch, which is certain to be new damage.
+/// The same after a checksum mismatch or a bad sector, which is certain to be new damage.
 const CHECKSUM_RESCAN_INTERVAL_MS: u64 = 1_000;
 /// The maximum number of corrupt ranges logged per file.
 const MAX_LOGGED_RANGES: usize = 10;
@@ -41,6 +42,8 @@ pub struct ScanJob {
     size: u32,
     limit: Option<Offset>,
     interval: u32,
+    /// Whether the scan only checks the largest timestamp, and nothing is known to be wrong.
+    is_routine: bool,
     stamp: Stamp,
 }
 
@@ -49,6 +52,7 @@ pub struct ScanJob {
 pub struct ScanResult {
     base: Offset,
     segment: Result<Segment, StorageError>,
+    is_routine: bool,
     stamp: Stamp,
 }
 
@@ -63,7 +67,7 @@ impl ScanJob {
             // In a later generation, the index files with these names may index other batches.
             self.stamp.while_current(|| found.replace_indexes(location));
         }
-        ScanResult { base, segment, stamp: self.stamp }
+        ScanResult { base, segment, is_routine: self.is_routine, stamp: self.stamp }
     }
 }
 
@@ -85,7 +89,9 @@ impl Log {
         let Some(at) = self.position_of(base) else { return Ok(ScanDecision::Skip) };
         let looked = self.closed.get(at).map_or(ScanState::InFlight, Segment::scan_state);
         let interval_ms = match error {
-            StorageError::Corrupt { problem: Problem::Checksum, .. } => CHECKSUM_RESCAN_INTERVAL_MS,
+            StorageError::Corrupt { problem: Problem::Checksum | Problem::Unreadable, .. } => {
+                CHECKSUM_RESCAN_INTERVAL_MS
+            }
             _ => RESCAN_INTERVAL_MS,
         };
         match looked {
@@ -95,7 +101,8 @@ impl Log {
             }
             ScanState::At(_) | ScanState::Never => {}
         }
-        let job = self.scan_job(at);
+        let is_routine = matches!(error, StorageError::Unverified { .. });
+        let job = ScanJob { is_routine, ..self.scan_job(at) };
         if let Some(segment) = self.closed.get_mut(at) {
             segment.set_scan_state(ScanState::InFlight);
         }
@@ -105,13 +112,13 @@ impl Log {
     /// Applies the result of a scan and logs what it found.
     ///
     /// # Errors
-    /// Fails if the scan could not read the segment.
+    /// Fails if the scan could not read the segment. A disk failure takes the directory offline.
     pub(crate) fn complete_scan(
         &mut self,
         now: Tick,
         found: ScanResult,
     ) -> Result<(), StorageError> {
-        let ScanResult { base, segment: found, stamp } = found;
+        let ScanResult { base, segment: found, is_routine, stamp } = found;
         let Some(at) = self.position_of(base) else { return Ok(()) };
         let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
         if !self.generation.accepts(&stamp) {
@@ -120,11 +127,17 @@ impl Log {
             return Ok(());
         }
         segment.set_scan_state(ScanState::At(now.monotonic_ms));
-        let mut found = found?;
+        let mut found = found.map_err(|error| match &error {
+            // The file was shortened during the scan.
+            StorageError::Io { source, .. } if source.kind() == ErrorKind::UnexpectedEof => error,
+            _ => self.env.health.handle_error(error),
+        })?;
         if found.size() == 0 && segment.size() > 0 {
             found = Segment::missing(base);
         }
-        self.log_scan_result(at, &found);
+        if !(is_routine && found.corruptions().is_empty() && segment.has_largest_of(&found)) {
+            self.log_scan_result(at, &found);
+        }
         if let (true, Some(damage)) =
             (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
         {
@@ -135,7 +148,7 @@ impl Log {
     }
 
     /// Combines [`Log::request_scan`] and [`Log::complete_scan`], for callers that may block and
-    /// exclude concurrent appends. Returns true if a retry is worthwhile.
+    /// exclude concurrent appends. Returns false if the error names no segment.
     ///
     /// # Errors
     /// Fails if the segment cannot be read.
@@ -143,13 +156,27 @@ impl Log {
         let Some(at) = corrupt_segment(error).and_then(|base| self.position_of(base)) else {
             return Ok(false);
         };
-        let segment = self.closed.get(at).unwrap_or(&self.active);
-        if segment.scan_state() != ScanState::Never {
-            return Ok(false);
-        }
         let found = self.scan_job(at).run();
         self.complete_scan(Tick::at(0), found)?;
+        if at == self.closed.len() {
+            // The segment stays the active one, so its last corrupt range needs an end.
+            let end = self.next_offset;
+            let (location, _, active) = self.parts();
+            active.end_corruption_at(location, end, false)?;
+        }
         Ok(true)
+    }
+
+    /// Like [`Self::with_segment`], but scans the segment and tries again if it is corrupt. Blocks.
+    pub(super) fn with_scanned_segment<T>(
+        &mut self,
+        at: usize,
+        query: impl Fn(LogLocation<'_>, &mut Segment) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        match self.with_segment(at, &query) {
+            Err(error) if self.scan_now(&error)? => self.with_segment(at, &query),
+            result => result,
+        }
     }
 
     fn scan_job(&self, at: usize) -> ScanJob {
@@ -161,6 +188,7 @@ impl Log {
             size: segment.size(),
             limit: Some(self.end_of(at)).filter(|end| *end > segment.base_offset()),
             interval: self.config.index_interval_bytes,
+            is_routine: false,
             stamp: self.generation.stamp(),
         }
     }
@@ -207,6 +235,9 @@ impl Log {
                 "{effect}: see ottla doctor"
             );
         }
+        if segment.corruptions().iter().any(|it| it.problem == Problem::Unreadable) {
+            self.env.health.note_unreadable_segment(&path);
+        }
         let places = segment.corruptions().len();
         if places > MAX_LOGGED_RANGES {
             tracing::warn!(%partition, %file, places, "the segment has more corrupt ranges");
@@ -235,9 +266,11 @@ impl Log {
     }
 }
 
-/// The base offset of the segment that the error reports as corrupt, if a scan may help.
-fn corrupt_segment(error: &StorageError) -> Option<Offset> {
-    let StorageError::Corrupt { path, .. } = error else { return None };
+/// The base offset of the segment that the error names, if a scan may help.
+pub(super) fn corrupt_segment(error: &StorageError) -> Option<Offset> {
+    let (StorageError::Corrupt { path, .. } | StorageError::Unverified { path }) = error else {
+        return None;
+    };
     match names::classify(path.file_name()?.to_str()?) {
         FileKind::Log(base) | FileKind::Index(base) | FileKind::TimeIndex(base) => Some(base),
         _ => None,

@@ -6,7 +6,7 @@ use ottla_wire::base::Offset;
 
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, CLEANED, FileKind, SWAP};
-use crate::storage::segment::Walk;
+use crate::storage::segment::{Part, ScanStart, SegmentScanner};
 use crate::storage::{DirEntry, OpenMode, StorageError};
 
 /// Removes `.deleted` and `.cleaned` files, renames finished `.swap` files (cleaned segments) into
@@ -101,11 +101,14 @@ fn end_of(
     let path = location.dir.join(&file.name);
     let open = location.disk.open(&path, OpenMode::Read);
     let open = open.map_err(|error| StorageError::io("open", &path, error))?;
-    let mut walk = Walk::new(&*open, 0, u32::try_from(file.len).unwrap_or(u32::MAX));
+    let size = u32::try_from(file.len).unwrap_or(u32::MAX);
+    let mut scanner = SegmentScanner::new(open, base, ScanStart::of_segment(base), size, None);
     let mut end = base;
-    // A bad batch ends the walk; recovery deals with it.
-    while let Ok(Some(step)) = walk.next() {
-        end = step.last_offset.plus(1);
+    // The segments up to this offset are deleted, so only verified batches count.
+    while let Some(part) = scanner.next().map_err(|error| StorageError::io("read", &path, error))? {
+        if let Part::Batch(batch) = part {
+            end = batch.header.next_offset();
+        }
     }
     Ok(end)
 }

@@ -18,6 +18,7 @@ use ottla_metadata::CLUSTER_METADATA;
 use ottla_wire::base::{Bug, Offset};
 
 use super::{CleanedSegment, Log, OpenLog, SegmentSnapshot, leftovers};
+use crate::storage::bad_sectors::read_derived;
 use crate::storage::dir::write_atomically;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind, MANIFEST};
@@ -43,8 +44,11 @@ pub(super) fn read(open: &OpenLog<'_>, files: &[DirEntry]) -> Result<Listed, Sto
         return Ok(if open.state.clean { infer_lost(open, files) } else { Listed::new() });
     }
     let path = open.dir.join(MANIFEST);
-    let content = open.env.disk.read_small(&path, MAX_BYTES);
-    let content = content.map_err(|error| StorageError::io("read", &path, error))?;
+    let content = read_derived(&*open.env.disk, &path, MAX_BYTES)?;
+    if content.as_ref().is_some_and(Vec::is_empty) {
+        // Lines that are appended to a file with a bad sector could not be read either.
+        leftovers::remove(LogLocation { disk: &*open.env.disk, dir: open.dir }, MANIFEST)?;
+    }
     let parse = |line: &[u8]| {
         let (base, size) = str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
         Some((Offset(base.parse().ok().filter(|base| *base >= 0)?), size.parse().ok()?))

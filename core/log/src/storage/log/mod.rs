@@ -42,6 +42,7 @@ mod snapshots;
 mod times;
 mod truncate;
 mod truncation;
+mod txn_checksums;
 mod validate;
 mod write_back;
 
@@ -63,6 +64,7 @@ pub use retention::{DeleteJob, Retired};
 pub use segment_snapshot::{SegmentInfo, SegmentSnapshot, SegmentTimestamps};
 pub use segment_writer::{CleanedSegment, SegmentWriter};
 pub use truncation::{Truncation, TruncationReason};
+pub(crate) use txn_checksums::TxnChecksums;
 pub use write_back::WriteBackJob;
 
 use super::index::LogLocation;
@@ -135,6 +137,8 @@ pub struct Log {
     lost_from: Option<Offset>,
     /// Whether the manifest has to be written again.
     is_manifest_behind: bool,
+    /// The CRC of the file with the checksums of the transaction indexes, if there is one.
+    saved_txn_checksums: Option<u32>,
     /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
     flush: flush::FlushState,
@@ -194,6 +198,7 @@ impl Log {
             next_offset,
             lost_from: None,
             is_manifest_behind: false,
+            saved_txn_checksums: None,
             appended_ms: None,
             flush: flush::FlushState::new(next_offset, now),
             has_fsync_mark: false,

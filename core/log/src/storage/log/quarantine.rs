@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use ottla_wire::base::Offset;
 
 use super::{Log, LogState};
+use crate::storage::bad_sectors::BadSectors;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::runs::runs_from;
@@ -263,10 +264,11 @@ fn copy(env: &LogEnv, source: &Source<'_>, to: &Path) -> Result<(), StorageError
     let target = env.disk.open(to, OpenMode::Truncate);
     let target = target.map_err(|error| StorageError::io("create", to, error))?;
     let mut buffer = Vec::new();
+    let mut bad_sectors = BadSectors::default();
     let mut position = source.bytes.start;
     while position < source.bytes.end {
         buffer.resize((source.bytes.end - position).min(COPY_CHUNK) as usize, 0);
-        let read = source.file.read_at(&mut buffer, position);
+        let read = bad_sectors.read_at(source.file, &mut buffer, position);
         buffer.truncate(read.map_err(|error| StorageError::io("read", source.path, error))?);
         if buffer.is_empty() {
             // The file was shortened externally.

@@ -192,7 +192,13 @@ impl<'a> Opening<'a> {
         let Some(segment) = self.segments.back_mut() else { return Ok(()) };
         let base = segment.base_offset();
         if segment.size() == 0 || !self.unindexed.contains(&base) {
+            // A clean shutdown has checkpointed the log end offset as the recovery point.
+            let point = self.open.state.recovery_point;
             match segment.load_end(location) {
+                // Either the checkpoint is wrong, or the file's size or a header.
+                Ok(end) if end != point && base < point && segment.size() > 0 => {
+                    return self.scan_from(last, point.min(end), visitor);
+                }
                 Ok(end) => {
                     self.end = end;
                     self.end_is_loaded = true;
@@ -305,6 +311,7 @@ impl<'a> Opening<'a> {
                 location,
                 interval: self.open.config.index_interval_bytes,
                 limit: next,
+                recovery_point: next.is_none().then_some(synced),
                 torn_from: may_be_torn.then_some(synced),
                 keep_rest: (lost_power && !Bug::HoleStaysInLog.is_planted()).then_some(keep_rest),
                 visitor: &mut begin,

@@ -97,13 +97,21 @@ impl Fixture {
     }
 }
 
+/// Scans the segment that `error` names, which must not be among those `scanned` before.
+fn scan_once(log: &mut Log, error: &StorageError, scanned: &mut Vec<Option<Offset>>) {
+    let base = super::corruption_scan::corrupt_segment(error);
+    assert!(!scanned.contains(&base) && log.scan_now(error).unwrap(), "{error}");
+    scanned.push(base);
+}
+
 /// Runs a query on a log. If it hits corruption, scans the segment and retries, as the actor that
 /// owns a log does.
 fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>) -> T {
+    let mut scanned = Vec::new();
     loop {
         match question(log) {
             Ok(answer) => return answer,
-            Err(error) => assert!(log.scan_now(&error).unwrap(), "{error}"),
+            Err(error) => scan_once(log, &error, &mut scanned),
         }
     }
 }
@@ -174,6 +182,7 @@ fn a_killed_log_is_scanned_from_its_recovery_point_only() {
 
 /// The base offsets of the readable batches.
 fn readable(log: &mut Log) -> Vec<i64> {
+    let mut scanned = Vec::new();
     let (mut next, end) = (log.log_start_offset(), log.log_end_offset());
     let mut found = Vec::new();
     while next < end {
@@ -185,7 +194,7 @@ fn readable(log: &mut Log) -> Vec<i64> {
                 next = header.next_offset();
             }
             Err(StorageError::Damaged { next: behind, .. }) => next = behind,
-            Err(error) => assert!(log.scan_now(&error).unwrap(), "{error}"),
+            Err(error) => scan_once(log, &error, &mut scanned),
         }
     }
     found

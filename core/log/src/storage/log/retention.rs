@@ -124,9 +124,10 @@ impl Log {
             self.retire_first(now, too_much, Reason::Size, &mut retired)?;
             // Local retention loses no record, so a wrong date must not stop it (KAFKA-20609).
             let ignores_future = self.config.tiered.is_some();
-            let too_old =
-                self.count_too_old(now, self.config.retention_ms, high_watermark, ignores_future)?;
+            let (too_old, checked) =
+                self.count_too_old(now, self.config.retention_ms, high_watermark, ignores_future);
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
+            checked?;
         }
         Ok(retired)
     }
@@ -187,34 +188,59 @@ impl Log {
 
     /// Counts the first segments whose records are all older than `retention` milliseconds. With
     /// `ignores_future`, a segment with a timestamp in the future is as old as its last write.
+    ///
+    /// Also returns the error at which the count has stopped, if any.
     pub(crate) fn count_too_old(
         &mut self,
         now: Tick,
         retention: i64,
         high_watermark: Offset,
         ignores_future: bool,
-    ) -> Result<usize, StorageError> {
+    ) -> (usize, Result<(), StorageError>) {
         if retention < 0 {
-            return Ok(0);
+            return (0, Ok(()));
         }
+        let cutoff_ms = now.wall_ms.saturating_sub(retention);
+        let future_ms = if ignores_future { now.wall_ms } else { i64::MAX };
+        let limit = high_watermark.min(self.first_of_unknown_age());
         let ends: Vec<Offset> = self.spans().map(|(_, end, _)| end).collect();
         let mut count = 0;
-        for (at, end) in ends.iter().enumerate() {
-            if *end > high_watermark {
-                break;
-            }
+        for (at, end) in ends.into_iter().enumerate().take_while(|(_, end)| *end <= limit) {
             // A segment that compaction has emptied has no age. It goes with the next expired one.
             if self.closed.get(at).unwrap_or(&self.active).size() == 0 {
                 continue;
             }
-            if !self.with_segment(at, |location, segment| {
-                segment.is_too_old(location, now, retention, ignores_future)
-            })? {
-                break;
+            match self.with_segment(at, |location, segment| {
+                segment.is_too_old(location, cutoff_ms, future_ms, end)
+            }) {
+                Ok(true) => count = at + 1,
+                Ok(false) => break,
+                Err(error) => return (count, Err(error)),
             }
-            count = at + 1;
         }
-        Ok(count)
+        (count, Ok(()))
+    }
+
+    /// The first offset whose record awaits a repair. It may be the newest of its segment, so
+    /// deletion by age waits for it, unless the disk is full.
+    fn first_of_unknown_age(&self) -> Offset {
+        let awaited = self.damage().into_iter().find(|it| it.awaits_repair);
+        match awaited {
+            Some(damage) if !self.env.health.is_rejecting() => damage.offsets.start,
+            _ => Offset(i64::MAX),
+        }
+    }
+
+    /// Confirms the largest timestamp of the segment that holds `offset`, before a decision relies
+    /// on its being before `cutoff_ms`.
+    pub(crate) fn verify_largest_timestamp(
+        &mut self,
+        offset: Offset,
+        cutoff_ms: i64,
+    ) -> Result<(), StorageError> {
+        let at = self.segment_for(offset);
+        let end = self.end_of(at);
+        self.with_segment(at, |location, segment| segment.verify_largest(location, cutoff_ms, end))
     }
 
     fn retire_first(

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ottla_wire::base::Offset;
 
 use super::{Log, SegmentInfo, SegmentSnapshot};
+use crate::storage::bad_sectors::read_derived;
 use crate::storage::dir::{self, EpochStart};
 use crate::storage::names::{self, segment_file};
 use crate::storage::{Expired, OpenMode, StorageError};
@@ -22,8 +23,7 @@ impl SegmentSnapshot {
     ) -> Result<Option<Vec<u8>>, StorageError> {
         let location = self.location();
         let path = location.path(segment.base_offset, names::SNAPSHOT);
-        let content = location.disk.read_small(&path, MAX_SNAPSHOT);
-        content.map_err(|error| StorageError::io("read", &path, error))
+        read_derived(location.disk, &path, MAX_SNAPSHOT)
     }
 }
 
@@ -49,9 +49,7 @@ impl Log {
 
     /// Reads the snapshot at `offset`; `None` if there is none.
     pub(crate) fn read_snapshot(&self, offset: Offset) -> Result<Option<Vec<u8>>, StorageError> {
-        let path = self.snapshot_path(offset);
-        let content = self.env.disk.read_small(&path, MAX_SNAPSHOT);
-        content.map_err(|error| StorageError::io("read", &path, error))
+        read_derived(&*self.env.disk, &self.snapshot_path(offset), MAX_SNAPSHOT)
     }
 
     /// Deletes the snapshot at `offset`, if there is one.

@@ -162,7 +162,7 @@ fn first_record(
     };
     let mut bytes = vec![0; step.size as usize];
     let read = file.read_at(&mut bytes, u64::from(step.position));
-    let read = read.map_err(|error| StorageError::io("read", &path(), error))?;
+    let read = read.map_err(|error| StorageError::read(&path(), step.position.into(), error))?;
     if read < bytes.len() {
         return Err(corrupt(Problem::Truncated));
     }

@@ -33,6 +33,7 @@ impl Log {
             return Ok(true);
         }
         self.begin_truncation()?;
+        self.verify_around(self.segment_for(offset), offset)?;
         self.clear_abort_journal()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
@@ -61,12 +62,39 @@ impl Log {
         Ok(true)
     }
 
+    /// Verifies the batches of the segment at index `at` that decide where a truncation at `offset`
+    /// cuts. With a corrupt header it would remove earlier records, or keep later ones.
+    fn verify_around(&mut self, at: usize, offset: Offset) -> Result<(), StorageError> {
+        let end = self.end_of(at);
+        self.with_scanned_segment(at, |location, it| it.verify_around(location, offset, end))
+    }
+
+    /// Like [`Self::truncated_end`], but verifies the batches that it passes. Blocks.
+    pub(crate) fn verified_truncated_end(
+        &mut self,
+        offset: Offset,
+    ) -> Result<Offset, StorageError> {
+        let at = self.segment_for(offset);
+        self.verify_around(at, offset)?;
+        let end = self.truncated_end(offset)?;
+        let with_last_batch = self.segment_for(end.plus(-1));
+        if with_last_batch == at {
+            return Ok(end);
+        }
+        self.verify_around(with_last_batch, offset)?;
+        self.truncated_end(offset)
+    }
+
     /// Truncates the active segment at `offset`, and returns its new end offset.
     fn truncate_active(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         let is_replicated = self.config.replicated;
+        let at = self.closed.len();
+        let first_removed =
+            self.with_scanned_segment(at, |location, it| it.find(location, offset))?;
+        let end = first_removed.map_or(offset, |batch| batch.base_offset.min(offset));
+        let was_corrupt = !self.active.corruptions().is_empty();
+        self.with_scanned_segment(at, |location, active| active.truncate_to(location, offset))?;
         let (location, _, active) = self.parts();
-        let was_corrupt = !active.corruptions().is_empty();
-        let end = active.truncate_to(location, offset)?.unwrap_or(offset).min(offset);
         active.end_corruption_at(location, end, is_replicated)?;
         if was_corrupt && active.corruptions().is_empty() {
             self.unmark_damaged(self.active.base_offset())?;

@@ -176,15 +176,17 @@ impl PartitionLog {
         };
         let before = self.log.active_base_offset();
         let settled = if self.awaits_snapshot() { high.min(self.synced.reached) } else { high };
-        let retired = self.log.retain(now, high, settled)?;
+        let first = self.log.first_base_offset();
+        // Segments may have been deleted before an error.
+        let retired = self.log.retain(now, high, settled);
         if self.log.active_base_offset() != before {
             self.take_snapshot()?;
         }
-        if retired.segments > 0 {
+        if self.log.first_base_offset() != first {
             self.changed = true;
             self.log_start_moved()?;
         }
-        Ok(retired)
+        retired
     }
 
     /// Expires producers that have been idle for too long.
@@ -354,8 +356,7 @@ impl PartitionLog {
             self.write_epochs()?;
         }
         // Without its producer state the log would serve aborted records and accept duplicates.
-        let rebuilt = self.replay_from_snapshot(now).and_then(|replay| self.adopt(replay));
-        rebuilt.map_err(|error| match error {
+        self.reload_producers(now).map_err(|error| match error {
             StorageError::Io { .. } => self.log.health().fail(error),
             other => other,
         })
@@ -395,6 +396,7 @@ impl PartitionLog {
             if self.producers.has_markers() && offset > self.log.first_base_offset() {
                 self.log.create_txn_index(offset.plus(-1))?;
             }
+            self.log.save_txn_checksums()?;
             self.log.write_snapshot(offset, &encode_snapshot(&self.producers))?;
             self.log.snapshot_unsynced(offset);
             self.snapshots.insert(offset);
@@ -471,6 +473,9 @@ impl PartitionLog {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod damage_tests;
 
 #[cfg(test)]
 mod gap_tests;

@@ -144,14 +144,18 @@ impl PartitionLog {
             saved.map_err(|error| StorageError::io("write", open.dir, error))?;
         }
         this.load_expired(open, &files)?;
-        this.drop_stray_snapshots(scanned_from)?;
+        // The replay may have started at a snapshot whose records turned out to be lost.
+        let intact_end = this.log.lost_tail_start().unwrap_or(this.log.log_end_offset());
+        let scan = scanned_from.map(|from| ScanReplay { from, replay });
+        let scan = scan.filter(|scan| scan.replay.from <= intact_end);
+        this.drop_stray_snapshots(scanned_from.max(scan.as_ref().map(|scan| scan.replay.from)))?;
         if rewrite {
             this.write_epochs()?;
         } else if scanned_from.is_some() && has_epochs(&files) {
             this.log.leader_epochs_unsynced();
         }
-        let scan = scanned_from.map(|from| ScanReplay { from, replay });
         this.load_producers(open, scan, &files, &recovery)?;
+        this.log.save_txn_checksums()?;
         this.resume_repairs(open.now, &files)?;
         if scanned_from.is_some() {
             this.take_snapshot()?;
@@ -200,20 +204,30 @@ impl PartitionLog {
             _ => None,
         });
         let indexed: BTreeSet<Offset> = indexed.collect();
+        let checksums = self.log.load_txn_checksums(files)?;
         let first = self.log.first_base_offset();
         let replay = match scan {
             // The recovery scan started at a producer snapshot or at the start of the log, so the
             // producer state is already complete.
             Some(ScanReplay { from, replay }) if from <= replay.from.max(first) => replay,
-            // Nothing was scanned, and a cleanly closed log without any snapshot predates
-            // idempotent producers (KIP-98), so there is no producer state to rebuild.
-            None if open.state.clean && self.snapshots.is_empty() && indexed.is_empty() => {
+            // Nothing was scanned, and a cleanly closed log without any snapshot or leader epoch
+            // predates idempotent producers (KIP-98), so there is no producer state to rebuild.
+            None if open.state.clean
+                && self.snapshots.is_empty()
+                && indexed.is_empty()
+                && self.epochs.entries().is_empty() =>
+            {
                 return Ok(());
             }
             Some(_) | None => self.replay_from_snapshot(open.now)?,
         };
+        // A snapshot that is missing at the end is written by the next clean shutdown.
+        self.changed |= replay.next > replay.from;
         let check = IndexCheck {
-            has_markers: !indexed.is_empty() || replay.producers.has_markers(),
+            has_markers: !indexed.is_empty()
+                || !checksums.is_empty()
+                || replay.producers.has_markers(),
+            checksums,
             lost_indexes: recovery.rebuilt_indexes > 0,
             replayed_from: replay.from,
             indexed,
@@ -223,11 +237,11 @@ impl PartitionLog {
     }
 
     /// Deletes snapshots beyond the log end offset and, except for the newest, those that match no
-    /// segment (`ProducerStateManager.removeStraySnapshots`). Snapshots after the start of a
-    /// recovery scan may describe lost records and are deleted too (`truncateAndReload`).
-    fn drop_stray_snapshots(&mut self, scanned_from: Option<Offset>) -> Result<(), StorageError> {
+    /// segment (`ProducerStateManager.removeStraySnapshots`). After a recovery scan, those above
+    /// `trusted_upto` may describe lost records and are deleted too (`truncateAndReload`).
+    fn drop_stray_snapshots(&mut self, trusted_upto: Option<Offset>) -> Result<(), StorageError> {
         let bases: BTreeSet<Offset> = self.log.base_offsets().collect();
-        let end = scanned_from.unwrap_or(self.log.log_end_offset());
+        let end = trusted_upto.unwrap_or(self.log.log_end_offset());
         let newest = self.snapshots.iter().copied().rfind(|offset| *offset <= end);
         let is_stray =
             |offset: &Offset| *offset > end || !bases.contains(offset) && Some(*offset) != newest;
@@ -346,7 +360,13 @@ impl BatchVisitor for Rebuild<'_> {
         // Drop the checkpointed leader epochs from the scan's start offset on. They are rebuilt
         // from the scanned batches, which are more reliable.
         self.epochs.cache.truncate_from_end(from);
-        let (at, entries) = self.newest_snapshot(from).unwrap_or_default();
+        // The scan starts a little before the recovery point, maybe in a compacted segment. A
+        // snapshot up to that point describes synced records, and knows more than those batches.
+        let trusted_upto = match Bug::ExpiredProducerRevived.is_planted() {
+            true => from,
+            false => from.max(self.open.state.recovery_point),
+        };
+        let (at, entries) = self.newest_snapshot(trusted_upto).unwrap_or_default();
         self.scanned_from = Some(from);
         (self.replay.from, self.replay.next) = (at, at);
         for (id, state) in entries {

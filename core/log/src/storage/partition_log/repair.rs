@@ -203,7 +203,11 @@ impl PartitionLog {
 
     /// Derives the state again from each of the `marked` segments that is whole, and unmarks it.
     /// Returns whether that reached the log end offset.
-    fn derive_again(&mut self, now: Tick, marked: &BTreeSet<Offset>) -> Result<bool, StorageError> {
+    pub(super) fn derive_again(
+        &mut self,
+        now: Tick,
+        marked: &BTreeSet<Offset>,
+    ) -> Result<bool, StorageError> {
         let bases: Vec<Offset> = self.log.base_offsets().collect();
         let ends = bases.iter().copied().skip(1).chain([self.log.log_end_offset()]);
         let (mut carried, mut is_replaced) = (None::<Replay>, false);
@@ -223,7 +227,7 @@ impl PartitionLog {
             self.last_abort = self.last_abort.max(aborted.last().map(|txn| txn.last_offset));
             if self.log.is_corrupt_at(base) {
                 // The repaired part is served already. The next repair continues from here.
-                self.log.complete_txn_index(base, aborted)?;
+                self.log.complete_txn_index(base, &aborted)?;
                 continue;
             }
             if replay.producers.has_markers() || self.log.load_txn_index(base)?.exists {
@@ -253,6 +257,7 @@ impl PartitionLog {
                 carried = Some(replay);
             }
         }
+        self.log.save_txn_checksums()?;
         self.log.sync_records()?;
         let mut whole = marked.iter().filter(|base| !self.log.is_corrupt_at(**base));
         whole.try_for_each(|base| self.log.unmark_damaged(*base))?;

@@ -18,6 +18,19 @@ impl PartitionLog {
         self.log.segment_timestamps(offset)
     }
 
+    /// Confirms the largest timestamp of the segment that contains `offset` against its batches,
+    /// before a decision relies on its being before `cutoff_ms`.
+    ///
+    /// # Errors
+    /// Fails if the segment has to be scanned first.
+    pub fn verify_largest_timestamp(
+        &mut self,
+        offset: Offset,
+        cutoff_ms: i64,
+    ) -> Result<(), StorageError> {
+        self.log.verify_largest_timestamp(offset, cutoff_ms)
+    }
+
     /// Starts to replace closed segments. Run the job on a thread that may block, and pass its
     /// outcome to [`Self::complete_replace`].
     ///
@@ -44,10 +57,11 @@ impl PartitionLog {
     /// The job has failed.
     pub fn complete_replace(&mut self, now: Tick, mut done: Replaced) -> Result<(), ReplaceError> {
         let merged = std::mem::take(&mut done.producer_snapshots);
+        let replaced = self.log.replacing().cloned().unwrap_or_default();
         self.log.complete_replace(now, done)?;
         self.is_expired_stored = true;
         self.snapshots.retain(|offset| merged.binary_search(offset).is_err());
-        Ok(())
+        Ok(self.adopt_txn_indexes(&replaced)?)
     }
 
     /// Does a whole replacement on this thread, without a log directory's checkpoints.

@@ -1,6 +1,8 @@
 //! Rebuilds the state of producers and transactions from a snapshot and the batches after it.
 
-use ottla_wire::base::{Offset, Tick};
+use std::collections::BTreeSet;
+
+use ottla_wire::base::{Bug, Offset, Tick};
 use ottla_wire::record::{BatchHeader, Marker};
 
 use super::transactions::end_transaction;
@@ -16,6 +18,8 @@ pub(super) struct Replay {
     pub(super) from: Offset,
     /// The offset up to which batches have been applied.
     pub(super) next: Offset,
+    /// The end of the last gap in the offsets, or `from`.
+    gap_end: Offset,
     pub(super) producers: ProducerStates,
     pub(super) unstable: UnstableOffsets,
     pub(super) aborted: Vec<AbortedTxn>,
@@ -29,6 +33,7 @@ impl Replay {
         Self {
             from,
             next: from,
+            gap_end: from,
             producers,
             unstable: UnstableOffsets::default(),
             aborted: Vec::new(),
@@ -41,6 +46,9 @@ impl BatchVisitor for Replay {
     fn begin(&mut self, _from: Offset) {}
 
     fn visit(&mut self, header: &BatchHeader) {
+        if header.base_offset > self.next {
+            self.gap_end = header.base_offset;
+        }
         if header.base_offset >= self.next && !header.is_control() {
             let batch = ProducerBatch::from(header);
             self.producers.apply(&batch);
@@ -60,6 +68,17 @@ impl BatchVisitor for Replay {
 }
 
 impl PartitionLog {
+    /// Derives the producer state and the newest aborted transactions again, after a truncation.
+    pub(super) fn reload_producers(&mut self, now: Tick) -> Result<(), StorageError> {
+        let reload = |log: &mut Self| log.replay_from_snapshot(now).and_then(|it| log.adopt(it));
+        if let Err(error) = reload(self) {
+            let Some(base) = error.corrupt_txn_index() else { return Err(error) };
+            self.derive_again(now, &BTreeSet::from([base]))?;
+            reload(self)?;
+        }
+        self.log.save_txn_checksums()
+    }
+
     /// Loads the newest valid snapshot, deleting invalid ones, and replays the log after it.
     pub(super) fn replay_from_snapshot(&mut self, now: Tick) -> Result<Replay, StorageError> {
         let mut replay = self.start_replay(now, self.log.log_end_offset())?;
@@ -102,7 +121,12 @@ impl PartitionLog {
     /// Takes over the result of a replay to the log end offset, and brings the transaction indexes
     /// in line with it.
     pub(super) fn adopt(&mut self, replay: Replay) -> Result<(), StorageError> {
-        let Replay { from, producers, mut unstable, aborted, .. } = replay;
+        let Replay { from, gap_end, mut producers, mut unstable, aborted, now, .. } = replay;
+        if self.log.config().compact && !Bug::ExpiredProducerRevived.is_planted() {
+            // Compaction may have removed the last batches of an expired producer and kept earlier
+            // ones. If those counted as written now, its next sequence would be out of order.
+            producers.expire_by_timestamp(from..gap_end, now.wall_ms);
+        }
         unstable.apply(TransactionChange {
             first_open: producers.first_open_offset(),
             completed: None,

@@ -67,11 +67,14 @@ impl PartitionLog {
         retention_ms: i64,
         high_watermark: Offset,
     ) -> Result<LocalTier, StorageError> {
+        let (expired_segments, checked) =
+            self.log.count_too_old(now, retention_ms, high_watermark, false);
+        checked?;
         Ok(LocalTier {
             start: self.log.log_start_offset(),
             high_watermark,
             segments: self.log.segments().collect(),
-            expired_segments: self.log.count_too_old(now, retention_ms, high_watermark, false)?,
+            expired_segments,
             epochs: self.epochs.clone(),
         })
     }

@@ -2,10 +2,11 @@
 //!
 //! Kafka writes a `.txnindex` only for a segment with an abort, so it cannot tell that one is
 //! missing. Here every segment gets one, possibly empty, while any producer of the log uses
-//! transactions. Opening the log rebuilds those that are missing or torn. For a directory that
-//! Kafka wrote, that scans each such segment once.
+//! transactions. Opening the log rebuilds those that are missing, torn or unlike their saved
+//! checksums. For a directory that Kafka wrote, that scans each such segment once.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ottla_wire::base::{HashMap, Offset, ProducerId, Tick};
 use ottla_wire::record::Marker;
@@ -15,6 +16,7 @@ use super::{PartitionLog, StorageError};
 use crate::partition::{
     AbortedTxn, LastRecord, ProducerBatch, ProducerStates, TransactionChange, UnstableOffsets,
 };
+use crate::storage::log::TxnChecksums;
 use crate::storage::{AbortedIndex, LogSlice};
 
 /// Applies a marker to `producers`, and adds the transaction to `aborted` if the marker aborts one.
@@ -39,6 +41,8 @@ pub(super) fn end_transaction(
 pub(super) struct IndexCheck {
     /// The base offsets of the segments that have a transaction index.
     pub(super) indexed: BTreeSet<Offset>,
+    /// The checksums that were saved for them.
+    pub(super) checksums: TxnChecksums,
     /// Whether the log is known to have markers.
     pub(super) has_markers: bool,
     /// Whether other indexes were missing, so that transaction indexes may be missing too.
@@ -81,7 +85,8 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         if high_watermark < self.replayed_from && self.producers.has_markers() {
             let mut replay = self.start_replay(now, high_watermark)?;
-            self.log.visit(replay.from, &mut replay)?;
+            // This can only hold back the last stable offset until the markers are replicated.
+            self.log.visit_unverified(replay.from, &mut replay)?;
             self.unstable.replace_from(replay.from, replay.unstable);
             self.unstable.apply(self.open_transactions());
         }
@@ -156,7 +161,23 @@ impl PartitionLog {
         self.log.add_aborted(aborted)
     }
 
-    /// Loads the transaction indexes, and rebuilds those that are torn or missing.
+    /// Takes the checksums of the transaction indexes that were just written for `offsets`.
+    pub(super) fn adopt_txn_indexes(
+        &mut self,
+        offsets: &Range<Offset>,
+    ) -> Result<(), StorageError> {
+        if self.last_abort < Some(offsets.start) {
+            return Ok(());
+        }
+        let bases: Vec<Offset> =
+            self.log.base_offsets().filter(|it| offsets.contains(it)).collect();
+        for base in bases {
+            self.log.load_txn_index(base).map(drop).or_else(StorageError::ignore_if_transient)?;
+        }
+        self.log.save_txn_checksums()
+    }
+
+    /// Loads the transaction indexes, and rebuilds those that are corrupt or missing.
     pub(super) fn check_txn_indexes(
         &mut self,
         now: Tick,
@@ -169,7 +190,11 @@ impl PartitionLog {
         let ends = bases.iter().copied().skip(1).chain([self.log.log_end_offset()]);
         let (mut previous, mut rebuilt) = (None::<Replay>, 0_u64);
         for (base, end) in bases.iter().copied().zip(ends) {
-            let is_sound = if check.indexed.contains(&base) {
+            let is_sound = if let Some(saved) = check.checksums.get(&base)
+                && !self.log.txn_index_matches(base, *saved)?
+            {
+                false
+            } else if check.indexed.contains(&base) {
                 let index = self.log.load_txn_index(base)?;
                 !index.is_torn && index.last_offset() < Some(end)
             } else {
@@ -196,7 +221,7 @@ impl PartitionLog {
         if rebuilt > 0 {
             let partition = self.log.partition();
             let segments = rebuilt;
-            tracing::info!(%partition, segments, "rebuilt missing or torn transaction indexes");
+            tracing::info!(%partition, segments, "rebuilt missing or corrupt transaction indexes");
         }
         Ok(())
     }

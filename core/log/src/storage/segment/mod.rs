@@ -20,6 +20,7 @@ mod rescan;
 mod scanner;
 mod time;
 mod truncate;
+mod verify;
 mod walk;
 
 use std::io::{ErrorKind, IoSlice};
@@ -31,9 +32,10 @@ pub(crate) use recover::{KeepRest, Scan, read_marker};
 pub(crate) use rescan::ScanState;
 pub(crate) use scanner::{Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner};
 pub(crate) use truncate::unused_quarantine_path;
-pub(crate) use walk::{Step, Walk};
+pub(crate) use walk::Step;
 
 use self::recent::Recent;
+use self::walk::Walk;
 use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry, TxnIndex};
 use super::unsynced::Unsynced;
 use super::{DiskFile, OpenMode, Problem, StorageError, names};
@@ -74,6 +76,9 @@ pub(crate) struct Segment {
     txn_index: TxnIndex,
     /// The largest timestamp and its batch; `None` until read from the time index.
     largest: Option<TimestampOffset>,
+    /// If `largest` came from the time index and has not been checked against the batches, the
+    /// offset of that entry.
+    timestamps_unverified_from: Option<Offset>,
     /// The largest timestamp of the first batch, from which `segment.ms` is measured.
     first_timestamp: Option<i64>,
     /// The wall-clock time at which the segment was created. For a closed one that was loaded from
@@ -102,6 +107,7 @@ impl Segment {
             time_index: IndexFile::new(),
             txn_index: TxnIndex::default(),
             largest: Some(TimestampOffset { timestamp: -1, offset: base_offset }),
+            timestamps_unverified_from: None,
             first_timestamp: None,
             created_ms,
             jitter_ms,
@@ -255,6 +261,8 @@ impl Segment {
             },
         );
         self.largest = Some(largest);
+        let earlier = self.timestamps_unverified_from.unwrap_or(largest.offset);
+        self.timestamps_unverified_from = Some(earlier.min(largest.offset));
         Ok(largest)
     }
 

@@ -42,7 +42,7 @@ impl Segment {
         let stop = match checked {
             Ok(Checked::Good(_) | Checked::End) => return Ok(found),
             Ok(Checked::Bad(problem)) => Stop::Bad(step.position, problem),
-            Err(error) => Stop::Io(error),
+            Err(error) => Stop::Io(step.position, error),
         };
         Err(stop.at(location.path(self.base_offset, names::LOG)))
     }

@@ -10,6 +10,7 @@ use ottla_wire::record::{
 };
 
 use crate::storage::DiskFile;
+use crate::storage::bad_sectors::BadSectors;
 use crate::storage::error::Problem;
 
 /// The read size, small enough to stay in the CPU cache between reading and verifying.
@@ -36,6 +37,7 @@ pub(super) struct Reader {
     chunk_size: usize,
     chunk_at: u64,
     chunk_len: usize,
+    bad_sectors: BadSectors,
 }
 
 impl Reader {
@@ -50,6 +52,7 @@ impl Reader {
             chunk_size: size,
             chunk_at: 0,
             chunk_len: 0,
+            bad_sectors: BadSectors::default(),
         }
     }
 
@@ -61,6 +64,19 @@ impl Reader {
     /// The end position of the segment.
     pub(super) fn end(&self) -> u64 {
         self.end
+    }
+
+    /// Whether any of `bytes` could not be read.
+    pub(super) fn is_unreadable(&self, bytes: Range<u64>) -> bool {
+        self.bad_sectors.overlap(bytes)
+    }
+
+    /// A copy of the `count` bytes at `position`, which must fit in a chunk.
+    pub(super) fn copy_at(&mut self, position: u64, count: usize) -> io::Result<Vec<u8>> {
+        let current = std::mem::replace(&mut self.position, position);
+        let copy = self.at_least(count).map(|it| it.get(..count).unwrap_or_default().to_vec());
+        self.position = current;
+        copy
     }
 
     /// Moves to `position`, clamped to the end.
@@ -113,6 +129,18 @@ impl Reader {
 
     /// Reads and fully verifies the next batch. Does not advance past an invalid batch.
     pub(super) fn next(&mut self) -> io::Result<Checked> {
+        let start = self.position;
+        let checked = self.check_next();
+        // The zeros that stand for a bad sector pass the checksum if the batch had zeros there.
+        if self.is_unreadable(start..self.position) {
+            self.position = start;
+            return Ok(Checked::Bad(Problem::Unreadable));
+        }
+        checked
+    }
+
+    #[inline]
+    fn check_next(&mut self) -> io::Result<Checked> {
         let left = self.end - self.position;
         if left == 0 {
             return Ok(Checked::End);
@@ -155,7 +183,7 @@ impl Reader {
         }
         if header.is_wrapper() {
             let mut bytes = vec![0; size];
-            self.file.read_at(&mut bytes, position)?;
+            self.bad_sectors.read_at(&*self.file, &mut bytes, position)?;
             let batch = Batch { header, position: 0, bytes: &bytes };
             // A message with a valid checksum is not torn, so it stays even if it cannot be read.
             let exact = batch.exact(MAX_DECOMPRESSED_BYTES);
@@ -199,7 +227,7 @@ impl Reader {
         }
         let size = self.chunk.len().min(rest);
         let chunk = self.chunk.get_mut(..size).unwrap_or_default();
-        self.chunk_len = self.file.read_at(chunk, position)?;
+        self.chunk_len = self.bad_sectors.read_at(&*self.file, chunk, position)?;
         self.chunk_at = position;
         Ok(())
     }

@@ -5,16 +5,15 @@
 //! was not synced. Any other corruption stays in the file and is recorded. The indexes are rebuilt
 //! as appends would have built them.
 
-use std::sync::Arc;
-
 use ottla_wire::base::Offset;
 use ottla_wire::record::{Batch, BatchHeader, Marker, verify_crc};
 
-use super::scanner::ScanStart;
+use super::scanner::{ScanStart, ValidBatch};
 use super::{
     BatchMeta, Corruption, Part, Segment, SegmentScanner, Step, TimestampOffset, relative,
     time_entry,
 };
+use crate::storage::bad_sectors::probe_disk;
 use crate::storage::error::Problem;
 use crate::storage::index::{LogLocation, OffsetEntry};
 use crate::storage::{DiskFile, StorageError, names};
@@ -40,16 +39,23 @@ pub(crate) fn read_marker(
     position: u64,
     header: &BatchHeader,
 ) -> std::io::Result<Result<Option<Marker>, Problem>> {
-    /// Far above the 78 bytes of a marker; the size in an unverified header may be corrupt.
-    const MAX_BYTES: usize = 4096;
-    let size = header.size_in_bytes();
-    if !header.is_control() || !header.has_producer_id() || size > MAX_BYTES {
+    if !may_be_marker(header) {
         return Ok(Ok(None));
     }
-    let mut bytes = vec![0; size];
+    let mut bytes = vec![0; header.size_in_bytes()];
     file.read_at(&mut bytes, position)?;
-    let batch = Batch { header: *header, position: 0, bytes: &bytes };
-    Ok(verify_crc(&bytes).map(|()| Marker::parse(&batch)).map_err(|_| Problem::Checksum))
+    Ok(parse_marker(header, &bytes))
+}
+
+pub(super) fn may_be_marker(header: &BatchHeader) -> bool {
+    /// Far above the 78 bytes of a marker; the size in an unverified header may be corrupt.
+    const MAX_BYTES: usize = 4096;
+    header.is_control() && header.has_producer_id() && header.size_in_bytes() <= MAX_BYTES
+}
+
+pub(super) fn parse_marker(header: &BatchHeader, bytes: &[u8]) -> Result<Option<Marker>, Problem> {
+    verify_crc(bytes).map_err(|_| Problem::Checksum)?;
+    Ok(Marker::parse(&Batch { header: *header, position: 0, bytes }))
 }
 
 /// A no-op visitor.
@@ -68,6 +74,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) interval: u32,
     /// Base offset of the next segment, if there is one.
     pub(crate) limit: Option<Offset>,
+    /// For the last segment, the checkpointed recovery point: an offset at which a batch ends.
+    pub(crate) recovery_point: Option<Offset>,
     /// An invalid tail is truncated if it starts at or after this offset; earlier data was synced
     /// and cannot be torn. `None` if the segment was written completely.
     pub(crate) torn_from: Option<Offset>,
@@ -121,6 +129,7 @@ impl Segment {
                 self.offset_index.reset(location, base)?;
                 self.time_index.reset(location, base)?;
                 self.largest = Some(TimestampOffset { timestamp: -1, offset: base });
+                self.timestamps_unverified_from = None;
                 ScanStart::of_segment(base)
             }
         };
@@ -175,7 +184,8 @@ impl Segment {
         matches.then_some((entry, step))
     }
 
-    /// Reads batches from `start`. Records corruption and fills the indexes, but changes no file.
+    /// Reads batches from `start`. Records corruption and fills the indexes, but changes no file of
+    /// the segment. Fails if a bad sector turns out to be a failure of the disk.
     pub(super) fn scan(
         &mut self,
         scan: &mut Scan<'_>,
@@ -183,21 +193,27 @@ impl Segment {
     ) -> Result<Scanned, StorageError> {
         let path = scan.location.path(self.base_offset, names::LOG);
         let file = self.file(scan.location)?;
-        let mut scanner =
-            SegmentScanner::new(Arc::clone(&file), self.base_offset, start, self.size, scan.limit);
+        let mut scanner = SegmentScanner::new(file, self.base_offset, start, self.size, scan.limit);
         let mut largest = self.largest(scan.location)?;
         self.bytes_since_index = 0;
         let (mut batches, mut torn) = (0, None);
-        while let Some(part) =
-            scanner.next().map_err(|error| StorageError::io("read", &path, error))?
-        {
+        let mut end_offset = start.offset;
+        let failed = |error| StorageError::io("read", &path, error);
+        while let Some(part) = scanner.next().map_err(failed)? {
             match part {
+                Part::Batch(batch) if self.is_misplaced(&batch, end_offset, scan) => {
+                    self.corruptions.push(Corruption {
+                        position: batch.position,
+                        end: self.size,
+                        problem: Problem::Offsets,
+                        from: end_offset,
+                        next: None,
+                    });
+                }
                 Part::Batch(batch) => {
+                    end_offset = batch.header.next_offset();
                     scan.visitor.visit(&batch.header);
-                    let marker = read_marker(&*file, batch.position.into(), &batch.header);
-                    if let Ok(Some(marker)) =
-                        marker.map_err(|e| StorageError::io("read", &path, e))?
-                    {
+                    if let Some(marker) = scanner.marker(&batch).map_err(failed)? {
                         scan.visitor.marker(&batch.header, marker);
                     }
                     let meta = meta_of(&batch.header);
@@ -215,12 +231,28 @@ impl Segment {
                 }
             }
         }
+        if scanner.has_bad_sector() {
+            // Opening a log removes `.deleted` files.
+            let probe = scan.location.path(self.base_offset, &["probe", names::DELETED].concat());
+            probe_disk(scan.location.disk, &probe)?;
+        }
         self.largest = Some(largest);
         if largest.timestamp >= 0 {
             self.time_index.maybe_push(time_entry(self.base_offset, largest));
         }
         let bytes = u64::from(self.size - start.position);
-        Ok(Scanned { end_offset: scanner.end_offset(), batches, bytes, torn })
+        Ok(Scanned { end_offset, batches, bytes, torn })
+    }
+
+    /// Whether `batch` is the last of its log and has a corrupt base offset, which neither its
+    /// checksum nor a later batch can show: it follows a gap, and without that gap it would end at
+    /// the recovery point. `expected` is the end of the previous batch.
+    fn is_misplaced(&self, batch: &ValidBatch, expected: Offset, scan: &Scan<'_>) -> bool {
+        let header = &batch.header;
+        header.base_offset > expected
+            && scan.recovery_point == Some(expected.plus(i64::from(header.last_offset_delta) + 1))
+            && batch.position + meta_of(header).size == self.size
+            && self.corruptions.last().is_none_or(|last| last.end < batch.position)
     }
 
     /// Updates the indexes as an append would have (`LogSegment.recover`).

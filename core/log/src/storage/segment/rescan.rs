@@ -35,7 +35,7 @@ impl Segment {
         Ok(found)
     }
 
-    /// The part of [`Self::rescan`] that changes no file.
+    /// The part of [`Self::rescan`] that changes no file of the segment.
     pub(crate) fn scan_whole(
         location: LogLocation<'_>,
         base: Offset,
@@ -57,9 +57,16 @@ impl Segment {
         let there = u32::try_from(len).unwrap_or(u32::MAX).min(size);
         found.size = there;
         found.file = Some(file);
-        let (visitor, progress) = (&mut (), &|_| {});
-        let mut scan =
-            Scan { location, interval, limit, torn_from: None, keep_rest: None, visitor, progress };
+        let mut scan = Scan {
+            location,
+            interval,
+            limit,
+            recovery_point: None,
+            torn_from: None,
+            keep_rest: None,
+            visitor: &mut (),
+            progress: &|_| {},
+        };
         let scanned = found.scan(&mut scan, ScanStart::of_segment(base))?;
         if there < size {
             let (problem, from) = (Problem::Truncated, scanned.end_offset);
@@ -97,10 +104,16 @@ impl Segment {
         self.offset_index = found.offset_index;
         self.time_index = found.time_index;
         self.largest = found.largest;
+        self.timestamps_unverified_from = None;
         self.recent = None;
         if self.size == 0 {
             self.file = None;
         }
+    }
+
+    /// Whether a scan has `found` the largest timestamp that was assumed.
+    pub(crate) fn has_largest_of(&self, found: &Self) -> bool {
+        self.largest.map(|it| it.timestamp) == found.largest.map(|it| it.timestamp)
     }
 
     /// Forgets all state but the corrupt ranges, which still hold if a replacement fails.

@@ -3,17 +3,19 @@
 //! A corrupt byte makes only its own batch unreadable. After a bad batch, the scanner looks for the
 //! next valid one where the bad batch's length field points, or else byte by byte. A batch is valid
 //! if its checksum matches and its offsets fit between those of its neighbours; the second test is
-//! needed because the checksum does not cover the base offset.
+//! needed because the checksum does not cover the base offset. A bad sector is a corrupt range too.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_wire::base::Offset;
-use ottla_wire::record::BatchHeader;
+use ottla_wire::record::{BatchHeader, Marker};
 
 use super::reader::{Checked, PEEK, Reader};
-use crate::storage::DiskFile;
+use super::recover::{may_be_marker, parse_marker};
 use crate::storage::error::Problem;
+use crate::storage::{DiskFile, StorageError};
 
 /// What a repair writes for batches that have left no bytes, so that their range stays
 /// [missing](Problem::Missing) and is not taken for a gap.
@@ -32,6 +34,14 @@ pub(crate) struct Corruption {
     pub(crate) from: Offset,
     /// The next readable offset; `None` if no valid batch follows in the file.
     pub(crate) next: Option<Offset>,
+}
+
+impl Corruption {
+    /// The error for meeting this range in the file at `path`.
+    pub(crate) fn error(&self, path: &Path) -> StorageError {
+        let position = self.position.into();
+        StorageError::Corrupt { path: path.to_owned(), position, problem: self.problem }
+    }
 }
 
 /// A valid batch.
@@ -99,6 +109,21 @@ impl SegmentScanner {
     /// One past the last offset of the batches returned so far.
     pub(crate) fn end_offset(&self) -> Offset {
         self.end_offset
+    }
+
+    /// Whether the scan has met a bad sector.
+    pub(crate) fn has_bad_sector(&self) -> bool {
+        self.reader.is_unreadable(0..self.reader.end())
+    }
+
+    /// The transaction marker in a batch that this scanner has returned, if it is one.
+    pub(crate) fn marker(&mut self, batch: &ValidBatch) -> io::Result<Option<Marker>> {
+        if !may_be_marker(&batch.header) {
+            return Ok(None);
+        }
+        let bytes = self.reader.copy_at(batch.position.into(), batch.header.size_in_bytes())?;
+        parse_marker(&batch.header, &bytes)
+            .map_err(|_| io::Error::other("two reads of a batch have returned different bytes"))
     }
 
     /// Returns the next part; `None` at the end.
@@ -179,8 +204,13 @@ impl SegmentScanner {
     fn skip_corruption(&mut self, at: u64, problem: Problem) -> io::Result<Corruption> {
         let next = self.find_next(at)?;
         let end = next.as_ref().map_or(self.reader.end(), |(at, _)| *at);
-        let is_placeholder = self.reader.repeats(at..end, PLACEHOLDER)?;
-        let problem = if is_placeholder { Problem::Missing } else { problem };
+        let problem = if self.reader.is_unreadable(at..end) {
+            Problem::Unreadable
+        } else if self.reader.repeats(at..end, PLACEHOLDER)? {
+            Problem::Missing
+        } else {
+            problem
+        };
         self.reader.seek(end);
         Ok(Corruption {
             position: position(at),

@@ -3,24 +3,23 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use ottla_wire::base::{Offset, Tick};
+use ottla_wire::base::Offset;
 
 use super::{Segment, TimestampOffset, Walk, relative};
 use crate::storage::error::exists;
 use crate::storage::index::{IndexFile, LogLocation};
-use crate::storage::{Problem, StorageError, names};
+use crate::storage::{StorageError, names};
 
 impl Segment {
-    /// Truncates the batch that contains `offset` and all later ones. Returns the segment's new end
-    /// offset, or `None` if it has no batch at or after `offset`.
+    /// Truncates the batch that contains `offset` and all later ones.
     pub(crate) fn truncate_to(
         &mut self,
         location: LogLocation<'_>,
         offset: Offset,
-    ) -> Result<Option<Offset>, StorageError> {
+    ) -> Result<(), StorageError> {
         // The segment becomes the active one, so nothing is missing after its last byte.
         self.corruptions.retain(|corruption| corruption.position < self.size);
-        let Some(found) = self.find(location, offset)? else { return Ok(None) };
+        let Some(found) = self.find(location, offset)? else { return Ok(()) };
         let base = self.base_offset;
         let bound = relative(base, found.base_offset);
         // Truncate the indexes first: an index that points past the end is invalid, but a short one
@@ -35,7 +34,7 @@ impl Segment {
         if self.size == 0 {
             self.first_timestamp = None;
         }
-        Ok(Some(found.base_offset))
+        Ok(())
     }
 
     /// Prepares a segment that now ends at `end`, possibly in corrupt bytes, for appends. Their
@@ -172,41 +171,35 @@ impl Segment {
         Ok(to)
     }
 
-    /// Whether the newest record is older than `retention_ms`, by the time index or, without
-    /// timestamps, by the file's modification time (`LogSegment.largestTimestamp`). With
-    /// `ignores_future`, a timestamp in the future counts as none.
+    /// Whether the newest record is from before `cutoff_ms`, by its timestamp or, without one, by
+    /// the file's modification time (`LogSegment.largestTimestamp`). A timestamp after `future_ms`
+    /// counts as none.
     ///
-    /// Fails with `Corrupt` if the time index says that the segment is too old but the batch it
-    /// points to has a different timestamp, because index corruption must not expire records early.
+    /// `end` is the segment's end offset. Fails like [`Self::verify_largest`].
     pub(crate) fn is_too_old(
         &mut self,
         location: LogLocation<'_>,
-        now: Tick,
-        retention_ms: i64,
-        ignores_future: bool,
+        cutoff_ms: i64,
+        future_ms: i64,
+        end: Offset,
     ) -> Result<bool, StorageError> {
-        let too_old = |timestamp| now.wall_ms.saturating_sub(timestamp) > retention_ms;
-        let largest = self.largest(location)?;
-        let is_ignored = ignores_future && largest.timestamp > now.wall_ms;
-        let has_timestamp = largest.timestamp >= 0 && !is_ignored;
-        if has_timestamp && !too_old(largest.timestamp) {
+        let largest = self.largest(location)?.timestamp;
+        let newest_ms = match (0..=future_ms).contains(&largest) {
+            true => largest,
+            false => self.written_ms(location)?,
+        };
+        if newest_ms >= cutoff_ms {
             return Ok(false);
         }
+        self.verify_largest(location, cutoff_ms, end)?;
+        Ok(true)
+    }
+
+    /// The file's modification time.
+    pub(super) fn written_ms(&self, location: LogLocation<'_>) -> Result<i64, StorageError> {
         let path = location.path(self.base_offset, names::LOG);
         let stat = location.disk.stat(&path).map_err(|e| StorageError::io("stat", &path, e))?;
-        let written = stat.map_or(self.created_ms, |stat| stat.modified_ms);
-        if too_old(written) || !has_timestamp {
-            return Ok(too_old(written));
-        }
-        // The time index says that the records have expired, yet the file was written recently.
-        // Producers may send old timestamps, but the index may also be corrupt, so check it against
-        // the batch.
-        let step = self.find_step(location, largest.offset)?;
-        if step.is_some_and(|step| step.max_timestamp == largest.timestamp) {
-            return Ok(true);
-        }
-        let path = location.path(self.base_offset, names::TIME_INDEX);
-        Err(StorageError::Corrupt { path, position: 0, problem: Problem::Index })
+        Ok(stat.map_or(self.created_ms, |stat| stat.modified_ms))
     }
 }
 

@@ -48,8 +48,8 @@ impl Step {
 /// Why a walk stopped.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The file could not be read.
-    Io(io::Error),
+    /// The file could not be read at this position.
+    Io(u32, io::Error),
     /// The bytes at this position are not a valid batch.
     Bad(u32, Problem),
 }
@@ -58,7 +58,7 @@ impl Stop {
     /// Converts this to a storage error; `path` is the file being walked.
     pub(crate) fn at(self, path: PathBuf) -> StorageError {
         match self {
-            Self::Io(source) => StorageError::Io { action: "read", path, source },
+            Self::Io(position, source) => StorageError::read(&path, position.into(), source),
             Self::Bad(position, problem) => {
                 StorageError::Corrupt { path, position: u64::from(position), problem }
             }
@@ -130,7 +130,7 @@ impl<'a> Walk<'a> {
             return if is_named { Err(Stop::Bad(self.end, Problem::Index)) } else { Ok(None) };
         }
         let at = self.position;
-        let header = self.header().map_err(Stop::Io)?;
+        let header = self.header().map_err(|error| Stop::Io(at, error))?;
         let step = parse(header, at).map_err(|problem| Stop::Bad(at, problem))?;
         if step.end() > self.end {
             return Err(Stop::Bad(at, Problem::Truncated));
@@ -170,7 +170,10 @@ impl<'a> Walk<'a> {
         let start = match in_chunk {
             Some(start) if start + HEADER <= self.chunk_len => start,
             _ => {
-                let rest = (self.end - self.position) as usize;
+                // A corrupt range may hold a bad sector, so the read stops before it.
+                let later = self.corruptions.partition_point(|it| it.position <= self.position);
+                let end = self.corruptions.get(later).map_or(self.end, |it| it.position);
+                let rest = (end.min(self.end) - self.position) as usize;
                 // After a batch much longer than `CHUNK`, the next one is likely to be long too, so
                 // read only its header instead of a whole chunk.
                 let is_far = match self.chunk_len {

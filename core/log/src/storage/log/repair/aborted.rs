@@ -1,9 +1,9 @@
-//! Compares a segment's transaction index, which has no checksum, with the segment's batches.
+//! Compares a segment's transaction index with the segment's batches.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_wire::base::{Offset, ProducerId};
-use ottla_wire::record::BatchHeader;
+use ottla_wire::record::{BatchHeader, Marker};
 
 use crate::partition::AbortedTxn;
 
@@ -14,6 +14,8 @@ pub(super) struct AbortedCheck {
     entries: VecDeque<AbortedTxn>,
     /// The producers that the entries name.
     producers: BTreeMap<ProducerId, Seen>,
+    /// The producers with records since their last marker, whose abort must have an entry.
+    with_records: BTreeSet<ProducerId>,
     is_wrong: bool,
 }
 
@@ -33,10 +35,22 @@ impl AbortedCheck {
         };
         while entries.pop_back_if(|it| it.last_offset >= appended_from).is_some() {}
         let producers = entries.iter().map(|it| (it.producer_id, Seen::default())).collect();
-        Self { entries, producers, is_wrong: false }
+        Self { entries, producers, ..Self::default() }
     }
 
-    pub(super) fn visit(&mut self, header: &BatchHeader) {
+    pub(super) fn visit(&mut self, header: &BatchHeader, marker: Option<Marker>) {
+        if header.is_control() {
+            let had_records = self.with_records.remove(&header.producer_id);
+            let is_listed =
+                self.entries.front().is_some_and(|it| it.last_offset == header.base_offset);
+            self.is_wrong |= match marker {
+                Some(marker) if marker.commit => is_listed,
+                Some(_) => had_records && !is_listed,
+                None => false,
+            };
+        } else if header.is_transactional() && header.records_count > 0 {
+            self.with_records.insert(header.producer_id);
+        }
         let Some(seen) = self.producers.get_mut(&header.producer_id) else { return };
         let offset = header.base_offset;
         if header.is_control() {

@@ -21,6 +21,7 @@ mod wanted;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 
@@ -29,6 +30,7 @@ pub use rewrite::{RepairPlan, Rewrite, RewriteStep, Rewritten};
 pub use scrub::{ScrubFinding, ScrubJob, ScrubStep};
 pub use wanted::{Supply, Wanted};
 
+use super::aborted::add_missing;
 use super::{Log, leftovers};
 use crate::partition::AbortedTxn;
 use crate::storage::index::LogLocation;
@@ -59,8 +61,6 @@ pub enum DamageCause {
     /// A batch's leader epoch, which its checksum does not cover, contradicts the leader epoch
     /// cache. Either may be wrong, so the batch is served if no replica has a better one.
     LeaderEpoch,
-    /// The disk has failed to read the segment.
-    Unreadable,
 }
 
 impl fmt::Display for DamageCause {
@@ -68,7 +68,6 @@ impl fmt::Display for DamageCause {
         match self {
             Self::Corrupt(problem) => problem.fmt(f),
             Self::LeaderEpoch => f.write_str("wrong leader epoch"),
-            Self::Unreadable => f.write_str("I/O error"),
         }
     }
 }
@@ -132,21 +131,15 @@ impl Log {
     pub(crate) fn complete_txn_index(
         &mut self,
         base: Offset,
-        mut aborted: Vec<AbortedTxn>,
+        aborted: &[AbortedTxn],
     ) -> Result<(), StorageError> {
-        let path = self.location().path(base, names::TXN_INDEX);
-        let index = self.env.disk.read_small(&path, MAX_TXN_INDEX);
-        let index = index.map_err(|error| StorageError::io("read", &path, error))?;
-        let entries = index.iter().flat_map(|index| index.chunks_exact(AbortedTxn::SIZE));
-        let known: Vec<_> = entries.filter_map(AbortedTxn::decode).collect();
-        let marker = |txn: &AbortedTxn| txn.last_offset;
-        aborted.retain(|txn| known.binary_search_by_key(&txn.last_offset, marker).is_err());
-        if aborted.is_empty() {
+        let indexed = self.indexed_aborts(base)?;
+        let mut all = indexed.clone().unwrap_or_default();
+        add_missing(&mut all, aborted);
+        if indexed.is_some_and(|indexed| indexed == all) {
             return Ok(());
         }
-        aborted.extend(known);
-        aborted.sort_unstable_by_key(marker);
-        self.rewrite_txn_index(base, &aborted)
+        self.rewrite_txn_index(base, &all)
     }
 
     /// Records that no other replica has the damaged range, so that readers stop waiting for it.
@@ -220,7 +213,11 @@ impl Log {
         let segments = self.closed.iter().chain([&self.active]);
         let unsynced = segments.skip(self.segment_for(self.recovery_point()));
         for segment in unsynced.filter(|it| it.size() > 0) {
-            self.sync_file(segment.base_offset(), names::LOG)?;
+            match self.sync_file(segment.base_offset(), names::LOG) {
+                // The file was deleted externally, which the next read reports.
+                Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                synced => synced?,
+            }
         }
         let mut dirs = self.dir.ancestors().take(2);
         self.check_synced(dirs.try_for_each(|dir| self.env.disk.sync_dir(dir)))

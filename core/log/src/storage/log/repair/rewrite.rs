@@ -25,6 +25,7 @@ use super::splice::Splice;
 use super::verify::has_wrong_epoch;
 use super::{Damage, DamageCause, Log, MAX_TXN_INDEX, Supply, Wanted};
 use crate::partition::LeaderEpochCache;
+use crate::storage::bad_sectors::{BadSectors, read_derived};
 use crate::storage::segment::{
     BatchMeta, Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner,
 };
@@ -394,8 +395,7 @@ impl SegmentRewrite {
         let mut writer = SegmentWriter::create(&snapshot, base)?;
         // If corrupt bytes remain, the old index knows more than the batches do.
         let path = snapshot.location().path(base, names::TXN_INDEX);
-        let index = snapshot.location().disk.read_small(&path, MAX_TXN_INDEX);
-        if let Some(entries) = index.map_err(|error| StorageError::io("read", &path, error))? {
+        if let Some(entries) = read_derived(snapshot.location().disk, &path, MAX_TXN_INDEX)? {
             writer.append_aborted(&entries)?;
         }
         Ok(Self {
@@ -420,9 +420,6 @@ impl SegmentRewrite {
 
     /// Adds the local batches that `supply` replaces with a gap to `dropped`.
     fn note_dropped(&mut self, supply: &Supply, dropped: &mut Vec<Dropped>) -> io::Result<()> {
-        if self.suspected.as_ref().is_some_and(|it| it.cause == DamageCause::Unreadable) {
-            return Ok(());
-        }
         let (start, segment) = (self.next, self.info.base_offset);
         while self.next < supply.next {
             let (position, header) = match self.peek()? {
@@ -507,8 +504,13 @@ impl SegmentRewrite {
         if it.position == it.end {
             self.writer.append_corrupt(PLACEHOLDER)?;
         }
+        let mut bad_sectors = BadSectors::default();
         for from in (it.position..it.end).step_by(STEP_BYTES as usize) {
-            let bytes = self.read(from..it.end.min(from + STEP_BYTES))?;
+            let mut bytes = vec![0; (it.end - from).min(STEP_BYTES) as usize];
+            if let Some((file, _)) = &self.local {
+                let read = bad_sectors.read_at(&**file, &mut bytes, from.into());
+                bytes.truncate(read.map_err(|error| self.read_failed(error))?);
+            }
             self.writer.append_corrupt(&bytes)?;
         }
         output.corrupt.push(self.writer.base_offset());

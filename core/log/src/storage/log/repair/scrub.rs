@@ -2,10 +2,10 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 
 use super::super::generation::Stamp;
 use super::aborted::AbortedCheck;
@@ -13,6 +13,8 @@ use super::verify::has_wrong_epoch;
 use super::{DamageCause, Log, MAX_TXN_INDEX};
 use crate::partition::LeaderEpochCache;
 use crate::storage::direct::UncachedFile;
+use crate::storage::error_class::is_bad_sector;
+use crate::storage::index::{IndexFile, LogLocation, TimeEntry};
 use crate::storage::segment::{Part, ScanStart, ScanState, SegmentScanner};
 use crate::storage::{Disk, ErrorClass, OpenMode, Problem, StorageError, names};
 
@@ -22,6 +24,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// The check of one segment, to run on a thread that may block.
 pub struct ScrubJob {
     disk: Arc<dyn Disk>,
+    dir: Arc<Path>,
     path: PathBuf,
     offsets: Range<Offset>,
     size: u32,
@@ -33,6 +36,8 @@ pub struct ScrubJob {
     scanner: Option<SegmentScanner>,
     wrong_epoch: Option<Range<Offset>>,
     aborted: AbortedCheck,
+    /// The largest timestamp of the batches checked so far, or -1.
+    largest_timestamp: i64,
     checked: u64,
     batches: u64,
     /// Present if the segment is the active one.
@@ -58,6 +63,7 @@ pub struct ScrubFinding {
     offsets: Range<Offset>,
     position: u64,
     cause: DamageCause,
+    is_in_txn_index: bool,
     stamp: Stamp,
 }
 
@@ -65,7 +71,7 @@ impl ScrubFinding {
     /// The segment's base offset, if only its transaction index is damaged.
     #[must_use]
     pub fn corrupt_txn_index(&self) -> Option<Offset> {
-        (self.cause == DamageCause::Corrupt(Problem::Index)).then_some(self.offsets.start)
+        self.is_in_txn_index.then_some(self.offsets.start)
     }
 }
 
@@ -122,7 +128,7 @@ impl ScrubJob {
                 _ => {
                     let file = self.path.display();
                     tracing::error!(%file, %error, "the scrubber cannot read a segment");
-                    DamageCause::Unreadable
+                    DamageCause::Corrupt(Problem::Unreadable)
                 }
             };
             self.found(self.offsets.clone(), cause)
@@ -136,7 +142,10 @@ impl ScrubJob {
                 let file = Arc::new(UncachedFile(self.disk.open(&self.path, OpenMode::Read)?));
                 let Range { start: base, end } = self.offsets;
                 let index = self.path.with_extension(names::TXN_INDEX);
-                let index = self.disk.read_small(&index, MAX_TXN_INDEX)?.unwrap_or_default();
+                let index = match self.disk.read_small(&index, MAX_TXN_INDEX) {
+                    Err(error) if is_bad_sector(&error) => return Ok(self.found_in_txn_index()),
+                    index => index?.unwrap_or_default(),
+                };
                 let appended_from = if end < self.log_end { Offset(i64::MAX) } else { end };
                 self.aborted = AbortedCheck::new(&index, appended_from);
                 SegmentScanner::new(file, base, ScanStart::of_segment(base), self.size, Some(end))
@@ -147,7 +156,8 @@ impl ScrubJob {
             match scanner.next()? {
                 Some(Part::Batch(batch)) => {
                     let header = &batch.header;
-                    self.aborted.visit(header);
+                    self.aborted.visit(header, scanner.marker(&batch)?);
+                    self.largest_timestamp = self.largest_timestamp.max(header.max_timestamp);
                     self.batches += 1;
                     self.checked += header.size_in_bytes() as u64;
                     if has_wrong_epoch(header, &self.epochs) {
@@ -160,26 +170,53 @@ impl ScrubJob {
                 Some(Part::Corruption(it)) => {
                     return Ok(self.found(self.offsets.clone(), DamageCause::Corrupt(it.problem)));
                 }
-                None if self.known.is_empty()
-                    && self.wrong_epoch.is_none()
-                    && !self.aborted.matches() =>
-                {
-                    let cause = DamageCause::Corrupt(Problem::Index);
-                    return Ok(self.found(self.offsets.clone(), cause));
-                }
-                None => {
-                    let found = |offsets| self.found(offsets, DamageCause::LeaderEpoch);
-                    return Ok(self.wrong_epoch.clone().map_or(ScrubStep::Clean, found));
-                }
+                None => return Ok(self.conclude()),
             }
         }
         self.scanner = Some(scanner);
         Ok(ScrubStep::Continue)
     }
 
+    /// The result, once all batches have been read.
+    fn conclude(&self) -> ScrubStep {
+        if let Some(offsets) = self.wrong_epoch.clone() {
+            self.found(offsets, DamageCause::LeaderEpoch)
+        } else if !self.known.is_empty() {
+            // The indexes may describe batches that cannot be read.
+            ScrubStep::Clean
+        } else if !self.aborted.matches() {
+            self.found_in_txn_index()
+        } else if self.has_wrong_time_index() {
+            self.found(self.offsets.clone(), DamageCause::Corrupt(Problem::Index))
+        } else {
+            ScrubStep::Clean
+        }
+    }
+
+    /// Whether the segment is closed, and its time index does not end with its largest timestamp.
+    fn has_wrong_time_index(&self) -> bool {
+        if self.active_reader.is_some() || Bug::TimeIndexTrusted.is_planted() {
+            return false;
+        }
+        let mut index = IndexFile::<TimeEntry>::on_disk();
+        match index.load(LogLocation { disk: &*self.disk, dir: &self.dir }, self.offsets.start) {
+            Ok(()) => index.last().map_or(-1, |last| last.timestamp) != self.largest_timestamp,
+            Err(error) => matches!(error, StorageError::Corrupt { .. }),
+        }
+    }
+
     fn found(&self, offsets: Range<Offset>, cause: DamageCause) -> ScrubStep {
-        let (position, stamp) = (self.checked, self.stamp.clone());
-        ScrubStep::Found(ScrubFinding { offsets, position, cause, stamp })
+        ScrubStep::Found(self.finding(offsets, cause))
+    }
+
+    fn found_in_txn_index(&self) -> ScrubStep {
+        let finding = self.finding(self.offsets.clone(), DamageCause::Corrupt(Problem::Index));
+        ScrubStep::Found(ScrubFinding { is_in_txn_index: true, ..finding })
+    }
+
+    fn finding(&self, offsets: Range<Offset>, cause: DamageCause) -> ScrubFinding {
+        let stamp = self.stamp.clone();
+        ScrubFinding { offsets, position: self.checked, cause, is_in_txn_index: false, stamp }
     }
 }
 
@@ -192,6 +229,7 @@ impl Log {
         let base = segment.base_offset();
         Some(ScrubJob {
             disk: Arc::clone(&self.env.disk),
+            dir: Arc::clone(&self.dir),
             path: self.segment_path(base),
             offsets: base..self.end_of(at),
             size: segment.size(),
@@ -202,6 +240,7 @@ impl Log {
             scanner: None,
             wrong_epoch: None,
             aborted: AbortedCheck::default(),
+            largest_timestamp: -1,
             checked: 0,
             batches: 0,
             active_reader: (at == self.closed.len()).then(Arc::default),
@@ -210,7 +249,7 @@ impl Log {
 
     /// Takes note of a finding. Returns the error with which to request a scan, if it needs one.
     pub(crate) fn note_finding(&mut self, finding: ScrubFinding) -> Option<StorageError> {
-        let ScrubFinding { offsets, position, cause, stamp } = finding;
+        let ScrubFinding { offsets, position, cause, stamp, .. } = finding;
         if !self.generation.accepts(&stamp) || offsets.end <= self.log_start {
             return None;
         }

@@ -1,7 +1,6 @@
 //! Checks the batches that a read is about to return. `sendfile` checks nothing, and neither does
 //! librdkafka by default.
 
-use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -79,11 +78,12 @@ impl Log {
                 Ok(Some(Part::Batch(batch))) => batch,
                 Ok(Some(Part::Corruption(it))) => return corrupt(self, it.position, it.problem),
                 Ok(None) => break,
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                    return corrupt(self, position, Problem::Truncated);
-                }
                 Err(error) => {
-                    return Err(StorageError::io("read", &self.segment_path(base), error));
+                    return Err(StorageError::read(
+                        &self.segment_path(base),
+                        slice.position,
+                        error,
+                    ));
                 }
             };
             if batch.header.is_wrapper() {
