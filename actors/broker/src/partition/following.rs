@@ -59,6 +59,8 @@ pub(crate) struct FollowerFetched {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) log_start: Offset,
     pub(crate) end: Offset,
+    /// The leader's log end offset at the time of the read.
+    pub(crate) leader_end: Offset,
 }
 
 /// Sent by a request handler to the partition actor: reply with the followers that can serve a
@@ -139,9 +141,12 @@ impl Handler<FollowerRead> for PartitionActor {
             return reply.send(Err(refusal));
         }
         let (epoch, end) = (self.machine.leader_epoch(), request.fetch_offset);
-        let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end };
+        let leader_end = self.machine.bounds().log_end;
+        let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end, leader_end };
+        let checks_start =
+            self.machine.must_check_log_start(replica, log_start, &self.cell.spec.load().elr);
         let read = TailRead { request, max_bytes, allows_follower: false, now_ms: monotonic_ms() };
-        if let Some(outcome) = self.cell.tail.read(&read) {
+        if !checks_start && let Some(outcome) = self.cell.tail.read(&read) {
             self.handle(fetched, ctx);
             return reply.send(Ok(outcome));
         }
@@ -160,8 +165,9 @@ impl Handler<FollowerRead> for PartitionActor {
             reply.send(response);
         });
         match self.machine.plan_read(&request) {
-            Ok(plan) if plan.lookup => {
-                let plan = ReadPlan { is_follower: true, ..plan };
+            Ok(plan) if plan.lookup || checks_start => {
+                let follower_start = if checks_start { log_start } else { Offset::NONE };
+                let plan = ReadPlan { is_follower: true, follower_start, ..plan };
                 self.read_log(end, request.last_fetched_epoch, max_bytes, plan, reply);
             }
             _ => self.handle(Read { request, max_bytes, allows_follower: false, reply }, ctx),
@@ -182,7 +188,7 @@ impl Handler<FollowerFetched> for PartitionActor {
             self.begin_epoch(true);
         }
         self.machine.on_follower_log_start(msg.replica, msg.log_start, &mut self.out);
-        self.machine.on_follower_fetch(now(), msg.replica, msg.end, &mut self.out);
+        self.machine.on_follower_fetch(now(), msg.replica, msg.end..msg.leader_end, &mut self.out);
         if let Some(broker_epoch) = msg.broker_epoch {
             self.machine.maybe_expand_isr(msg.replica, broker_epoch, &mut self.out);
         }

@@ -15,7 +15,7 @@ use super::messages::{
 };
 use super::{ParkedAck, PartitionActor, PartitionSpec};
 use crate::storage::events::LogStartMoved;
-use crate::storage::replies::{ReadOutcome, ReadReply};
+use crate::storage::replies::{ListOffsetReply, ReadOutcome, ReadReply};
 use crate::storage::{
     FindBoundaries, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
     SyncLog,
@@ -119,20 +119,19 @@ impl Handler<ListOffset> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {
-        let has_end = !matches!(msg.timestamp, special::EARLIEST | special::EARLIEST_LOCAL);
         let checked = self.machine.check_leader(msg.current_leader_epoch);
-        let checked = checked
-            .and_then(|()| if has_end { self.machine.check_latest_offset() } else { Ok(()) });
         if let Err(refusal) = checked.and_then(|()| self.log()) {
             return msg.reply.send(Err(refusal));
         }
+        let end_is_known = self.machine.check_latest_offset();
         let limit = self.machine.limit(msg.isolation);
         let local_start = self.machine.bounds().log_start;
         let found =
             |offset, leader_epoch| Some(FoundOffset { timestamp: -1, offset, leader_epoch });
         let query = match msg.timestamp {
             special::LATEST => {
-                return msg.reply.send(Ok(found(limit, self.machine.latest_offset_epoch())));
+                let latest = found(limit, self.machine.latest_offset_epoch());
+                return msg.reply.send(end_is_known.map(|()| latest));
             }
             special::LATEST_TIERED => {
                 let tiered = self.machine.tiered().filter(|it| !it.is_empty());
@@ -151,7 +150,12 @@ impl Handler<ListOffset> for PartitionActor {
             special::MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
             timestamp => OffsetQuery::Timestamp(timestamp),
         };
-        let reply = self.across_tiers(query, msg.reply, ctx);
+        // A record that lies above the high watermark of a new leader may be committed already.
+        let reply = ReplyPort::new(move |found: ListOffsetReply| match found {
+            Ok(None) => msg.reply.send(end_is_known.map(|()| None)),
+            found => msg.reply.send(found),
+        });
+        let reply = self.across_tiers(query, reply, ctx);
         self.tell_log(move |log| FindOffset { log, query, limit, reply });
     }
 }

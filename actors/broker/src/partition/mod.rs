@@ -14,6 +14,8 @@ mod extent;
 mod followed;
 mod follower_sessions;
 mod following;
+#[cfg(test)]
+mod following_tests;
 mod gate;
 mod handlers;
 #[cfg(test)]

@@ -89,6 +89,7 @@ async fn a_restarted_leader_commits_nothing_without_a_follower_that_may_have_joi
         epoch: LeaderEpoch(0),
         log_start: Offset::ZERO,
         end: Offset::ZERO,
+        leader_end: Offset::ZERO,
     };
     tell(&rig.partitions.route(&partition).unwrap().addr, fetched);
     let mut proposal = proposals.recv().await.unwrap();

@@ -147,6 +147,7 @@ impl Partitions {
         let start = offsets.start;
         let plan = ReadPlan {
             is_follower: false,
+            follower_start: Offset::NONE,
             limit: offsets.end,
             high_watermark: log.view.bounds.high_watermark,
             last_stable_offset: log.last_stable_offset(),

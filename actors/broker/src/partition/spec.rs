@@ -14,7 +14,7 @@ use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
 use ottla_metadata::{InternalTopic, TieredRange};
 use ottla_runtime::fit_memory_limit;
-use ottla_wire::base::{TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, TopicId, TopicPartition};
 use ottla_wire::record::{
     Compression, MAX_DECOMPRESSED_BYTES, TargetCompression, TimestampType, ValidationRules,
 };
@@ -39,6 +39,8 @@ pub struct PartitionSpec {
     pub topic_id: TopicId,
     /// The leader, leader epoch, replicas and ISR.
     pub leadership: Leadership,
+    /// The eligible leader replicas.
+    pub elr: Vec<BrokerId>,
     /// Whether this replica was outside Kafka's ISR at a takeover, and still is.
     pub is_stale_from_kafka: bool,
     /// Whether a reassignment is adding this replica.
@@ -118,6 +120,7 @@ impl TopicSpec {
             partition,
             topic_id: self.topic_id,
             leadership,
+            elr: Vec::new(),
             is_stale_from_kafka: false,
             is_adding: false,
             rules: self.rules,

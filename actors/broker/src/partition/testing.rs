@@ -154,6 +154,7 @@ pub(crate) fn spec(topic: &str, partition: i32) -> PartitionSpec {
     PartitionSpec {
         is_stale_from_kafka: false,
         is_adding: false,
+        elr: Vec::new(),
         schemas: None,
         partition: TopicPartition::new(topic, partition),
         topic_id: TopicId::from_u128(77),

@@ -244,7 +244,10 @@ impl Writer {
         if is_long {
             fit_buffer(&self.fit_buffer, stream);
         }
+        slice.check_not_truncated()?;
         if let Some(sent) = self.zero_copy.send(stream, slice, is_long, CALL_BYTES)? {
+            // The log's thread may have truncated it during the call.
+            slice.check_not_truncated()?;
             return Ok(sent);
         }
         copy_next(&mut self.copied, slice)?;

@@ -7,14 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_log::follower::{FollowerAction, LogCommand};
+use ottla_log::partition::{Isolation, Leadership, ReadRequest};
 use ottla_log::storage::crash::CrashDisk;
 use ottla_log::storage::{Disk, DiskFile, LogSlice, OpenMode, RealDisk};
-use ottla_runtime::{MemoryBudget, RequestTicket, blocking};
-use ottla_wire::base::Offset;
+use ottla_runtime::{MemoryBudget, ReplyPort, RequestTicket, blocking};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use tokio::io::{AsyncRead, AsyncReadExt, BufStream, DuplexStream};
 
 use super::super::transport::Incoming;
 use super::*;
+use crate::partition::messages::Read;
+use crate::partition::testing::{BROKER, Rig, batch, spec};
+use crate::partition::{PartitionSpec, Replicate};
 
 fn run<F: Future<Output = ()>>(test: F) {
     actix::System::new().block_on(async {
@@ -136,6 +141,52 @@ fn a_stream_that_stalls_holds_little_of_a_file_and_that_is_counted() {
         assert!(stalled.is_pending());
         assert!((1..=COPIED as usize).contains(&writer.unsent_bytes()));
         assert_eq!(writer.unsent_bytes(), writer.uncharged_bytes());
+    });
+}
+
+#[test]
+fn a_response_ends_if_its_log_was_truncated_although_the_file_has_grown_again() {
+    run(async {
+        let dir = tempfile::tempdir().unwrap();
+        let rig = Rig::real(dir.path());
+        let name = TopicPartition::new("a", 0);
+        let replicas = vec![BROKER, BrokerId(2)];
+        let epoch = LeaderEpoch(2);
+        let leadership = Leadership { leader: BrokerId(2), epoch, isr: replicas.clone(), replicas };
+        rig.open(PartitionSpec { leadership, ..spec("a", 0) }).await;
+        let apply = async |action| {
+            let command = LogCommand {
+                partition: name.clone(),
+                topic_id: spec("a", 0).topic_id,
+                epoch,
+                action,
+                committed: Offset(1),
+                leader_start: Offset::NONE,
+                expired: None,
+                late_writes_start: None,
+            };
+            let (reply, response) = ReplyPort::oneshot();
+            rig.partitions.send(&name, Replicate { command, reply });
+            response.await.unwrap();
+        };
+        apply(FollowerAction::Append(batch(1))).await;
+        let (reply_port, response) = ReplyPort::oneshot();
+        let request = ReadRequest::at(Offset(0), Isolation::ReadUncommitted);
+        let read = Read { request, max_bytes: 1_000, allows_follower: true, reply: reply_port };
+        rig.partitions.send(&name, read);
+        let records = response.await.unwrap().records.unwrap();
+        apply(FollowerAction::Truncate(epoch, Offset(0))).await;
+        apply(FollowerAction::Append(batch(2))).await;
+
+        let (socket, _socket_peer) = pair().await;
+        let (stream, _stream_peer) = stream_pair();
+        for server in [socket, stream] {
+            let mut writer = Writer::default();
+            writer.queue.push_back(reply(vec![Segment::File(records.clone())]));
+            assert!(poll_fn(|cx| turn(&mut writer, &server, cx)).await.is_err());
+            assert_eq!(writer.sent(), 0);
+        }
+        assert!(rig.close().await);
     });
 }
 

@@ -150,6 +150,7 @@ impl Planner<'_> {
             isr: image.isr.clone(),
         };
         let mut spec = spec.partition(partition(topic, index), leadership);
+        spec.elr = self.image.elr(topic.id, index).to_vec();
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
         spec.is_adding = image.adding_replicas.contains(&self.broker);
         if let Some(mirrored) = self.image.mirrored_topic(topic.id) {
@@ -168,8 +169,7 @@ impl Planner<'_> {
         }
         if !image.adding_replicas.is_empty() {
             let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));
-            let has_elr = !self.image.elr(topic.id, index).is_empty();
-            spec.rules = spec.rules.while_adding_to(present.count(), has_elr);
+            spec.rules = spec.rules.while_adding_to(present.count(), !spec.elr.is_empty());
         }
         if let Some(range) = self.image.tiered_range(topic.id, index) {
             let overrides = self.image.topic_config(&topic.name);

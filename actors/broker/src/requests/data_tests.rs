@@ -30,7 +30,7 @@ use ottla_client::ByteStream;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 use ottla_runtime::Clock;
-use ottla_wire::base::{TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use ottla_wire::codec::ApiKey;
 use ottla_wire::record::BatchIter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -306,6 +306,28 @@ fn unknown_resources_get_kafkas_errors() {
         let response: ProduceResponse = client.call(ApiKey::Produce, 9, &request).await;
         let code = ResponseError::InvalidRequiredAcks.code();
         assert_eq!(response.responses[0].partition_responses[0].error_code, code);
+    });
+}
+
+#[test]
+fn errors_about_leadership_name_the_new_leader() {
+    with_internals(&[], async |internals, mut client, topic| {
+        assert_eq!(client.produce(10, &topic, 0).await.0, 0);
+        let partitions = &internals.node.partitions;
+        let mut moved = (*partitions.spec(&TopicPartition::new("t", 0)).unwrap()).clone();
+        moved.leadership.leader = BrokerId(7);
+        moved.leadership.epoch = LeaderEpoch(4);
+        moved.leadership.replicas = vec![BrokerId(7)];
+        moved.leadership.isr = vec![BrokerId(7)];
+        partitions.update(moved);
+
+        let request = produce(10, &topic, 0, 1, batch(1));
+        let response: ProduceResponse = client.call(ApiKey::Produce, 10, &request).await;
+        let named = &response.responses[0].partition_responses[0].current_leader;
+        assert_eq!((named.leader_id.0, named.leader_epoch), (7, 4));
+        let response = client.fetch(16, &fetch(16, &topic, &[(0, 0)])).await;
+        let named = &response.responses[0].partitions[0].current_leader;
+        assert_eq!((named.leader_id.0, named.leader_epoch), (7, 4));
     });
 }
 

@@ -76,6 +76,7 @@ impl StorageActor {
             let mut read =
                 log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)?;
             if let LogRead::Records(slice) = &mut read {
+                log.check_follower_start(now(), msg.plan.follower_start)?;
                 self.verifier.check(now(), log, msg.start, slice, risk)?;
             }
             Ok(read)

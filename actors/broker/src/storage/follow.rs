@@ -301,10 +301,6 @@ impl Slot {
         }
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
-        let begun = begun.and_then(|()| match message.is_mirrored {
-            true => self.log.forget_unused_epochs(message.records()),
-            false => Ok(()),
-        });
         let result = begun.and_then(|()| match &message.action {
             FollowerAction::ReportPosition if self.distrusts_tail(&message) => {
                 let mark = self.high_watermark.get().unwrap_or_default();
@@ -344,7 +340,7 @@ impl Slot {
                 Ok(())
             }
             FollowerAction::Truncate(epoch, end) => {
-                let common = self.log.truncation_offset(*epoch, *end);
+                let common = self.log.truncation_offset(*epoch, *end)?;
                 self.truncate_diverged(dir, common)
             }
             FollowerAction::TruncateFullyAndStartAt(at) => {

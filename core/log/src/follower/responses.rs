@@ -1,8 +1,10 @@
 //! Handles the leader's responses and the results of local log commands.
 
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ListOffsetsResponse;
-use ottla_wire::base::{HashMap, Offset, Tick};
+use ottla_wire::base::{Bug, HashMap, LeaderEpoch, Offset, Tick};
+use ottla_wire::record::BatchIter;
 
 use super::codec::{Fetched, FetchedPartition};
 use super::machine::{Commands, FollowerMachine, Partition, Phase, Purpose, RETRY_MS, State};
@@ -48,7 +50,7 @@ impl FollowerMachine {
         }
         let (mut commands, mut outcome) = (Commands::default(), Outcome::default());
         let (mut bytes, mut throttled) = (0, 0);
-        for data in response.partitions {
+        for mut data in response.partitions {
             let id = data.id;
             let Some(partition) = self.partitions.get(&id) else { continue };
             let State::Fetching(position) = partition.state else { continue };
@@ -58,7 +60,11 @@ impl FollowerMachine {
             if size > 0 && partition.assignment.rate_limited {
                 out.push(FollowerOutput::CountRateLimited(size));
             }
+            drop_later_epochs(&mut data.records, partition.assignment.epoch);
             match ResponseError::try_from_code(data.error_code) {
+                None if size > 0 && data.records.is_empty() => {
+                    self.later_epoch(now_ms, id, position, out);
+                }
                 None => Self::push_fetched(partition, position, data, &mut commands),
                 Some(ResponseError::OffsetOutOfRange) => self.set_state(id, State::OutOfRange),
                 Some(ResponseError::CorruptMessage) => self.corrupt(now_ms, id, position, out),
@@ -91,10 +97,30 @@ impl FollowerMachine {
             (FollowerAction::Append(data.records), Purpose::Append(position.end))
         };
         let command = commands.push(data.id, partition, action, purpose);
-        command.committed = data.high_watermark;
+        // One truncation may not remove all divergent records, and those must not become readable.
+        if data.diverging.is_none() {
+            command.committed = data.high_watermark;
+        }
         command.leader_start = data.log_start;
         command.expired = data.expired;
         command.late_writes_start = data.late_writes_start;
+    }
+
+    /// Handles a response that begins with a batch of a later leader epoch than the fetch had. A
+    /// deposed leader rejects the next fetch. If the batch comes again, its epoch is corrupt.
+    fn later_epoch(
+        &mut self,
+        now_ms: u64,
+        id: PartitionId,
+        position: FollowerPosition,
+        out: &mut Vec<FollowerOutput>,
+    ) {
+        let partition = self.partition_mut(id);
+        if partition.failures > 0 {
+            return self.corrupt(now_ms, id, position, out);
+        }
+        partition.failures = 1;
+        self.pause(id, now_ms + RETRY_MS);
     }
 
     /// Handles the response to [`FollowerOutput::ListOffsets`].
@@ -297,7 +323,10 @@ impl FollowerMachine {
         // The partition may have been removed, or assigned again in a new leader epoch.
         let Some(partition) = self.partitions.get(&id) else { return };
         let State::Repairing(end) = partition.state else { return };
-        let data = response.and_then(|response| response.partitions.into_iter().next());
+        let mut data = response.and_then(|response| response.partitions.into_iter().next());
+        if let Some(data) = &mut data {
+            drop_later_epochs(&mut data.records, partition.assignment.epoch);
+        }
         let data = data
             .filter(|it| it.error_code == 0 && it.diverging.is_none() && !it.records.is_empty());
         let Some(FetchedPartition { records, expired, .. }) = data else {
@@ -316,5 +345,19 @@ impl FollowerMachine {
 
     fn pause(&mut self, id: PartitionId, until_ms: u64) {
         self.set_state(id, State::Paused { until_ms });
+    }
+}
+
+/// Ends `records` before the first batch of a later leader epoch than `epoch`, that of the fetch.
+/// Its sender has truncated its log and followed another leader while it sent the response, so the
+/// batch need not continue this replica's log (KAFKA-18723).
+fn drop_later_epochs(records: &mut Bytes, epoch: LeaderEpoch) {
+    if Bug::LateResponseAppended.is_planted() {
+        return;
+    }
+    let mut batches = BatchIter::new(records).map_while(Result::ok);
+    let later = batches.find(|batch| batch.header.partition_leader_epoch > epoch);
+    if let Some(position) = later.map(|batch| batch.position) {
+        records.truncate(position);
     }
 }

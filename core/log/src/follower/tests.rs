@@ -12,6 +12,7 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsResponse};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicId, TopicPartition};
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
 use crate::partition::{Expired, PartitionError};
@@ -236,6 +237,37 @@ fn a_diverging_or_out_of_range_log_is_truncated() {
     let restart = FollowerAction::TruncateFullyAndStartAt(Offset(50));
     assert_eq!(rig.apply(vec![at(50)])[0].action, restart);
     assert_eq!(listed(&rig.request()), [(0, 50)]);
+}
+
+#[test]
+fn a_diverging_response_does_not_move_the_high_watermark() {
+    let mut rig = Rig::new(vec![in_sync(0)]);
+    let diverging = EpochEndOffset::default().with_epoch(2).with_end_offset(5);
+    rig.fetch(vec![records(0, 0).with_diverging_epoch(diverging).with_high_watermark(9)]);
+    assert_eq!(rig.apply(vec![at(0)])[0].committed, Offset::NONE);
+}
+
+/// A response with one batch for each of the leader epochs.
+fn batches(epochs: &[i32]) -> PartitionData {
+    let batch = |(offset, epoch): (i64, &i32)| {
+        BatchBuilder::new().build(Offset(offset), LeaderEpoch(*epoch), Compression::None)
+    };
+    records(0, 0).with_records(Some((0..).zip(epochs).flat_map(batch).collect()))
+}
+
+#[test]
+fn no_batch_of_a_later_epoch_than_the_fetch_is_appended() {
+    let mut rig = Rig::new(vec![in_sync(0)]);
+    rig.fetch(vec![batches(&[3, 4, 5, 4])]);
+    let expected = FollowerAction::Append(batches(&[3, 4]).records.unwrap());
+    assert_eq!(rig.apply(vec![at(2)])[0].action, expected);
+
+    // Only a leader that sends the batch a second time has a corrupt one.
+    for events in [0, 1] {
+        rig.fetch(vec![batches(&[5])]);
+        assert_eq!(rig.events().len(), events);
+        assert_eq!(rig.apply(vec![at(2)])[0].action, FollowerAction::ReportPosition);
+    }
 }
 
 #[test]

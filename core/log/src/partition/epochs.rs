@@ -1,6 +1,6 @@
 //! The start offset of each leader epoch, like Kafka's `LeaderEpochFileCache` (KIP-101, KIP-279).
 
-use ottla_wire::base::{LeaderEpoch, Offset, is_validating};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, is_validating};
 
 /// One leader epoch and the first offset written in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,30 +24,39 @@ impl LeaderEpochCache {
         &self.entries
     }
 
-    /// The newest epoch that has records.
+    /// The epochs that start at or after `offset`, oldest first.
+    pub(crate) fn entries_from(&self, offset: Offset) -> &[EpochEntry] {
+        let first = self.entries.partition_point(|entry| entry.start_offset < offset);
+        self.entries.get(first..).unwrap_or_default()
+    }
+
+    /// The newest epoch, in which a leader may not have written yet.
     #[must_use]
     pub(crate) fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Records that `epoch` starts at `start_offset`. Returns true if the cache changed and must be
-    /// persisted.
+    /// Records that the batches from `start_offset` on have `epoch`. Returns true if the cache
+    /// changed and must be persisted.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
-        if epoch.0 < 0 || start_offset.0 < 0 {
+        let continues =
+            |last: &EpochEntry| last.epoch == epoch && last.start_offset <= start_offset;
+        if start_offset.0 < 0 || self.entries.last().is_some_and(continues) {
             return false;
         }
-        if let Some(last) = self.entries.last()
-            && last.epoch == epoch
-            && start_offset >= last.start_offset
-        {
-            return false;
+        // This removes an epoch in which this broker has led without writing. The new batches may
+        // continue the epoch before it, which must then keep its start.
+        let has_removed = self.truncate_from_end(start_offset);
+        if epoch.0 < 0 {
+            return has_removed;
         }
-        while let Some(last) = self.entries.last()
-            && (last.epoch >= epoch || last.start_offset >= start_offset)
-        {
-            self.entries.pop();
+        let is_planted = Bug::UnusedEpochKept.is_planted();
+        let is_displaced =
+            |last: &mut EpochEntry| last.epoch > epoch || is_planted && last.epoch == epoch;
+        while self.entries.pop_if(is_displaced).is_some() {}
+        if self.latest_epoch() != Some(epoch) {
+            self.entries.push(EpochEntry { epoch, start_offset });
         }
-        self.entries.push(EpochEntry { epoch, start_offset });
         self.check();
         true
     }
@@ -104,7 +113,7 @@ impl LeaderEpochCache {
     /// Removes the epochs that start at or after `end_offset`; returns true if anything changed.
     pub(crate) fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let before = self.entries.len();
-        self.entries.retain(|entry| entry.start_offset < end_offset);
+        self.entries.truncate(before - self.entries_from(end_offset).len());
         before != self.entries.len()
     }
 

@@ -37,6 +37,15 @@ fn a_conflicting_entry_replaces_later_ones() {
 }
 
 #[test]
+fn an_epoch_without_records_gives_way_to_the_one_before_it() {
+    for epoch in [1, -1] {
+        let mut cache = cache(&[(0, 0), (1, 12), (2, 65)]);
+        assert!(cache.assign(LeaderEpoch(epoch), Offset(65)));
+        assert_eq!(listed(&cache), [(0, 0), (1, 12)]);
+    }
+}
+
+#[test]
 fn end_offsets_follow_kip_279() {
     let cache = cache(&[(1, 5), (3, 20), (6, 40)]);
     assert_eq!(end(&cache, 6), Some((6, 100)));

@@ -213,6 +213,7 @@ impl LogBounds {
         let limit = self.limit(last_stable_offset, request.isolation);
         ReadPlan {
             is_follower: false,
+            follower_start: Offset::NONE,
             limit,
             high_watermark: self.high_watermark,
             last_stable_offset,
@@ -307,6 +308,8 @@ pub struct ReadPlan {
     pub is_consumer: bool,
     /// Whether the reader is a follower, which must get past records that no replica has.
     pub is_follower: bool,
+    /// The follower's log start offset, if the log must check it; otherwise -1.
+    pub follower_start: Offset,
     /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,
     /// the response is empty.
     pub lookup: bool,
@@ -411,7 +414,11 @@ impl<A, W> PartitionMachine<A, W> {
         let deadlines =
             [&self.purgatory, &self.followers, &self.stable].map(Purgatory::next_deadline);
         let deletions = self.deletions.iter().map(|ack| ack.deadline_ms);
-        deadlines.into_iter().flatten().chain(deletions).min()
+        let awaited = match &self.role {
+            Role::Leading(leading) => leading.next_deadline(),
+            Role::Following | Role::Idle => None,
+        };
+        deadlines.into_iter().flatten().chain(deletions).chain(awaited).min()
     }
 
     /// The numbers of waiting acks=all replies and of waiting long polls.
@@ -732,8 +739,13 @@ impl<A, W> PartitionMachine<A, W> {
         Ok(target)
     }
 
-    /// Expires the waiting acks=all replies and long polls whose deadline has passed.
+    /// Expires the waits whose deadline has passed: for followers outside the ISR, and those of
+    /// acks=all replies and long polls.
     pub fn on_tick(&mut self, now: Tick, out: &mut Vec<Output<A, W>>) {
+        if let Some(leading) = self.role.leading() {
+            leading.expire_awaited(now.monotonic_ms);
+            self.advance_high_watermark(out);
+        }
         let (mut acks, mut watchers) = (Vec::new(), Vec::new());
         for parked in [&mut self.purgatory, &mut self.followers, &mut self.stable] {
             parked.expire(now.monotonic_ms, &mut acks, &mut watchers);
@@ -780,9 +792,10 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Advances the high watermark to the lowest log end offset in the ISR. The high watermark
-    /// never moves back, and does not advance while the ISR is below `min.insync.replicas`, so any
-    /// replica that has reached it may lead later (KIP-966).
+    /// Advances the high watermark to the lowest log end offset in the ISR and among the replicas
+    /// that are about to join it. The high watermark never moves back, and does not advance while
+    /// the ISR is below `min.insync.replicas`, so any replica that has reached it may lead later
+    /// (KIP-966).
     pub(super) fn advance_high_watermark(&mut self, out: &mut Vec<Output<A, W>>) {
         let may_advance =
             self.log == LogState::Ready && self.isr_size() >= self.effective_min_isr();

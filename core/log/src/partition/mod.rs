@@ -42,7 +42,6 @@ mod transactions;
 mod validate;
 mod verification;
 
-#[cfg(test)]
 pub(crate) use epochs::EpochEntry;
 pub use epochs::LeaderEpochCache;
 pub use error::PartitionError;

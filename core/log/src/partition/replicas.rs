@@ -1,6 +1,8 @@
 //! Replication: the leader tracks its followers and proposes ISR changes; a follower tracks its
 //! leader's high watermark.
 
+use std::ops::Range;
+
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 
 use super::Leadership;
@@ -132,8 +134,9 @@ impl<A, W> PartitionMachine<A, W> {
     /// follower is considered: the offsets of others may predate a crash in which they lost data.
     ///
     /// Once the expansion is proposed, the follower counts towards the high watermark, as the
-    /// controller may commit the change before this broker learns of it. Does nothing while another
-    /// ISR proposal is in flight.
+    /// controller may commit the change before this broker learns of it. If the follower keeps up
+    /// but cannot join yet, also because another proposal is in flight, the high watermark waits
+    /// for its next fetch.
     pub fn maybe_expand_isr(
         &mut self,
         id: BrokerId,
@@ -141,33 +144,53 @@ impl<A, W> PartitionMachine<A, W> {
         out: &mut Vec<Output<A, W>>,
     ) {
         let committed = self.bounds.high_watermark;
-        let Role::Leading(leading) = &self.role else { return };
+        let Role::Leading(leading) = &mut self.role else { return };
+        if self.leadership.isr.contains(&id) {
+            return;
+        }
         if !leading.has_pending_isr_change()
             && leading.can_join_isr(id, &self.leadership, committed)
         {
+            leading.stop_awaiting(id);
             let to = self.leadership.isr.iter().copied().chain([id]).collect();
             self.propose_isr(to, Some(broker_epoch), out);
+        } else if !Bug::CaughtUpFollowerIgnored.is_planted() {
+            leading.await_if_caught_up(id);
         }
     }
 
-    /// Handles a follower's fetch at `log_end`, which shows that it has all earlier records.
+    /// Whether the log must confirm that follower `id`, whose log starts at `log_start`, lacks no
+    /// records. Until then its fetch must not count: it could join the ISR, lead, and make all
+    /// replicas delete those records. A replica that may be elected already is exempt, because an
+    /// incomplete one is told to empty its log. `elr` are the eligible leader replicas.
+    #[must_use]
+    pub fn must_check_log_start(&self, id: BrokerId, log_start: Offset, elr: &[BrokerId]) -> bool {
+        let Role::Leading(leading) = &self.role else { return false };
+        let mut electable = self.leadership.isr.iter().chain(leading.joining()).chain(elr);
+        log_start > self.bounds.log_start
+            && !electable.any(|it| *it == id)
+            && !Bug::LogStartInherited.is_planted()
+            && !Bug::MissingSegmentIgnored.is_planted()
+    }
+
+    /// Handles a follower's fetch, which shows that it has all records before `read.start`.
+    /// `read.end` is the log end offset at the time of the read, up to which it gets records.
     pub fn on_follower_fetch(
         &mut self,
         now: Tick,
         id: BrokerId,
-        log_end: Offset,
+        read: Range<Offset>,
         out: &mut Vec<Output<A, W>>,
     ) {
-        let end = self.bounds.log_end;
         // Check that `id` is really a follower: any client can claim a replica id, including the
         // leader's own.
         if id != self.local
             && self.leadership.replicas.contains(&id)
             && let Some(leading) = self.role.leading()
         {
-            leading.record_fetch(now.monotonic_ms, id, log_end, end);
+            leading.record_fetch(now.monotonic_ms, id, read.start, read.end);
         }
-        self.update_follower_offset(id, log_end, out);
+        self.update_follower_offset(id, read.start, out);
     }
 
     /// Proposes an ISR shrink if any followers have lagged for more than `max_lag_ms`, so that they

@@ -60,6 +60,18 @@ fn append(machine: &mut Machine, log_end: i64) -> Vec<Output<u32, u32>> {
     out
 }
 
+/// A follower's fetch at `offset`, which gets everything up to the log end offset.
+fn fetch(
+    machine: &mut Machine,
+    now_ms: u32,
+    id: BrokerId,
+    offset: i64,
+    out: &mut Vec<Output<u32, u32>>,
+) {
+    let read = Offset(offset)..machine.bounds().log_end;
+    machine.on_follower_fetch(Tick::at(now_ms), id, read, out);
+}
+
 fn poll(seen: Offset, deadline_ms: u64, request: RequestId, watcher: u32) -> LongPoll<u32> {
     LongPoll { seen, deadline_ms, request, watcher }
 }
@@ -101,6 +113,56 @@ fn a_follower_joins_the_isr_at_the_epoch_start_offset() {
     assert_eq!(machine.bounds().high_watermark, Offset(10), "a response for an earlier epoch");
     machine.on_isr_response(LeaderEpoch(3), out);
     assert_eq!(machine.bounds().high_watermark, Offset(12));
+}
+
+/// Broker 2 has every append at once. Broker 3 fetches with a round trip of 100 ms, from `offset`.
+/// Returns whether its joining the ISR is proposed.
+fn write_and_fetch(machine: &mut Machine, now_ms: u32, offset: i64) -> bool {
+    let end = machine.bounds().log_end.0 + 10;
+    append(machine, end);
+    fetch(machine, now_ms, IDS[1], end, &mut Vec::new());
+    fetch(machine, now_ms, IDS[2], offset, &mut Vec::new());
+    proposed(machine, IDS[2]).is_some()
+}
+
+#[test]
+fn a_follower_that_left_the_isr_rejoins_under_steady_writes() {
+    let mut machine = opened(leadership(1, 3, &IDS), 2);
+    machine.on_leadership(leadership(1, 3, &IDS[..2]), &mut Vec::new());
+    assert!(!write_and_fetch(&mut machine, 100, 10));
+    assert!(!write_and_fetch(&mut machine, 200, 20));
+    assert!(write_and_fetch(&mut machine, 300, 30));
+    assert_eq!((machine.bounds().high_watermark, machine.next_deadline()), (Offset(30), None));
+}
+
+#[test]
+fn the_high_watermark_does_not_wait_for_a_follower_that_is_still_behind() {
+    let mut machine = opened(leadership(1, 3, &IDS[..2]), 2);
+    for (now_ms, offset) in [(100, 0), (200, 15), (300, 25), (9_000, 40), (9_100, 45)] {
+        assert!(!write_and_fetch(&mut machine, now_ms, offset));
+        assert_eq!(machine.bounds().high_watermark, machine.bounds().log_end);
+    }
+}
+
+#[test]
+fn the_high_watermark_waits_only_briefly_for_a_follower_that_dies_before_it_joins() {
+    let mut machine = opened(leadership(1, 3, &IDS[..2]), 2);
+    write_and_fetch(&mut machine, 100, 10);
+    write_and_fetch(&mut machine, 200, 20);
+    append(&mut machine, 40);
+    fetch(&mut machine, 250, IDS[1], 40, &mut Vec::new());
+    assert_eq!((machine.bounds().high_watermark, machine.next_deadline()), (Offset(30), Some(600)));
+    machine.on_tick(Tick::at(600), &mut Vec::new());
+    assert_eq!((machine.bounds().high_watermark, machine.next_deadline()), (Offset(40), None));
+}
+
+#[test]
+fn a_later_log_start_is_checked_unless_the_follower_may_be_elected_already() {
+    let machine = opened(leadership(1, 3, &IDS[..2]), 3);
+    assert!(machine.must_check_log_start(IDS[2], Offset(1), &[]));
+    assert!(!machine.must_check_log_start(IDS[2], Offset(0), &[]));
+    assert!(!machine.must_check_log_start(IDS[2], Offset(1), &IDS[2..]));
+    assert!(!machine.must_check_log_start(IDS[1], Offset(1), &[]));
 }
 
 #[test]
@@ -218,16 +280,15 @@ fn a_follower_serves_only_committed_records() {
 
 #[test]
 fn a_follower_that_lags_leaves_after_a_while() {
-    let at = Tick::at;
     let mut machine = opened(leadership(1, 3, &IDS), 1);
     let out = &mut Vec::new();
     assert_eq!(shrunk(&mut machine, 1_000), None, "new followers get a grace period");
-    machine.on_follower_fetch(at(1_400), IDS[1], Offset(10), out);
+    fetch(&mut machine, 1_400, IDS[1], 10, out);
     // Broker 3 is always slightly behind, but each fetch reaches what was the leader's log end
     // offset at its previous fetch, so it counts as caught up.
-    machine.on_follower_fetch(at(1_400), IDS[2], Offset(8), out);
+    fetch(&mut machine, 1_400, IDS[2], 8, out);
     append(&mut machine, 12);
-    machine.on_follower_fetch(at(1_700), IDS[2], Offset(10), out);
+    fetch(&mut machine, 1_700, IDS[2], 10, out);
     assert_eq!(shrunk(&mut machine, 1_800), None);
     let change = shrunk(&mut machine, 1_901).expect("the followers lag");
     assert_eq!((change.from, change.to), (IDS.to_vec(), vec![IDS[0]]));
@@ -380,7 +441,7 @@ fn a_stalled_follower_leaves_the_isr_to_unblock_commits() {
     for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
         let mut machine = opened(leadership(1, 3, &IDS), least);
         assert_eq!(stalled(&mut machine, IDS[2]), None, "the follower has not fetched yet");
-        machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
+        fetch(&mut machine, 1_000, IDS[2], 10, &mut Vec::new());
         assert_eq!(stalled(&mut machine, IDS[2]), None, "the follower delays no commit");
         append(&mut machine, 12);
         assert_eq!(stalled(&mut machine, IDS[2]).map(|change| change.to), left);
@@ -390,7 +451,7 @@ fn a_stalled_follower_leaves_the_isr_to_unblock_commits() {
 #[test]
 fn a_fetch_under_the_leaders_own_id_cannot_remove_it_from_the_isr() {
     let mut machine = opened(leadership(1, 3, &IDS), 1);
-    machine.on_follower_fetch(Tick::at(1_000), IDS[0], Offset(3), &mut Vec::new());
+    fetch(&mut machine, 1_000, IDS[0], 3, &mut Vec::new());
     assert_eq!(stalled(&mut machine, IDS[0]), None);
 }
 
@@ -398,7 +459,7 @@ fn a_fetch_under_the_leaders_own_id_cannot_remove_it_from_the_isr() {
 fn inconsistent_metadata_causes_no_panic() {
     let isr = [IDS[0], IDS[1], BrokerId(9)];
     let mut machine = opened(leadership(1, 3, &isr), 1);
-    machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
+    fetch(&mut machine, 1_000, IDS[2], 10, &mut Vec::new());
     assert_eq!(proposed(&mut machine, IDS[2]), Some([&isr[..], &IDS[2..]].concat()));
 }
 
@@ -444,11 +505,11 @@ fn a_marker_counts_when_the_high_watermark_has_passed_it() {
         append(&mut machine, log_end);
     }
     let mut out = Vec::new();
-    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(10), &mut out);
+    fetch(&mut machine, 1, IDS[1], 10, &mut out);
     machine.on_watch_stable(poll(Offset(10), 1_000, RequestId(1), 7), &mut out);
-    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(11), &mut out);
+    fetch(&mut machine, 1, IDS[1], 11, &mut out);
     assert_eq!((machine.limit(Isolation::ReadCommitted), &out), (Offset(10), &vec![]));
-    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(12), &mut out);
+    fetch(&mut machine, 1, IDS[1], 12, &mut out);
     assert_eq!(machine.limit(Isolation::ReadCommitted), Offset(12));
     assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Changed }]);
 }

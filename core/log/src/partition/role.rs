@@ -9,6 +9,12 @@ use super::Leadership;
 /// The maximum number of appends above the high watermark whose sizes are tracked individually.
 const MAX_TRACKED_APPENDS: usize = 1_024;
 
+/// The longest that the high watermark waits for the next fetch of a follower outside the ISR.
+const MAX_JOIN_WAIT_MS: u64 = 2_000;
+
+/// The wait for that fetch is twice the interval between the last two, plus this much.
+const JOIN_WAIT_SLACK_MS: u64 = 200;
+
 /// This broker's role for a partition.
 #[derive(Debug)]
 pub(super) enum Role {
@@ -31,10 +37,19 @@ pub(super) struct Leading {
     began_at: Option<Offset>,
     /// Set while an ISR change is in flight; holds the replicas that it adds.
     proposed: Option<Vec<BrokerId>>,
+    /// The followers outside the ISR for which the high watermark waits.
+    awaited: Vec<Awaited>,
     /// Whether this leader has found that its log lacks records. Only a new epoch ends that.
     pub(super) has_resigned: bool,
     /// The highest log start offset that DeleteRecords has set under this leader.
     deleted_to: Offset,
+}
+
+/// A follower that has caught up, and may join the ISR with its next fetch.
+#[derive(Clone, Copy, Debug)]
+struct Awaited {
+    id: BrokerId,
+    deadline_ms: u64,
 }
 
 /// The leader's view of one follower.
@@ -49,6 +64,9 @@ struct Follower {
     last_fetch: (u64, Offset),
     /// When the follower was last caught up with the leader.
     caught_up_ms: u64,
+    /// The time between the last two fetches, if the follower has received everything that the
+    /// leader had at the earlier one.
+    round_trip_ms: Option<u64>,
 }
 
 impl Role {
@@ -149,7 +167,41 @@ impl Leading {
         } else if end >= known.last_fetch.1 {
             known.caught_up_ms = known.caught_up_ms.max(known.last_fetch.0);
         }
+        let (previous_ms, previous_end) = known.last_fetch;
+        let has_kept_up = previous_ms > 0 && end >= previous_end;
+        known.round_trip_ms = has_kept_up.then(|| now_ms.saturating_sub(previous_ms));
         known.last_fetch = (now_ms, log_end);
+    }
+
+    /// Makes the high watermark wait for the next fetch of a follower outside the ISR, if its last
+    /// one has shown that it keeps up. Under steady writes it would otherwise always be one round
+    /// trip behind the high watermark (KAFKA-4485). Kafka waits for `replica.lag.time.max.ms`; the
+    /// wait here is short, so that a follower that dies meanwhile hardly delays producers.
+    pub(super) fn await_if_caught_up(&mut self, id: BrokerId) {
+        let Some(known) = self.followers.get(&id) else { return };
+        let Some(round_trip_ms) = known.round_trip_ms else { return };
+        if round_trip_ms >= MAX_JOIN_WAIT_MS || !self.has_deleted(id, self.deleted_to) {
+            return;
+        }
+        let wait_ms = (2 * round_trip_ms + JOIN_WAIT_SLACK_MS).min(MAX_JOIN_WAIT_MS);
+        let deadline_ms = known.last_fetch.0 + wait_ms;
+        self.stop_awaiting(id);
+        self.awaited.push(Awaited { id, deadline_ms });
+    }
+
+    /// Ends the wait that [`Self::await_if_caught_up`] has begun.
+    pub(super) fn stop_awaiting(&mut self, id: BrokerId) {
+        self.awaited.retain(|it| it.id != id);
+    }
+
+    /// When the first wait for a follower outside the ISR ends.
+    pub(super) fn next_deadline(&self) -> Option<u64> {
+        self.awaited.iter().map(|it| it.deadline_ms).min()
+    }
+
+    /// Ends the waits whose deadline has passed.
+    pub(super) fn expire_awaited(&mut self, now_ms: u64) {
+        self.awaited.retain(|it| it.deadline_ms > now_ms);
     }
 
     /// Returns the members of `isr` that have not been caught up for more than `max_lag_ms`. For a
@@ -184,6 +236,7 @@ impl Leading {
     /// Drops the state of followers that are no longer replicas.
     pub(super) fn retain_followers(&mut self, replicas: &[BrokerId]) {
         self.followers.retain(|id, _| replicas.contains(id));
+        self.awaited.retain(|it| replicas.contains(&it.id));
     }
 
     /// Records the log end offset at which this broker became leader, unless it is already set.
@@ -221,8 +274,8 @@ impl Leading {
         self.proposed = joining;
     }
 
-    /// The lowest log end offset among the leader (`end`), `followers` and any replicas joining the
-    /// ISR.
+    /// The lowest log end offset among the leader (`end`), `followers`, and the replicas that are
+    /// joining the ISR or are about to.
     pub(super) fn min_log_end<'a>(
         &'a self,
         followers: impl Iterator<Item = &'a BrokerId>,
@@ -230,6 +283,7 @@ impl Leading {
     ) -> Offset {
         let reached = followers
             .chain(self.joining())
+            .chain(self.awaited.iter().map(|it| &it.id))
             .map(|id| self.followers.get(id).map_or(Offset::ZERO, |known| known.end));
         reached.fold(end, Offset::min)
     }

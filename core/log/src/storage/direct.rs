@@ -95,6 +95,10 @@ impl DiskFile for BufferedFile {
         self.file.fd()
     }
 
+    fn readable_len(&self) -> u64 {
+        self.file.readable_len()
+    }
+
     fn held(&self, position: u64, len: usize) -> Option<Bytes> {
         let at = usize::try_from(position.checked_sub(self.from)?).ok()?;
         let end = at.checked_add(len)?;

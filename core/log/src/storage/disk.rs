@@ -200,6 +200,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// The file descriptor, for `sendfile`; `None` for a simulated file.
     fn fd(&self) -> Option<BorrowedFd<'_>>;
 
+    /// The length to which the file has been truncated since this handle was opened, if it is a
+    /// segment. Reads end there, because later bytes belong to other batches by now.
+    fn readable_len(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Whether the byte at `position` is in the page cache, so that reading it will not block. True
     /// if unknown.
     fn is_resident(&self, _position: u64) -> bool {

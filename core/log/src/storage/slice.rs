@@ -12,7 +12,8 @@ use super::DiskFile;
 /// Whole batches in a segment file, as returned by a fetch. They are sent from the file or, if they
 /// had to be read from the disk or were just written, from a buffer.
 ///
-/// The slice keeps the file open, so retention or topic deletion cannot invalidate it.
+/// The slice keeps the file open, so retention or topic deletion cannot invalidate it. A truncation
+/// does: the removed part cannot be read, even after other batches have taken its place.
 #[derive(Clone, Debug)]
 pub struct LogSlice {
     /// The segment's file.
@@ -44,6 +45,15 @@ impl LogSlice {
     #[must_use]
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.file.fd()
+    }
+
+    /// Fails like a read if the log has been truncated within the slice. Whoever uses [`Self::fd`]
+    /// must check that.
+    pub fn check_not_truncated(&self) -> io::Result<()> {
+        if self.position + u64::from(self.length) > self.file.readable_len() {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+        }
+        Ok(())
     }
 
     /// The bytes, if they are buffered in this process's memory.

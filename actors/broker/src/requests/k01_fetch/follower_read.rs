@@ -76,6 +76,7 @@ impl FollowerReads<'_> {
                 epoch: request.current_leader_epoch,
                 log_start: requested.log_start,
                 end: request.fetch_offset,
+                leader_end: outcome.limit,
             };
             if fetched.epoch.0 < 0 || !partition.report(fetched) {
                 return None;

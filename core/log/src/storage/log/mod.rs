@@ -25,6 +25,7 @@ mod corruption_scan;
 mod flush;
 mod fsync_mark;
 mod generation;
+mod headers;
 mod hold;
 mod leftovers;
 mod manifest;

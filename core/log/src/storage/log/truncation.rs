@@ -16,7 +16,7 @@ pub enum TruncationReason {
     Diverged,
     /// The log ends in offsets whose records were lost, which are about to be written again.
     LostTail,
-    /// The leader rejected the fetch offset as out of range.
+    /// The leader rejected the fetch offset or the log start offset as out of range.
     OutOfRange,
     /// The log is empty, and its start offset is inside the first batch fetched.
     StartsInsideBatch,
@@ -43,7 +43,7 @@ impl fmt::Display for TruncationReason {
         f.write_str(match self {
             Self::Diverged => "it diverges from the leader's log",
             Self::LostTail => "its tail was lost, and those offsets are written again",
-            Self::OutOfRange => "its end is outside the leader's log",
+            Self::OutOfRange => "its end is outside the leader's log, or it lacks that log's start",
             Self::StartsInsideBatch => "it is empty and starts inside the first fetched batch",
             Self::MissedTombstones => {
                 "it is copied again, because the leader has removed tombstones or transaction \

@@ -13,7 +13,7 @@ use ottla_wire::record::{
 use super::gather::{NextBatch, PendingWrite};
 use super::{AppendInfo, BatchMeta, PartitionLog, StorageError, abort_markers};
 use crate::partition::ProducerBatch;
-use crate::storage::{LogDir, Truncation};
+use crate::storage::{LogConfig, LogDir, Truncation};
 
 /// The result of a follower append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -261,11 +261,70 @@ impl PartitionLog {
     /// The offset up to which this log may match the leader's. `epoch` is the leader's largest
     /// epoch not above this log's last one, and `end` is its end offset on the leader (KIP-101,
     /// KIP-279).
-    #[must_use]
-    pub fn truncation_offset(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
+    ///
+    /// # Errors
+    /// Fails if the batches at that offset cannot be read.
+    pub fn truncation_offset(
+        &mut self,
+        epoch: LeaderEpoch,
+        end: Offset,
+    ) -> Result<Offset, StorageError> {
         let own_end = self.log.log_end_offset();
-        let own = self.epochs.end_offset_for(epoch, own_end);
-        own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
+        let common = |log: &Self| {
+            let own = log.epochs.end_offset_for(epoch, own_end);
+            own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
+        };
+        self.check_epochs_at(common(self))?;
+        Ok(common(self))
+    }
+
+    /// Checks that a follower whose log starts at `start` lacks no record that this log still has
+    /// to keep. It may lack those that are in tiered storage, or that retention may delete: the
+    /// segments of replicas end at different offsets, so a former leader may have deleted more.
+    ///
+    /// # Errors
+    /// Fails with `OffsetOutOfRange` if it lacks others, or if a file cannot be read.
+    pub fn check_follower_start(&mut self, now: Tick, start: Offset) -> Result<(), StorageError> {
+        let own_start = self.log.log_start_offset();
+        if start <= own_start {
+            return Ok(());
+        }
+        match self.may_delete_below(now, start) {
+            // The follower could not copy a damaged range either.
+            Ok(true) | Err(StorageError::Damaged { .. }) => Ok(()),
+            Ok(false) => {
+                tracing::warn!(
+                    partition = %self.log.partition(), log_start_offset = %own_start,
+                    follower_log_start_offset = %start,
+                    "a follower lacks the first records of the log, so it has to copy the log again"
+                );
+                let end = self.log.log_end_offset();
+                Err(StorageError::OffsetOutOfRange { requested: start, start: own_start, end })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn may_delete_below(&mut self, now: Tick, offset: Offset) -> Result<bool, StorageError> {
+        let LogConfig { tiered, delete, retention_ms, retention_bytes, .. } = *self.log.config();
+        if let Some(range) = tiered {
+            return Ok(offset <= range.end);
+        }
+        if delete && retention_ms >= 0 {
+            let cutoff_ms = now.wall_ms.saturating_sub(retention_ms).max(0);
+            let first_kept = self.log.offset_for_timestamp(cutoff_ms)?;
+            if first_kept.is_none_or(|hit| hit.offset >= offset) {
+                return Ok(true);
+            }
+        }
+        if delete && let Ok(limit) = u64::try_from(retention_bytes) {
+            let bytes = self.bytes_below(self.log.log_end_offset())?;
+            if bytes.saturating_sub(self.bytes_below(offset)?) >= limit {
+                return Ok(true);
+            }
+        }
+        // Compaction may have left no batch there.
+        Ok(self.log.batch_from(Offset::ZERO)?.is_none_or(|first| first.base_offset >= offset))
     }
 
     /// Like `truncate_to`, but first lowers the checkpoints of `dir`, so that
@@ -282,6 +341,8 @@ impl PartitionLog {
         offset: Offset,
         cause: impl Into<Truncation>,
     ) -> Result<bool, StorageError> {
+        // The epochs that are removed may be the only sign that the last one left is wrong.
+        self.check_epochs_at(offset)?;
         let truncated = dir.truncate(&mut self.log, now, offset, cause.into())?;
         if truncated {
             self.on_truncated(now)?;
@@ -303,6 +364,7 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         dir.truncate_fully(&mut self.log, now, offset, cause.into())?;
         self.epochs.truncate_from_end(Offset::ZERO);
+        self.truncate_unchecked_epochs(Offset::ZERO);
         for snapshot in std::mem::take(&mut self.snapshots) {
             self.log.delete_snapshot(snapshot)?;
         }
@@ -328,4 +390,4 @@ impl Run {
 
 #[cfg(test)]
 #[path = "follow_tests.rs"]
-mod tests;
+pub(super) mod tests;

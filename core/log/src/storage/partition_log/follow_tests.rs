@@ -5,14 +5,18 @@ use std::path::Path;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::tests::{append, batch, fresh, open};
+use super::super::tests::{append, batch, fresh, open, open_with};
 use super::*;
 use crate::storage::TruncationReason::Diverged;
 use crate::storage::crash::Survival;
 use crate::storage::{LogDir, LogState, Owner};
 
 /// Fetches as a follower until caught up, and returns the number of truncations.
-fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog) -> usize {
+pub(in super::super) fn catch_up(
+    dir: &LogDir,
+    leader: &mut PartitionLog,
+    follower: &mut PartitionLog,
+) -> usize {
     let mut cuts = 0;
     for _ in 0..1_000 {
         let from = follower.log().log_end_offset();
@@ -21,7 +25,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
         match leader.read_after(from, last, 400, end).expect("the offset is in the leader's log") {
             super::super::LogRead::Diverging { epoch, end_offset } => {
                 cuts += 1;
-                let common = follower.truncation_offset(epoch, end_offset);
+                let common = follower.truncation_offset(epoch, end_offset).expect("read");
                 assert!(common < from, "every truncation makes progress");
                 follower.truncate_in(dir, Tick::at(1), common, Diverged).expect("cut");
             }
@@ -36,7 +40,7 @@ fn catch_up(dir: &LogDir, leader: &mut PartitionLog, follower: &mut PartitionLog
     panic!("the follower never catches up");
 }
 
-fn whole(log: &mut PartitionLog) -> Vec<u8> {
+pub(in super::super) fn whole(log: &mut PartitionLog) -> Vec<u8> {
     let (from, end) = (log.log().log_start_offset(), log.log().log_end_offset());
     let mut bytes = Vec::new();
     let mut at = from;
@@ -48,7 +52,7 @@ fn whole(log: &mut PartitionLog) -> Vec<u8> {
     bytes
 }
 
-fn dir(disk: &crate::storage::crash::CrashDisk) -> LogDir {
+pub(in super::super) fn dir(disk: &crate::storage::crash::CrashDisk) -> LogDir {
     let owner = Owner { node_id: 1, cluster_id: "AAAAAAAAAAAAAAAAAAAAAA".to_owned() };
     let (path, id) = (Path::new("/logs"), uuid::Uuid::from_u128(7));
     LogDir::open(std::sync::Arc::new(disk.clone()), path, &owner, id, Tick::at(1)).expect("opens")
@@ -217,4 +221,65 @@ fn a_follower_that_is_ahead_of_a_mirrored_leader_truncates_only_the_excess() {
     assert_eq!(leader.epoch_end_for_consumer(LeaderEpoch(7)), Some((LeaderEpoch(3), Offset(1))));
     assert_eq!(catch_up(&dir, &mut leader, &mut follower), 1);
     assert_eq!(whole(&mut follower), source(0, 3));
+}
+
+#[test]
+fn a_slice_never_has_the_batches_that_have_replaced_its_own() {
+    let (disk, mut log) = fresh();
+    for _ in 0..3 {
+        append(&mut log, 1, batch(-1, -1, -1, 1)).unwrap();
+    }
+    let read = |log: &mut PartitionLog, from, to| log.read(Offset(from), u32::MAX, Offset(to));
+    let kept = read(&mut log, 0, 1).unwrap();
+    let replaced = read(&mut log, 0, 3).unwrap();
+    // The log opens the file again, so that the slices have another handle than it has.
+    log.release_handles();
+    log.truncate_in(&dir(&disk), Tick::at(1), Offset(1), Diverged).unwrap();
+    for _ in 0..2 {
+        append(&mut log, 2, batch(-1, -1, -1, 1)).unwrap();
+    }
+    assert!(replaced.read_to_vec().is_err() && replaced.check_not_truncated().is_err());
+    for slice in [kept, read(&mut log, 0, 3).unwrap()] {
+        assert!(slice.read_to_vec().is_ok() && slice.check_not_truncated().is_ok());
+    }
+}
+
+#[test]
+fn a_follower_may_lack_only_the_first_records_that_retention_may_delete() {
+    use ottla_metadata::TieredRange;
+
+    let size = batch(-1, -1, -1, 1).len() as i64;
+    let keeps_all = LogConfig { retention_ms: -1, ..LogConfig::default() };
+    let tiered = |end| Some(TieredRange { end: Offset(end), ..TieredRange::empty_at(Offset(0)) });
+    let cases = [
+        (keeps_all.clone(), false),
+        (LogConfig { retention_ms: 5_000, ..keeps_all.clone() }, false),
+        (LogConfig { retention_ms: 500, ..keeps_all.clone() }, true),
+        (LogConfig { retention_ms: 500, delete: false, ..keeps_all.clone() }, false),
+        (LogConfig { retention_bytes: 4 * size, ..keeps_all.clone() }, false),
+        (LogConfig { retention_bytes: 3 * size, ..keeps_all.clone() }, true),
+        (LogConfig { tiered: tiered(1), retention_ms: 500, ..keeps_all.clone() }, false),
+        (LogConfig { tiered: tiered(2), ..keeps_all }, true),
+    ];
+    for (config, may_lack) in cases {
+        let mut log = open_with(&fresh().0, LogState::default(), config.clone().into());
+        for _ in 0..5 {
+            append(&mut log, 1, batch(-1, -1, -1, 1)).unwrap();
+        }
+        let now = Tick::at(2_000);
+        assert!(log.check_follower_start(now, Offset(0)).is_ok());
+        assert_eq!(log.check_follower_start(now, Offset(2)).is_ok(), may_lack, "{config:?}");
+    }
+}
+
+#[test]
+fn a_read_that_its_limit_stops_does_not_go_on_in_the_next_segment() {
+    let (_, mut log) = fresh();
+    for records in [1, 20, 20, 1] {
+        append(&mut log, 1, batch(-1, -1, -1, records)).unwrap();
+    }
+    assert!(log.log().segment_count() > 1);
+    // The limit has room for the first and the last batch, but not for those between them.
+    let size = batch(-1, -1, -1, 1).len() as u32;
+    assert_eq!(log.read(Offset(0), 2 * size, Offset(42)).unwrap().length, size);
 }

@@ -27,7 +27,7 @@ fn catch_up(leader: &mut Rig, follower: &mut Rig) -> usize {
         match leader.log.read_after(from, epoch, 150, end).unwrap() {
             LogRead::Diverging { epoch, end_offset } => {
                 truncations += 1;
-                let common = follower.log.truncation_offset(epoch, end_offset);
+                let common = follower.log.truncation_offset(epoch, end_offset).unwrap();
                 follower.log.truncate_in(&follower.dir, NOW, common, Diverged).unwrap();
             }
             LogRead::Records(slice) if slice.is_empty() => return truncations,

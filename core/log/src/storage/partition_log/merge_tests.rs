@@ -200,7 +200,7 @@ fn an_unclean_merge_begins_a_new_epoch_at_the_first_gap() {
     let mut replica = plain_log(&[2]);
     replica.run(&PendingMerge { is_unclean: true, ..merge_of(replica.lineage()) }).unwrap();
     assert_eq!(replica.content(), "00-55555");
-    assert_eq!(replica.log.truncation_offset(LeaderEpoch(1), Offset(8)), Offset(2));
+    assert_eq!(replica.log.truncation_offset(LeaderEpoch(1), Offset(8)).unwrap(), Offset(2));
 }
 
 #[test]

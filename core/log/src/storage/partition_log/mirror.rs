@@ -5,7 +5,6 @@
 
 use ottla_metadata::mirror::Fork;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
-use ottla_wire::record::BatchHeader;
 
 use super::{PartitionLog, Replicated, StorageError};
 use crate::mirror::MirrorWrite;
@@ -15,21 +14,6 @@ impl PartitionLog {
     /// Takes the place of [`Self::begin_epoch`] while the partition is mirrored.
     pub fn begin_mirroring(&mut self) {
         self.is_mirrored = true;
-    }
-
-    /// Before the source's `records` are appended to an adopted log, forgets the higher epochs in
-    /// which this broker has led it without writing. They would displace the earlier entries.
-    ///
-    /// # Errors
-    /// Fails on a log directory error.
-    pub fn forget_unused_epochs(&mut self, records: &[u8]) -> Result<(), StorageError> {
-        if let Ok(next) = BatchHeader::parse_any(records)
-            && self.epochs.latest_epoch() > Some(next.partition_leader_epoch)
-            && self.epochs.truncate_from_end(self.log.log_end_offset())
-        {
-            self.write_epochs()?;
-        }
-        Ok(())
     }
 
     /// Makes an adopted log a prefix of its source's. It stays as it is if compaction may have used

@@ -9,6 +9,7 @@
 //! returned as one of the job types of [`Log`], to run on another thread.
 
 mod append;
+mod epochs;
 mod expired;
 mod follow;
 mod gather;
@@ -76,6 +77,7 @@ pub struct PartitionLog {
     /// Whether `expired` is known to be on disk.
     is_expired_stored: bool,
     epochs: LeaderEpochCache,
+    unchecked_epochs: epochs::UncheckedEpochs,
     /// Offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
     /// The offsets of the newest producer snapshot that is durable, and of the newest one that the
@@ -352,6 +354,7 @@ impl PartitionLog {
             self.log.delete_snapshot(last)?;
             self.snapshots.remove(&last);
         }
+        self.truncate_unchecked_epochs(end);
         if self.epochs.truncate_from_end(end) {
             self.write_epochs()?;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_wire::base::{Bug, Offset};
 use ottla_wire::record::{BatchHeader, Marker};
 
+use super::epochs::UncheckedEpochs;
 use super::replay::Replay;
 use super::transactions::IndexCheck;
 use super::{PartitionLog, PartitionLogRules, Recovery, StorageError, Synced};
@@ -55,6 +56,7 @@ impl PartitionLog {
             expired: Expired::default(),
             is_expired_stored: false,
             epochs: LeaderEpochCache::default(),
+            unchecked_epochs: UncheckedEpochs::default(),
             snapshots: BTreeSet::new(),
             synced: Synced::default(),
             changed: false,
@@ -130,6 +132,7 @@ impl PartitionLog {
             expired: Expired::default(),
             is_expired_stored: false,
             epochs,
+            unchecked_epochs: UncheckedEpochs::default(),
             snapshots,
             synced: Synced::default(),
             changed,
@@ -149,7 +152,8 @@ impl PartitionLog {
         let scan = scanned_from.map(|from| ScanReplay { from, replay });
         let scan = scan.filter(|scan| scan.replay.from <= intact_end);
         this.drop_stray_snapshots(scanned_from.max(scan.as_ref().map(|scan| scan.replay.from)))?;
-        if rewrite {
+        this.check_loaded_epochs()?;
+        if rewrite || this.epochs_dirty {
             this.write_epochs()?;
         } else if scanned_from.is_some() && has_epochs(&files) {
             this.log.leader_epochs_unsynced();

@@ -177,6 +177,7 @@ impl PartitionLog {
         limit: Offset,
     ) -> Result<LogRead, StorageError> {
         if last_fetched.0 >= 0 {
+            self.check_epoch_end(last_fetched)?;
             let end = self.log.log_end_offset();
             let Some((epoch, end_offset)) = self.epoch_end(last_fetched) else {
                 let log_start = self.log.log_start_offset();
@@ -198,11 +199,12 @@ impl PartitionLog {
     /// can have missed a record, so this is the end of that gap.
     pub fn epoch_end_for_consumer(&mut self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let log_end = self.log.log_end_offset();
+        // The consumer's next fetch reports a segment that cannot be read.
+        _ = self.check_epoch_end(epoch);
         let (epoch, end) = self.epoch_end(epoch)?;
         if end >= log_end.min(self.log.compacted_end()) {
             return Some((epoch, end));
         }
-        // The consumer's next fetch reports a segment that cannot be read.
         Some((epoch, self.log.gap_end(end).unwrap_or(end)))
     }
 

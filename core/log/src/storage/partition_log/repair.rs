@@ -23,7 +23,14 @@ impl PartitionLog {
     /// # Errors
     /// Fails if they are damaged.
     pub fn verify(&mut self, start: Offset, slice: &mut LogSlice) -> Result<(), StorageError> {
-        if slice.is_empty() { Ok(()) } else { self.log.verify(start, slice, &self.epochs) }
+        if slice.is_empty() {
+            return Ok(());
+        }
+        let Some(suspect) = self.log.verify(start, slice, &self.epochs)? else { return Ok(()) };
+        if self.check_epochs_at(suspect.header.base_offset)? {
+            return self.verify(start, slice);
+        }
+        self.log.withhold_wrong_epoch(slice, &suspect)
     }
 
     /// See `Log::check_withheld`.
@@ -56,6 +63,16 @@ impl PartitionLog {
 
     /// See `Log::note_finding`.
     pub fn note_finding(&mut self, finding: ScrubFinding) -> Option<StorageError> {
+        if let Some(offset) = finding.wrong_epoch()
+            && self.has_listed_epoch(offset).unwrap_or(false)
+        {
+            // The checkpoint was wrong, not the batch. If this write fails, the next append
+            // repeats it.
+            if self.epochs_dirty {
+                _ = self.write_epochs();
+            }
+            return None;
+        }
         self.log.note_finding(finding)
     }
 
@@ -89,6 +106,8 @@ impl PartitionLog {
             self.log.roll(now)?;
             self.take_snapshot()?;
         }
+        // The epochs decide which batches of other replicas belong in this log.
+        self.check_all_epochs();
         Ok(self.log.repair_plan(&self.epochs, expired))
     }
 

@@ -129,7 +129,7 @@ impl FutureLog {
         match change {
             Change::Append => self.append(now, records),
             Change::Truncate(epoch, end) => {
-                let common = self.log.truncation_offset(epoch, end);
+                let common = self.log.truncation_offset(epoch, end)?;
                 self.log.truncate_in(&self.dir, now, common, FutureReplica).map(drop)
             }
             Change::TruncateFully(start) => {

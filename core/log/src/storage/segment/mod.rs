@@ -11,6 +11,7 @@
 //!
 //! There is no padding before, between or after the batches.
 
+mod handles;
 mod lost;
 mod read;
 mod reader;
@@ -26,14 +27,15 @@ mod walk;
 use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{LeaderEpoch, Offset};
 pub use recover::BatchVisitor;
 pub(crate) use recover::{KeepRest, Scan, read_marker};
 pub(crate) use rescan::ScanState;
-pub(crate) use scanner::{Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner};
+pub(crate) use scanner::{Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner, ValidBatch};
 pub(crate) use truncate::unused_quarantine_path;
 pub(crate) use walk::Step;
 
+use self::handles::Handles;
 use self::recent::Recent;
 use self::walk::Walk;
 use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry, TxnIndex};
@@ -71,6 +73,9 @@ pub(crate) struct Segment {
     base_offset: Offset,
     size: u32,
     file: Option<Arc<dyn DiskFile>>,
+    handles: Handles,
+    /// The leader epoch of the last batch at the time when the segment's end was loaded.
+    loaded_leader_epoch: Option<LeaderEpoch>,
     offset_index: IndexFile<OffsetEntry>,
     time_index: IndexFile<TimeEntry>,
     txn_index: TxnIndex,
@@ -103,6 +108,8 @@ impl Segment {
             base_offset,
             size: 0,
             file: None,
+            handles: Handles::default(),
+            loaded_leader_epoch: None,
             offset_index: IndexFile::new(),
             time_index: IndexFile::new(),
             txn_index: TxnIndex::default(),
@@ -146,6 +153,11 @@ impl Segment {
         self.size
     }
 
+    /// The leader epoch of the last batch at the time when the segment's end was loaded.
+    pub(crate) fn loaded_leader_epoch(&self) -> Option<LeaderEpoch> {
+        self.loaded_leader_epoch
+    }
+
     /// Whether `offset` fits in 32 bits relative to the base offset.
     pub(crate) fn can_hold(&self, offset: Offset) -> bool {
         let relative = offset.0.saturating_sub(self.base_offset.0);
@@ -167,7 +179,7 @@ impl Segment {
                 let problem = Problem::Missing;
                 return Err(StorageError::Corrupt { path, position: 0, problem });
             }
-            other => other?,
+            other => self.handles.track(other?),
         };
         self.file = Some(Arc::clone(&file));
         Ok(file)

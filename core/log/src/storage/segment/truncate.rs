@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 
 use super::{Segment, TimestampOffset, Walk, relative};
 use crate::storage::error::exists;
@@ -70,6 +70,9 @@ impl Segment {
         size: u32,
     ) -> Result<(), StorageError> {
         let file = self.file(location)?;
+        if !Bug::LateResponseAppended.is_planted() {
+            self.file = self.handles.truncate(u64::from(size));
+        }
         file.set_len(u64::from(size)).map_err(|error| {
             StorageError::io("truncate", &location.path(self.base_offset, names::LOG), error)
         })?;
@@ -111,6 +114,7 @@ impl Segment {
         let mut end = self.base_offset;
         if self.size > 0 {
             let start = self.offset_index.last();
+            let mut leader_epoch = None;
             let file = self.file(location)?;
             let mut walk = self.walk(&*file, start, self.size);
             while let Some(step) = self.next_step(location, &mut walk)? {
@@ -119,7 +123,9 @@ impl Segment {
                         TimestampOffset { timestamp: step.max_timestamp, offset: step.last_offset };
                 }
                 end = step.last_offset.plus(1);
+                leader_epoch = Some(step.leader_epoch);
             }
+            self.loaded_leader_epoch = leader_epoch;
         }
         self.largest = Some(largest);
         Ok(end)

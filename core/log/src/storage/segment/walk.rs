@@ -4,7 +4,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::BatchHeader;
 
 use super::Corruption;
@@ -24,6 +24,7 @@ pub(crate) struct Step {
     /// For a compressed message of format 0 or 1, the last offset: its header has no other.
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
+    pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) max_timestamp: i64,
     /// Whether the header's record count equals its number of offsets. If not, either compaction
     /// removed records, or the record count or last offset delta is corrupt.
@@ -201,6 +202,7 @@ fn parse(bytes: &[u8], position: u32) -> Result<Step, Problem> {
         size: u32::try_from(header.size_in_bytes()).map_err(|_| Problem::Header)?,
         base_offset: header.base_offset,
         last_offset: header.last_offset(),
+        leader_epoch: header.partition_leader_epoch,
         max_timestamp: header.max_timestamp,
         is_dense: header.last_offset_delta.checked_add(1) == Some(header.records_count),
         is_empty: header.records_count == 0,

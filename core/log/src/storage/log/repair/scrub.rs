@@ -73,6 +73,11 @@ impl ScrubFinding {
     pub fn corrupt_txn_index(&self) -> Option<Offset> {
         self.is_in_txn_index.then_some(self.offsets.start)
     }
+
+    /// The offset of the batch, if its leader epoch is what is wrong.
+    pub(crate) fn wrong_epoch(&self) -> Option<Offset> {
+        (self.cause == DamageCause::LeaderEpoch).then_some(self.offsets.start)
+    }
 }
 
 impl ScrubJob {

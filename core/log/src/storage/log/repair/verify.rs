@@ -9,7 +9,7 @@ use ottla_wire::record::BatchHeader;
 
 use super::{DamageCause, Log};
 use crate::partition::LeaderEpochCache;
-use crate::storage::segment::{Part, ScanStart, SegmentScanner};
+use crate::storage::segment::{Part, ScanStart, SegmentScanner, ValidBatch};
 use crate::storage::{LogSlice, Problem, StorageError};
 
 /// For this long after an append, the newest batches are taken to be as they were validated.
@@ -56,13 +56,13 @@ impl Log {
     }
 
     /// Checks the checksums, offsets and leader epochs of `slice`, which a read from `start` has
-    /// just returned. A wrong leader epoch after the first batch shortens the slice.
+    /// just returned. Returns the first batch whose leader epoch contradicts `epochs`.
     pub(crate) fn verify(
         &mut self,
         start: Offset,
-        slice: &mut LogSlice,
+        slice: &LogSlice,
         epochs: &LeaderEpochCache,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Option<ValidBatch>, StorageError> {
         let base = slice.segment_base_offset;
         let position = u32::try_from(slice.position).unwrap_or(u32::MAX);
         let corrupt = |log: &Self, position: u32, problem| {
@@ -88,7 +88,7 @@ impl Log {
             };
             if batch.header.is_wrapper() {
                 // The scanner decompresses these, which is too slow for the log's thread.
-                return Ok(());
+                return Ok(None);
             }
             if has_wrong_epoch(&batch.header, epochs) {
                 wrong_epoch.get_or_insert(batch);
@@ -101,13 +101,20 @@ impl Log {
         if next > limit && (follows_gap || limit < self.end_of(self.segment_for(base))) {
             return corrupt(self, position, Problem::Offsets);
         }
-        if let Some(batch) = wrong_epoch.filter(|_| self.checks_epochs(base)) {
-            slice.length = batch.position - position;
-            if slice.is_empty() {
-                let offsets = batch.header.base_offset..batch.header.next_offset();
-                self.suspect(offsets.clone(), DamageCause::LeaderEpoch);
-                return Err(self.withheld(offsets, Problem::Header));
-            }
+        Ok(if self.checks_epochs(base) { wrong_epoch } else { None })
+    }
+
+    /// Ends `slice` before `batch`, which has a wrong leader epoch. Fails if that is its first.
+    pub(crate) fn withhold_wrong_epoch(
+        &mut self,
+        slice: &mut LogSlice,
+        batch: &ValidBatch,
+    ) -> Result<(), StorageError> {
+        slice.length = batch.position - u32::try_from(slice.position).unwrap_or(batch.position);
+        if slice.is_empty() {
+            let offsets = batch.header.base_offset..batch.header.next_offset();
+            self.suspect(offsets.clone(), DamageCause::LeaderEpoch);
+            return Err(self.withheld(offsets, Problem::Header));
         }
         Ok(())
     }
