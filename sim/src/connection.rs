@@ -21,9 +21,6 @@ use crate::net::HostId;
 use crate::topology::ZOOKEEPER;
 use crate::trace::{Trace, elapsed_text};
 
-/// The maximum bytes in flight in one direction. Beyond that, the writer blocks.
-const WINDOW: usize = 256 * 1024;
-
 /// The range of network latency, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Delay {
@@ -257,7 +254,7 @@ impl AsyncWrite for End {
         let links = Arc::clone(&conn.links);
         conn.trace.note("send", self.side as u64, bytes);
         let direction = &mut conn.directions[self.side];
-        let capacity = WINDOW.saturating_sub(direction.held);
+        let capacity = links.window().saturating_sub(direction.held);
         if capacity == 0 && !direction.silent {
             direction.writer = Some(cx.waker().clone());
             return Poll::Pending;
@@ -318,8 +315,7 @@ impl Drop for End {
     fn drop(&mut self) {
         self.end();
         let mut conn = self.connection.lock();
-        // this end stops reading, so wake the peer's writer if it is blocked because `WINDOW` bytes
-        // are in flight
+        // this end stops reading, so wake the peer's writer if it is blocked by a full window
         let direction = &mut conn.directions[1 - self.side];
         direction.reader_closed = true;
         if let Some(writer) = direction.writer.take() {

@@ -23,6 +23,8 @@ use crate::trace::Trace;
 /// The errno of a failed disk.
 const EIO: i32 = 5;
 
+const SECTOR_SIZE: u64 = 512;
+
 /// The disk size in bytes.
 const TOTAL: u64 = 4 << 20;
 
@@ -72,6 +74,8 @@ pub(crate) struct SimDisk {
     is_nearly_full: Arc<Mutex<bool>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
+    /// The sector that cannot be read, if any: its file and its position there.
+    bad_sector: Arc<Mutex<Option<(PathBuf, u64)>>>,
     trace: Trace,
 }
 
@@ -90,18 +94,24 @@ impl SimDisk {
             full: Arc::default(),
             is_nearly_full: Arc::default(),
             broken: Arc::default(),
+            bad_sector: Arc::default(),
             trace,
         }
     }
 
     /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
     pub(crate) fn restart(&self, survival: Survival) -> Self {
-        Self { disk: self.disk.restart(survival), ..Self::new(self.trace.clone()) }
+        self.same_device(self.disk.restart(survival))
     }
 
     /// Like [`Self::restart`], but the machine keeps its boot id.
     pub(crate) fn remount(&self, survival: Survival) -> Self {
-        Self { disk: self.disk.remount(survival), ..Self::new(self.trace.clone()) }
+        self.same_device(self.disk.remount(survival))
+    }
+
+    fn same_device(&self, disk: CrashDisk) -> Self {
+        let bad_sector = Arc::new(Mutex::new(self.bad_sector.lock().clone()));
+        Self { disk, bad_sector, ..Self::new(self.trace.clone()) }
     }
 
     /// Returns an atomic snapshot of all files, including data that was not fsynced.
@@ -123,6 +133,17 @@ impl SimDisk {
     pub(crate) fn subdirs(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = self.disk.list(dir).unwrap_or_default().into_iter();
         entries.filter(|entry| entry.is_dir).map(|entry| dir.join(entry.name)).collect()
+    }
+
+    /// Returns the paths of the files in `dir`.
+    pub(crate) fn files(&self, dir: &Path) -> Vec<PathBuf> {
+        let entries = self.disk.list(dir).unwrap_or_default().into_iter();
+        entries.filter(|entry| !entry.is_dir).map(|entry| dir.join(entry.name)).collect()
+    }
+
+    /// Whether the log directory `dir` has the marker of a clean shutdown.
+    pub(crate) fn is_closed_cleanly(&self, dir: &Path) -> bool {
+        self.disk.exists(&dir.join(".kafka_cleanshutdown")).unwrap_or(false)
     }
 
     /// Whether `dir` holds the metadata log.
@@ -254,6 +275,15 @@ impl SimDisk {
         *self.broken.lock() = dir.map(|name| Path::new(ROOT).join(name));
     }
 
+    /// Makes the sector at `position` of a file unreadable, until the file is replaced or removed.
+    pub(crate) fn set_bad_sector(&self, path: &Path, position: u64) {
+        *self.bad_sector.lock() = Some((path.to_owned(), position - position % SECTOR_SIZE));
+    }
+
+    pub(crate) fn has_bad_sector(&self) -> bool {
+        self.bad_sector.lock().as_ref().is_some_and(|(path, _)| self.content(path).is_ok())
+    }
+
     /// Returns the segment files of each partition of a topic, oldest first.
     pub(crate) fn segments(&self, topic: &str) -> Vec<Vec<PathBuf>> {
         let list = |dir: &Path| self.disk.list(dir).unwrap_or_default().into_iter();
@@ -381,8 +411,14 @@ impl DiskLayer for SimDisk {
                     self.allocate(0)?;
                 }
             }
-            DiskCall::Rename(_, to) => self.note("rename", to),
-            DiskCall::RemoveFile(path) => self.note("remove", path),
+            DiskCall::Rename(from, to) => {
+                self.note("rename", to);
+                self.bad_sector.lock().take_if(|(bad, _)| bad.starts_with(from) || bad == to);
+            }
+            DiskCall::RemoveFile(path) => {
+                self.note("remove", path);
+                self.bad_sector.lock().take_if(|(bad, _)| bad == path);
+            }
             DiskCall::RemoveDir(dir) => self.note("rmdir", dir),
             _ => {}
         }
@@ -403,6 +439,15 @@ impl DiskLayer for SimDisk {
                 let freed = file.len()?.saturating_sub(len);
                 if let Some(rest) = self.full.lock().as_mut().filter(|rest| !rest.consumes_freed) {
                     rest.free += freed;
+                }
+            }
+            FileCall::Read(position, length) => {
+                if let Some((bad, start)) = &*self.bad_sector.lock()
+                    && bad == path
+                    && position < start + SECTOR_SIZE
+                    && *start < file.len()?.min(position + length as u64)
+                {
+                    return Err(io::Error::from_raw_os_error(EIO));
                 }
             }
             FileCall::Sync => self.trace.note("sync", 0, &[]),

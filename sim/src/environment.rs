@@ -13,6 +13,7 @@ use crate::check::jobs::Jobs;
 use crate::check::ledger::Ledger;
 use crate::check::losses::Losses;
 use crate::check::observer::Observer;
+use crate::check::tenants::TenantTopic;
 use crate::connection::Delay;
 use crate::links::LinkQuality;
 use crate::net::Network;
@@ -40,6 +41,8 @@ pub(crate) struct Environment {
     pub(crate) history: Rc<RefCell<History>>,
     pub(crate) ledger: RefCell<Ledger>,
     pub(crate) jobs: RefCell<Jobs>,
+    /// The topics that the tenants have left at the end of the run.
+    pub(crate) tenant_topics: RefCell<Vec<TenantTopic>>,
     pub(crate) observer: RefCell<Observer>,
     pub(crate) losses: RefCell<Losses>,
     /// The steps of the faults and of the operator so far.
@@ -57,6 +60,7 @@ impl Environment {
         let topology = Topology::new(seed, options, plan);
         let net = Network::new(Delay { min: 50, max: 2_000 }, trace.clone());
         net.links.set_quality(topology.links);
+        net.links.set_window(config.variation.window);
         Self {
             seed,
             world,
@@ -67,6 +71,7 @@ impl Environment {
             history: Rc::new(RefCell::new(History::new(config.retention))),
             ledger: RefCell::new(Ledger::new(config.guaranteed_tombstone_ms())),
             jobs: RefCell::default(),
+            tenant_topics: RefCell::default(),
             observer: RefCell::default(),
             losses: RefCell::new(Losses::new(config.syncs, topology.is_cluster())),
             config,
@@ -74,6 +79,24 @@ impl Environment {
             actions: RefCell::default(),
             disturbed_at: Cell::default(),
         }
+    }
+
+    /// Describes the nodes, the workloads and the settings, for the report of a failed run.
+    pub(crate) fn describe_setup(&self) -> Vec<String> {
+        let Topology { brokers, voters, .. } = &self.topology;
+        let variation = &self.config.variation;
+        let workloads: Vec<_> = self.config.workloads.iter().map(ToString::to_string).collect();
+        let mut lines = vec![
+            format!("brokers: {brokers}; voters: {voters:?}"),
+            format!("workloads: {}", workloads.join(", ")),
+            format!("ZooKeeper: {}; bucket: {}", self.zookeeper.is_some(), self.store.is_some()),
+            format!("connection window: {} bytes", variation.window),
+        ];
+        let snapshots = variation.entries_per_snapshot;
+        lines.extend(snapshots.map(|entries| format!("metadata entries per snapshot: {entries}")));
+        let settings = self.config.settings(*brokers).into_iter();
+        lines.extend(settings.map(|(key, value)| format!("{key}={value:?}")));
+        lines
     }
 
     /// Records a step of a fault or of the operator, for the log and the report of a failed run.

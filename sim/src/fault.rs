@@ -38,6 +38,12 @@ pub enum Fault {
     Cut,
     /// The machine's wall clock is skewed by up to half an hour in either direction.
     Clock,
+    /// A few supervised actors of any kind panic.
+    Panic,
+    /// Each disk call on a worker thread takes many seconds, for longer than a broker session.
+    Hang,
+    /// The broker restarts with damaged indexes, snapshots and checkpoints.
+    DamageIndexes,
     /// One, two or all nodes are killed, and some lose unsynced data but keep their boot id.
     LoseTail,
     /// All nodes shut down gracefully, and return in any order.
@@ -80,6 +86,14 @@ pub enum Fault {
     LoseSegments,
     /// Two leaders in a row die with uncommitted records, and then their successor loses power.
     TwoElections,
+    /// The operator hands the leadership round quickly, while links stall for moments.
+    Elect,
+    /// A broker is killed, and a bit flips in a batch header in the last segment of its logs.
+    FlipHeaders,
+    /// One sector of a closed segment cannot be read until the segment is replaced.
+    BadSector,
+    /// A node loses only its metadata log, and is started as its refusal advises.
+    LoseMetadata,
     /// One or all voters are nodes without the broker role.
     ControllerOnly,
     /// The nodes have `controller.quorum.bootstrap.servers` instead of a voter list.
@@ -149,14 +163,41 @@ impl Fault {
 
     /// Whether the fault leaves every file as the broker wrote it, and the page cache too.
     pub(crate) fn spares_disks(self) -> bool {
-        let hits_processes =
-            matches!(self, Self::Kill | Self::Restart | Self::KillAll | Self::StopAll);
+        let hits_processes = matches!(
+            self,
+            Self::Kill | Self::Restart | Self::KillAll | Self::StopAll | Self::Panic
+        );
         let hits_network = matches!(self, Self::Reset | Self::Silence | Self::Cut);
-        let hits_time = matches!(self, Self::Pause | Self::SlowDisk | Self::Clock);
+        let hits_time = matches!(self, Self::Pause | Self::SlowDisk | Self::Hang | Self::Clock);
         hits_processes
             || hits_network
             || hits_time
             || matches!(self.scope(), Scope::Topology | Scope::Bucket)
+    }
+
+    /// Whether the fault can lose or change bytes on a disk, and so explains an alarm.
+    pub(crate) fn damages_files(self) -> bool {
+        let is_request = matches!(
+            self,
+            Self::MinIsr
+                | Self::Reassign
+                | Self::DeleteRecords
+                | Self::CreateTopics
+                | Self::DeleteTopics
+                | Self::Voters
+                | Self::AddBroker
+                | Self::RemoveBroker
+                | Self::Elect
+        );
+        let keeps_bytes = matches!(self, Self::FullDisk | Self::Dirs | Self::SwappedNames);
+        !(self.spares_disks() || is_request || keeps_bytes || self.scope() == Scope::ZooKeeper)
+    }
+
+    /// Whether the fault's effects can last long after its injection has returned.
+    pub(crate) fn lingers(self) -> bool {
+        let slows_disk = matches!(self, Self::SlowDisk | Self::Hang);
+        let stalls_connections = matches!(self, Self::Silence | Self::Cut | Self::DuplicateId);
+        slows_disk || stalls_connections || self.scope() == Scope::ZooKeeper
     }
 
     /// Whether runs with a bucket have this fault. Their checks need a fixed set of nodes that
@@ -167,18 +208,22 @@ impl Fault {
             Self::Reassign | Self::DeleteRecords | Self::CreateTopics | Self::DeleteTopics
         );
         match self.scope() {
-            Scope::Machine => !matches!(self, Self::Rot | Self::Gap),
+            Scope::Machine => !matches!(self, Self::Rot | Self::Gap | Self::DamageIndexes),
             _ => is_request || self.spares_disks(),
         }
     }
 
-    /// Whether this machine fault is meaningful for a single broker.
-    pub(crate) fn applies_to_single_broker(self) -> bool {
-        !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)
+    /// Whether this machine fault is meaningful with this many brokers. A cluster gets
+    /// `LoseSegments` instead of `Gap`, and must repair the gap itself.
+    pub(crate) fn applies_to(self, brokers: u8) -> bool {
+        match brokers {
+            1 => !matches!(self, Self::Pause | Self::Cut | Self::NewDisks),
+            _ => self != Self::Gap,
+        }
     }
 }
 
-/// All faults, with their names.
+/// The faults that run unless others are named. Adding one would change the run of every seed.
 pub const FAULTS: [(&str, Fault); 48] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
@@ -230,10 +275,25 @@ pub const FAULTS: [(&str, Fault); 48] = [
     ("stale-copy", Fault::StaleCopy),
 ];
 
+/// The faults that run only in the swarm, or if they are named.
+const SWARM_FAULTS: [(&str, Fault); 7] = [
+    ("panic", Fault::Panic),
+    ("hang", Fault::Hang),
+    ("damage-indexes", Fault::DamageIndexes),
+    ("elect", Fault::Elect),
+    ("flip-headers", Fault::FlipHeaders),
+    ("bad-sector", Fault::BadSector),
+    ("lose-metadata", Fault::LoseMetadata),
+];
+
+/// All faults, with their names.
+pub(crate) fn named() -> impl Iterator<Item = (&'static str, Fault)> {
+    FAULTS.into_iter().chain(SWARM_FAULTS)
+}
+
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = FAULTS.iter().find(|(_, fault)| fault == self).map_or("?", |(name, _)| *name);
-        f.write_str(name)
+        f.write_str(named().find(|(_, fault)| fault == self).map_or("?", |(name, _)| name))
     }
 }
 
@@ -241,8 +301,8 @@ impl FromStr for Fault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let found = FAULTS.iter().find(|(known, _)| *known == name).map(|(_, fault)| *fault);
-        let known = FAULTS.map(|(name, _)| name).join(", ");
+        let found = named().find(|(known, _)| *known == name).map(|(_, fault)| fault);
+        let known = named().map(|(name, _)| name).collect::<Vec<_>>().join(", ");
         found.ok_or_else(|| format!("unknown fault {name:?}; expected one of: {known}"))
     }
 }

@@ -12,6 +12,7 @@
 //! | `fault`, `plan` | the kinds of fault, and their schedule |
 //! | `run_config`, `topology` | the settings of a seed, and the roles and addresses of its nodes |
 //! | `workload`, `topics` | the features that a run exercises, and their topics |
+//! | `swarm` | runs in which the seed draws all of these |
 //! | `phases` | the phases of a run |
 //! | `environment` | the state that all parts of a run share |
 //! | `machine` | a machine running a broker, and the faults that hit it |
@@ -23,6 +24,7 @@
 //! | `backup` | an optional bucket, its faults, and the restores from it |
 //! | `balancer` | brokers that join, die and fill up, and the invariants of the balancer's moves |
 //! | `check` | the invariants |
+//! | `coverage` | the request types and rare branches that a run has reached |
 //! | `minimize` | reduces a failing fault schedule |
 
 mod backup;
@@ -31,6 +33,7 @@ mod check;
 mod clients;
 mod cluster;
 mod connection;
+mod coverage;
 mod disk;
 mod environment;
 mod fault;
@@ -43,6 +46,7 @@ mod operator;
 mod phases;
 mod plan;
 mod run_config;
+mod swarm;
 mod topics;
 mod topology;
 mod trace;
@@ -53,6 +57,7 @@ use std::time::Duration;
 
 use check::history::Logs;
 use cluster::Cluster;
+pub use coverage::Coverage;
 pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
 use ottla_wire::base::{Tick, enable_validation};
@@ -77,6 +82,9 @@ pub struct Options {
     pub zookeeper: bool,
     /// Whether the brokers back up and offload to a bucket, and are finally restored from it.
     pub backup: bool,
+    /// Whether the run is one of [the swarm](Self::swarm): its faults come in bursts, more settings
+    /// vary, and the cluster must recover while the clients still run.
+    pub is_swarm: bool,
 }
 
 /// The result of one run.
@@ -97,6 +105,10 @@ pub struct Outcome {
     pub compacted: usize,
     /// The number of commands that tools wrote to ZooKeeper, and that were seen to take effect.
     pub commands: usize,
+    /// The nodes, the workloads and the broker settings of the run, a line each.
+    pub setup: Vec<String>,
+    /// The request types and rare branches that the run has reached.
+    pub coverage: Coverage,
     /// The injected faults, in order.
     pub plan: Vec<Event>,
     /// What the faults and the operator did, step by step, each with its simulated time.
@@ -143,6 +155,8 @@ fn run_plan(
         transactions: 0,
         compacted: 0,
         commands: 0,
+        setup: Vec::new(),
+        coverage: Coverage::default(),
         plan: known,
         actions: Vec::new(),
         violations: vec![why],
@@ -159,6 +173,7 @@ fn on_simulation_thread<T: Send + 'static>(
     let thread = thread.spawn(move || {
         enable_validation();
         check::panics::record();
+        let _recording = coverage::record();
         let system = actix_rt::System::with_tokio_rt(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
@@ -203,6 +218,8 @@ async fn conclude(cluster: &Cluster, plan: &[Event], logs: Option<Logs>) -> Outc
         transactions,
         compacted,
         commands,
+        setup: env.describe_setup(),
+        coverage: coverage::take(),
         plan,
         actions,
         violations,
@@ -226,5 +243,7 @@ mod planted_tests;
 mod scenarios;
 #[cfg(test)]
 mod streams_tests;
+#[cfg(test)]
+mod swarm_tests;
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 use crate::net::{CLIENTS, HostId};
 use crate::plan::ALL_MACHINES;
 
+/// The most bytes in flight in one direction of a connection, unless a run sets another limit.
+pub(crate) const DEFAULT_WINDOW: usize = 256 * 1024;
 /// The one-way latency of a distant link.
 const DISTANT_LATENCY: Duration = Duration::from_millis(150);
 /// The time that a slow link of 10 Mbit/s takes for one byte.
@@ -27,6 +29,7 @@ struct State {
     /// All their connections share the bandwidth.
     busy_until: BTreeMap<(HostId, HostId), Instant>,
     quality: LinkQuality,
+    window: Option<usize>,
 }
 
 /// The machines with impaired links: each field names one machine, or `ALL_MACHINES`.
@@ -44,6 +47,15 @@ fn affects(machine: Option<HostId>, from: HostId, to: HostId) -> bool {
 impl Links {
     pub(crate) fn set_quality(&self, quality: LinkQuality) {
         self.0.lock().quality = quality;
+    }
+
+    pub(crate) fn set_window(&self, bytes: usize) {
+        self.0.lock().window = Some(bytes);
+    }
+
+    /// The most bytes in flight in one direction of a connection. Beyond that, the writer blocks.
+    pub(crate) fn window(&self) -> usize {
+        self.0.lock().window.unwrap_or(DEFAULT_WINDOW)
     }
 
     /// Blocks traffic in one direction until the given time.

@@ -64,6 +64,7 @@ impl SourceNode {
             on_current_arbiter: true,
             clock: clock.clone(),
             network: Network::Simulated(Arc::new(cluster.env.net.at(host))),
+            entries_per_snapshot: None,
             ..StartOptions::default()
         };
         let broker = Broker::start_with_options(settings, Arc::new(disk.clone()), options).await;

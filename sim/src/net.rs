@@ -151,6 +151,11 @@ impl Socket {
         self.monitor().is_down.store(true, Ordering::Relaxed);
     }
 
+    /// Demands a response to each request again.
+    pub(crate) fn mark_up(&self) {
+        self.monitor().is_down.store(false, Ordering::Relaxed);
+    }
+
     /// Listens on `port` for a server that is not a broker.
     pub(crate) fn listen(&self, port: u16, backlog: mpsc::UnboundedSender<Accepted>) {
         self.net.state.lock().servers.insert((self.host_id, port), Service::Other(backlog));
@@ -277,7 +282,7 @@ impl VirtualNetwork for Socket {
 
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
         let at = (self.host_id, listener.bound.port());
-        self.monitor().is_down.store(false, Ordering::Relaxed);
+        self.mark_up();
         self.net
             .state
             .lock()

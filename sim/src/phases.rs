@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backup::Backups;
 use crate::check::history::Logs;
-use crate::check::{availability, compaction, observer, recovery, replica};
+use crate::check::{availability, compaction, observer, progress, recovery, replica};
 use crate::cluster::Cluster;
 use crate::fault::{Fault, Scope};
 use crate::links::LinkQuality;
@@ -19,7 +19,7 @@ use crate::net::HostId;
 use crate::operator::Operator;
 use crate::plan::Event;
 use crate::workload::Workload;
-use crate::{balancer, zookeeper};
+use crate::{balancer, coverage, zookeeper};
 
 /// The timeout for faults to end after their time, and for the clients to finish.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -70,6 +70,11 @@ pub(crate) async fn run(
         Err(error) = observer::watch(&cluster.env) => Err(error),
         result = phases => result,
     };
+    if !cluster.env.config.damages_files {
+        for alarm in coverage::take_alarms() {
+            cluster.env.add_violation(format!("no fault explains the alarm {alarm}"));
+        }
+    }
     let (logs, backups) = result?;
     if let Some(backups) = backups
         && let Err(violation) = Box::pin(backups.verify()).await
@@ -101,6 +106,9 @@ async fn inject_under_load(
     let ended = timeout(length * 2 + TIMEOUT, faults).await;
     ended.map_err(|_| "timed out waiting for a fault to end")??;
     sleep_until(begun + length).await;
+    if cluster.env.config.demands_progress && !cluster.env.config.balances {
+        Box::pin(progress::demand(cluster, plan)).await?;
+    }
 
     cluster.env.net.links.set_quality(LinkQuality::default());
     clients.done.set(true);
@@ -192,6 +200,9 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     drop(machines);
     let again = read_logs(cluster, "after the final restart").await?;
     env.history.borrow_mut().compare(&logs, &again);
+    for topic in env.tenant_topics.take() {
+        topic.verify(env).await;
+    }
     cluster.clients.read_all_committed("after the final restart").await?;
     cluster.clients.write_to_all().await?;
     zookeeper::wait_for_mirror(cluster).await?;

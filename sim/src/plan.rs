@@ -26,6 +26,15 @@ pub struct Event {
     pub machine: u8,
 }
 
+impl Event {
+    /// Returns the event that gives a run a topology. Impaired links are those of one broker or all.
+    pub(crate) fn of_topology(fault: Fault, rng: &mut Rng, options: &Options) -> Self {
+        let is_link = matches!(fault, Fault::SlowLink | Fault::DistantLink);
+        let machine = if is_link { rng.u8(ALL_MACHINES..=options.machines) } else { ALL_MACHINES };
+        Self { at: Duration::ZERO, fault, machine }
+    }
+}
+
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.3} s {}", self.at.as_secs_f64(), self.fault)?;
@@ -36,6 +45,9 @@ impl fmt::Display for Event {
 /// Generates the fault schedule of a run. Each scope has a random number generator of its own, so
 /// that the faults enabled in one do not change the schedule of another.
 pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
+    if options.is_swarm {
+        return crate::swarm::schedule::draw(seed, options);
+    }
     let mut plan = draw_machine_faults(seed, options);
     if options.machines > 1 {
         let mut rng = Rng::with_seed(seed ^ 0x746f_706f);
@@ -76,9 +88,8 @@ fn enabled(options: &Options, scope: Scope) -> Vec<Fault> {
 fn draw_topology(rng: &mut Rng, options: &Options) -> Vec<Event> {
     let odds = options.faults.len().min(TOPOLOGY_ODDS);
     let draw = |fault| {
-        let is_link = matches!(fault, Fault::SlowLink | Fault::DistantLink);
-        let machine = if is_link { rng.u8(ALL_MACHINES..=options.machines) } else { ALL_MACHINES };
-        (rng.usize(..odds) == 0).then_some(Event { at: Duration::ZERO, fault, machine })
+        let event = Event::of_topology(fault, rng, options);
+        (rng.usize(..odds) == 0).then_some(event)
     };
     enabled(options, Scope::Topology).into_iter().filter_map(draw).collect()
 }
@@ -118,12 +129,8 @@ fn draw_zookeeper_faults(seed: u64, options: &Options) -> Vec<Event> {
 /// Schedules about one machine fault every eight seconds, sometimes several at once.
 fn draw_machine_faults(seed: u64, options: &Options) -> Vec<Event> {
     let Options { length, machines, .. } = *options;
-    // a cluster gets `Fault::LoseSegments` instead of `Fault::Gap`, and must repair the gap itself
-    let fits = |fault: &&Fault| match machines {
-        1 => fault.applies_to_single_broker(),
-        _ => **fault != Fault::Gap,
-    };
-    let faults: Vec<_> = enabled(options, Scope::Machine).iter().filter(fits).copied().collect();
+    let mut faults = enabled(options, Scope::Machine);
+    faults.retain(|fault| fault.applies_to(machines));
     let mut rng = Rng::with_seed(seed ^ 0x706c_616e);
     let mut plan = Vec::new();
     if faults.is_empty() {

@@ -127,7 +127,8 @@ fn options(bug: Bug) -> Options {
         bug,
         Bug::LivePackCollected | Bug::SegmentDeletedBeforeUpload | Bug::PointWithoutPause
     );
-    Options { length, faults: faults.to_vec(), machines, workloads, zookeeper, backup }
+    let faults = faults.to_vec();
+    Options { length, faults, machines, workloads, zookeeper, backup, is_swarm: false }
 }
 
 /// Runs `scenario` until `bug` causes the `expected` violation, and asserts that the same seed
@@ -187,6 +188,8 @@ fn assert_found(is_selected: fn(&Options) -> bool) {
     let bugs = bugs.filter(|bug| *bug != Bug::UnansweredProposalRepeated);
     // `mirror_tests.rs` finds this one with a second cluster.
     let bugs = bugs.filter(|bug| *bug != Bug::EarlyPromotion);
+    // `swarm_tests.rs` finds these without chosen faults.
+    let bugs = bugs.filter(|bug| !crate::swarm_tests::BUGS.contains(bug));
     let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::Options;
 use crate::fault::Fault;
 use crate::plan::Event;
+use crate::swarm::variation::Variation;
 use crate::topics::{LOCK_MS, OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
 use crate::workload::Workload;
 
@@ -28,7 +29,7 @@ pub(crate) struct RunConfig {
     pub(crate) polls_offsets: bool,
     /// Whether the disks are read around each commit, which makes a run slower.
     pub(crate) inspects_commits: bool,
-    workloads: Vec<Workload>,
+    pub(crate) workloads: Vec<Workload>,
     /// Whether the balancer is on.
     pub(crate) balances: bool,
     /// How long tombstones and markers are retained.
@@ -51,6 +52,11 @@ pub(crate) struct RunConfig {
     pub(crate) backup_retention_ms: u64,
     /// Whether a planned fault may destroy the only copy of an acknowledged record.
     pub(crate) may_lose_records: bool,
+    /// Whether a planned fault can lose or change bytes on a disk.
+    pub(crate) damages_files: bool,
+    /// Whether the cluster must recover while the clients still run.
+    pub(crate) demands_progress: bool,
+    pub(crate) variation: Variation,
 }
 
 /// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
@@ -100,11 +106,22 @@ impl RunConfig {
             has_compaction_lag: rng.u8(..4) == 0 && !has_clock_skew,
             expires_ids: rng.u8(..4) == 0,
             has_clock_skew,
-            scrubs: has(Fault::FlipBits) || has(Fault::Rot),
+            scrubs: [
+                Fault::FlipBits,
+                Fault::Rot,
+                Fault::FlipHeaders,
+                Fault::BadSector,
+                Fault::DamageIndexes,
+            ]
+            .into_iter()
+            .any(has),
             has_bucket: options.backup,
             stale_copy_at: plan.iter().find(|it| it.fault == Fault::StaleCopy).map(|it| it.at),
             backup_retention_ms: [20_000, 3_600_000][rng.usize(..2)],
             may_lose_records: has_outage && (machines > 1 || losses > 0),
+            damages_files: plan.iter().any(|event| event.fault.damages_files()),
+            demands_progress: options.is_swarm && machines > 1,
+            variation: Variation::draw(seed, options),
         }
     }
 
@@ -173,12 +190,11 @@ impl RunConfig {
                 ("default.replication.factor", machines.min(3).to_string()),
                 ("offsets.topic.replication.factor", machines.min(3).to_string()),
                 ("min.insync.replicas", MIN_ISR.to_string()),
-                // Pauses and network partitions last a few seconds, and must outlast a session.
-                ("broker.session.timeout.ms", "2000".to_owned()),
+                ("broker.session.timeout.ms", self.variation.session_ms.to_string()),
                 ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
         }
-        if self.runs(Workload::Compaction) {
+        if self.runs(Workload::Compaction) || self.runs(Workload::Administration) {
             settings.extend(self.cleaner_settings());
         }
         if self.has_bucket {
@@ -211,6 +227,9 @@ impl RunConfig {
         if self.syncs {
             settings.push(("log.flush.interval.messages", "1".to_owned()));
         }
+        let varied = &self.variation.settings;
+        settings.retain(|(key, _)| varied.iter().all(|(other, _)| other != key));
+        settings.extend_from_slice(varied);
         settings
     }
 }

@@ -16,6 +16,7 @@ pub(crate) fn options(faults: &[Fault], workloads: &[Workload]) -> Options {
         workloads,
         zookeeper: false,
         backup: false,
+        is_swarm: false,
     }
 }
 

@@ -13,16 +13,19 @@ use crate::zookeeper;
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 
+/// The most voters that a large cluster has.
+const MAX_VOTERS: u8 = 5;
+
 /// The machine of the broker that the operator may add.
-pub(crate) const SPARE: HostId = 9;
+pub(crate) const SPARE: HostId = 49;
 /// The machine on which the operator may start a second process with the id of another node.
-pub(crate) const DUPLICATE: HostId = 10;
+pub(crate) const DUPLICATE: HostId = 50;
 /// The machine of the ZooKeeper server.
-pub(crate) const ZOOKEEPER: HostId = 11;
+pub(crate) const ZOOKEEPER: HostId = 51;
 /// The machine on which a backup is opened for a drill.
-pub(crate) const DRILL: HostId = 12;
+pub(crate) const DRILL: HostId = 52;
 /// The machine whose clock the copies of all nodes use.
-pub(crate) const COPIES: HostId = 13;
+pub(crate) const COPIES: HostId = 53;
 
 /// The layout of a cluster. The brokers are numbered from 1, followed by controller-only nodes.
 #[derive(Clone, Debug)]
@@ -53,7 +56,7 @@ impl Topology {
             true => vec![1, 2, brokers + 1],
             false if options.zookeeper => (1..=brokers).collect(),
             // with an even number of brokers, the last one is not a voter
-            false => (1..=brokers - u8::from(brokers.is_multiple_of(2))).collect(),
+            false => (1..=MAX_VOTERS.min(brokers - u8::from(brokers.is_multiple_of(2)))).collect(),
         };
         Self {
             brokers,

@@ -20,6 +20,9 @@ pub enum Workload {
     /// Brokers that join, die and fill up in a cluster with the balancer on. This replaces the
     /// operator's procedures, which rely on replicas staying where they are.
     Balancer,
+    /// Tenants that create, administer and delete topics while they write to them, and a monitor
+    /// that describes the cluster.
+    Administration,
 }
 
 /// The workloads of clients, with their names.
@@ -36,7 +39,9 @@ pub const DEFAULT_WORKLOADS: [Workload; 3] =
     [Workload::Records, Workload::Compaction, Workload::Transactions];
 
 fn named() -> impl Iterator<Item = (&'static str, Workload)> {
-    WORKLOADS.into_iter().chain([("balancer", Workload::Balancer)])
+    WORKLOADS
+        .into_iter()
+        .chain([("balancer", Workload::Balancer), ("administration", Workload::Administration)])
 }
 
 impl fmt::Display for Workload {

@@ -75,6 +75,8 @@ pub struct Node {
     pub backup: BackupHandle,
     /// The directory that holds the metadata log.
     pub metadata_dir: PathBuf,
+    /// The entries of the metadata log between two snapshots, if not the default.
+    pub(crate) entries_per_snapshot: Option<u64>,
     /// The log directories that were found lost at the start.
     pub lost_dirs: Arc<LostDirs>,
     /// The log directories and their actors.

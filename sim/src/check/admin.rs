@@ -37,6 +37,7 @@ mod tests {
             workloads: vec![Workload::Records],
             zookeeper: false,
             backup: false,
+            is_swarm: false,
         };
         run_plan(move || plant(bug), seed, &options, plan).violations
     }

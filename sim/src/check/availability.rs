@@ -59,7 +59,7 @@ pub(crate) async fn reboot_without_a_broker(cluster: &Cluster) -> Result<(), Str
     machines.iter_mut().for_each(|machine| machine.reboot());
     try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
     drop(machines);
-    wait_until(cluster, check_online).await?;
+    wait_until(cluster, TIMEOUT, check_online).await?;
     match current_image(cluster).min_producer_id() > retired_before {
         true => Err("a reboot without a loss has retired the producer ids".to_owned()),
         false => Ok(()),
@@ -79,7 +79,7 @@ async fn kill_for_good(cluster: &Cluster, victim: HostId) -> Result<(), String> 
             None => check_online(image),
         }
     };
-    wait_until(cluster, has_reacted).await
+    wait_until(cluster, TIMEOUT, has_reacted).await
 }
 
 fn check_online(image: &MetadataImage) -> Result<(), String> {
@@ -99,11 +99,13 @@ fn check_online(image: &MetadataImage) -> Result<(), String> {
     Ok(())
 }
 
-async fn wait_until(
+/// Waits until the newest metadata passes `check`, and returns its last error after `limit`.
+pub(super) async fn wait_until(
     cluster: &Cluster,
+    limit: Duration,
     check: impl Fn(&MetadataImage) -> Result<(), String>,
 ) -> Result<(), String> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + limit;
     loop {
         match check(&current_image(cluster)) {
             Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,

@@ -7,10 +7,13 @@
 //! | `compaction` | which records the cleaner may remove, and that it does |
 //! | `transactions` | the outcome of each transaction, and its group offsets |
 //! | `jobs` | the deliveries and acknowledgements of the queue |
+//! | `tenants` | the records of topics that are deleted and created again |
+//! | `epochs` | the table of leader epochs of each replica, against its batches |
 //! | `replica` | the contents of each replica, read from its disk |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
 //! | `panics` | the assertions and state validators of brokers and clients |
+//! | `progress` | the ISR and the time of a failover, while the clients run |
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `admin` | the responses to the operator's requests |
 //! | `availability` | that an incident without a loss needs no operator and no new producer |
@@ -19,13 +22,16 @@
 pub(crate) mod admin;
 pub(crate) mod availability;
 pub(crate) mod compaction;
+pub(crate) mod epochs;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod ledger;
 pub(crate) mod losses;
 pub(crate) mod observer;
 pub(crate) mod panics;
+pub(crate) mod progress;
 pub(crate) mod recovery;
 pub(crate) mod replica;
+pub(crate) mod tenants;
 pub(crate) mod transactions;
 pub(crate) mod wire;

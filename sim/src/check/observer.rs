@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_broker::node::Node;
 use ottla_metadata::{MetadataImage, PartitionImage};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
 use super::history::History;
 use crate::disk::SimDisk;
@@ -54,6 +54,12 @@ pub(crate) struct Observer {
     /// The nodes whose disk a fault has hit since their last start, so that the cluster may not
     /// know yet.
     pub(crate) damaged: BTreeSet<HostId>,
+    /// The node of each fault so far that may have removed records from a disk.
+    pub(crate) disk_losses: Vec<HostId>,
+    /// Whether a fault has damaged indexes or checkpoints.
+    pub(crate) has_damaged_files: bool,
+    /// How often a node has completed its startup.
+    pub(crate) starts: usize,
     /// The newest metadata that any node has had.
     pub(crate) image: Arc<MetadataImage>,
     /// The topics that the operator created.
@@ -69,6 +75,7 @@ impl Observer {
     /// The node serves as part of a second cluster.
     pub(crate) fn on_started(&mut self, machine: HostId, node: &Arc<Node>) -> Result<(), String> {
         self.running.insert(machine, Arc::clone(node));
+        self.starts += 1;
         self.damaged.remove(&machine);
         self.refresh();
         let (first, own) =
@@ -95,6 +102,18 @@ impl Observer {
     pub(crate) fn live(&self) -> BTreeSet<HostId> {
         let running = self.running.keys().copied();
         running.filter(|id| self.image.is_alive(BrokerId((*id).into()))).collect()
+    }
+
+    /// Records that a fault may have removed records from the disk of `node`.
+    pub(crate) fn on_disk_loss(&mut self, node: HostId) {
+        self.damaged.insert(node);
+        self.disk_losses.push(node);
+    }
+
+    /// Whether every node that may respond to a client has the topic in its metadata.
+    pub(crate) fn is_known_everywhere(&self, topic: TopicId) -> bool {
+        let mut nodes = self.running.values().chain(self.stopping.values());
+        nodes.all(|node| node.image.load().topic_by_id(topic).is_some())
     }
 
     /// Takes the newest metadata of any node.

@@ -5,6 +5,8 @@ use std::cell::RefCell;
 use std::panic;
 use std::sync::Once;
 
+use ottla_runtime::fault::PANIC_PREFIX;
+
 /// The most panics that are reported for one run.
 const MAX_PANICS: usize = 8;
 
@@ -12,7 +14,7 @@ thread_local! {
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Starts to record panics, each for the thread on which it happens.
+/// Starts to record the panics that were not injected, each for the thread on which it happens.
 pub(crate) fn record() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -22,6 +24,9 @@ pub(crate) fn record() {
         panic::set_hook(Box::new(move |info| {
             // the list is gone if the thread is exiting
             let _ = PANICS.try_with(|panics| {
+                if info.payload_as_str().is_some_and(|text| text.starts_with(PANIC_PREFIX)) {
+                    return;
+                }
                 let mut panics = panics.borrow_mut();
                 panics.push(info.to_string().replace('\n', " "));
                 panics.truncate(MAX_PANICS);

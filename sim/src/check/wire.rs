@@ -27,17 +27,20 @@ impl Wire {
     /// Processes bytes written by the client, which arrive at `at`.
     pub(crate) fn on_request_bytes(&mut self, bytes: &[u8], at: Instant) {
         let Self { requests, pending, .. } = self;
-        requests.take(bytes, REQUEST_HEADER_SIZE, |id| pending.push_back((id, at)));
+        requests.take(bytes, REQUEST_HEADER_SIZE, |header| {
+            crate::coverage::note_request(i16::from_be_bytes([header[4], header[5]]));
+            pending.push_back((correlation_id(header), at));
+        });
     }
 
     /// Processes bytes written by the broker. Returns a violation, if any.
     pub(crate) fn on_response_bytes(&mut self, bytes: &[u8]) -> Option<String> {
         let Self { responses, pending, .. } = self;
         let mut violation = None;
-        responses.take(bytes, RESPONSE_HEADER_SIZE, |id| match pending.pop_front() {
-            Some((next, _)) if next == id => {}
-            next => {
-                let next = next.map(|(next, _)| next);
+        responses.take(bytes, RESPONSE_HEADER_SIZE, |header| {
+            let id = correlation_id(header);
+            let next = pending.pop_front().map(|(next, _)| next);
+            if next != Some(id) {
                 violation = Some(format!("response has correlation id {id}, expected {next:?}"));
             }
         });
@@ -51,6 +54,11 @@ impl Wire {
     }
 }
 
+/// The correlation id, with which the header of a request or a response ends.
+fn correlation_id(header: &[u8]) -> i32 {
+    i32::from_be_bytes(header.last_chunk().copied().unwrap_or_default())
+}
+
 /// A parser for a stream of frames that reads only their headers.
 #[derive(Debug, Default)]
 struct Frames {
@@ -60,9 +68,8 @@ struct Frames {
 }
 
 impl Frames {
-    /// Consumes the next bytes of the stream, and calls `each` with the correlation id that ends
-    /// each header.
-    fn take(&mut self, mut bytes: &[u8], head: usize, mut each: impl FnMut(i32)) {
+    /// Consumes the next bytes of the stream, and calls `each` with each header.
+    fn take(&mut self, mut bytes: &[u8], head: usize, mut each: impl FnMut(&[u8])) {
         while !bytes.is_empty() {
             let missing = head - self.head.len();
             let (now, later) = bytes.split_at(bytes.len().min(missing.max(self.left)));
@@ -74,10 +81,10 @@ impl Frames {
                 if self.head.len() < head {
                     continue;
                 }
-                let number = |at: usize| self.head[at..].first_chunk().copied().unwrap_or_default();
-                let length = usize::try_from(i32::from_be_bytes(number(0))).unwrap_or(0);
+                let length = self.head.first_chunk().copied().unwrap_or_default();
+                let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(0);
                 self.left = (length + 4).saturating_sub(head);
-                each(i32::from_be_bytes(number(head - 4)));
+                each(&self.head);
             }
             if self.left == 0 {
                 self.head.clear();

@@ -19,7 +19,7 @@ use super::{Clients, one_in, one_of, pause, text};
 use crate::net::ClientProcess;
 use crate::topics::{PARTITIONS, TOPIC};
 
-const GROUP: &str = "members";
+pub(super) const GROUP: &str = "members";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the group may take to settle after the faults. It includes a crashed member's session.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -7,14 +7,17 @@
 //! | `transactions` | the transactional applications |
 //! | `members` | the members of a KIP-848 group |
 //! | `queue` | the producer and the workers of a share group |
+//! | `tenant`, `monitor` | the owners of short-lived topics, and a client that describes them |
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
 mod committed;
 pub(crate) mod groups;
 mod keys;
 mod members;
+mod monitor;
 pub(crate) mod queue;
 mod records;
+mod tenant;
 mod transactions;
 
 use std::cell::Cell;
@@ -125,6 +128,10 @@ impl Clients {
         }
         if config.runs(Workload::Queues) {
             tasks.push(spawn(self.clone().run_queue()));
+        }
+        if config.runs(Workload::Administration) {
+            tasks.extend((0..tenant::TENANTS).map(|number| spawn(self.clone().run_tenant(number))));
+            tasks.push(spawn(self.clone().run_monitor()));
         }
         tasks
     }

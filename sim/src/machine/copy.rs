@@ -41,6 +41,7 @@ impl MachineCopy {
             on_current_arbiter: true,
             clock: env.world.clock_of(COPIES),
             network: broker::Network::Simulated(Arc::new(socket)),
+            entries_per_snapshot: None,
         };
         let started = Broker::start_with_options(self.settings, Arc::new(self.disk), options).await;
         started.map_err(|error| error.to_string())

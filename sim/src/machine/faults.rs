@@ -1,10 +1,12 @@
 //! The faults that hit one machine, independently of the others.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::random;
 
 use super::{MAX_START_ATTEMPTS, Machine, Shutdown};
@@ -18,6 +20,10 @@ use crate::workload::Workload;
 const FAULT_DURATION: Duration = Duration::from_secs(3);
 /// The slowdown factor of a slow disk.
 const SLOWDOWN: u32 = 100;
+/// The slowdown factor of a disk that hangs: a call takes up to 20 seconds.
+const HANG_SLOWDOWN: u32 = 4_000;
+/// How long an actor that is to panic may wait for a message.
+const PANIC_DELAY: Duration = Duration::from_millis(200);
 /// The maximum clock skew. It stays below an hour, because a broker whose clock is an hour behind
 /// rejects records as too far in the future, as Kafka does.
 const SKEW_MS: i64 = 30 * 60 * 1_000;
@@ -66,15 +72,22 @@ impl Machine {
                 Ok(())
             }
             Fault::SlowDisk => {
-                self.env.world.slow_work(&self.clock, SLOWDOWN);
-                let (world, clock) = (Rc::clone(&self.env.world), self.clock.clone());
                 let duration = FAULT_DURATION * u32::try_from(random() % 10 + 1).unwrap_or(1);
-                // recover in the background, so that other faults can overlap
-                actix_rt::spawn(async move {
-                    tokio::time::sleep(duration).await;
-                    world.slow_work(&clock, 1);
-                });
+                self.slow_down(SLOWDOWN, duration);
                 Ok(())
+            }
+            Fault::Hang => {
+                self.hang(FAULT_DURATION);
+                Ok(())
+            }
+            Fault::Panic => {
+                self.panic_actors().await;
+                Ok(())
+            }
+            Fault::DamageIndexes => {
+                self.stop_or_crash().await;
+                self.damage_derived_files().map_err(|error| error.to_string())?;
+                self.start().await
             }
             Fault::FullDisk => {
                 self.disk.set_full(true);
@@ -121,6 +134,45 @@ impl Machine {
             }
             other => Err(format!("{other} is not a machine fault")),
         }
+    }
+
+    /// Slows the disk down. It recovers in the background, so that other faults can overlap.
+    fn slow_down(&self, times: u32, duration: Duration) {
+        self.env.world.slow_work(&self.clock, times);
+        let (world, clock) = (Rc::clone(&self.env.world), self.clock.clone());
+        actix_rt::spawn(async move {
+            tokio::time::sleep(duration).await;
+            world.slow_work(&clock, 1);
+        });
+    }
+
+    /// Makes the disk calls that start within `duration` hang.
+    pub(crate) fn hang(&self, duration: Duration) {
+        // the watchdog closes the connections of a broker that hangs
+        self.net.mark_down();
+        self.slow_down(HANG_SLOWDOWN, duration);
+    }
+
+    /// Makes one running actor each of a few kinds panic, at its next message or a moment later.
+    async fn panic_actors(&self) {
+        let Some(broker) = &self.broker else { return };
+        let mut actors = broker.node().supervisor.activities();
+        // the requests of a connection that panics get no response
+        self.net.mark_down();
+        for _ in 0..=random() % 3 {
+            actors.retain(|actor| actor.is_running());
+            let kinds: BTreeSet<_> = actors.iter().map(|it| it.kind().to_owned()).collect();
+            let Some(kind) = pick(kinds.into_iter()) else { break };
+            let victim = pick(actors.extract_if(.., |actor| actor.kind() == kind));
+            let Some(victim) = victim else { break };
+            let moment = if random().is_multiple_of(2) { Moment::Before } else { Moment::After };
+            self.env.log(format!("{} panics on node {}", victim.name, self.host_id));
+            fault::inject(&victim.name, FaultKind::Panic(moment));
+            tokio::time::sleep(PANIC_DELAY).await;
+            victim.probe();
+        }
+        tokio::time::sleep(PANIC_DELAY).await;
+        self.net.mark_up();
     }
 
     /// Starts moving some replicas to other log directories, so that later faults hit them

@@ -2,10 +2,12 @@
 
 mod advice;
 mod copy;
+mod derived_files;
 mod faults;
 mod restore;
 
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +16,11 @@ pub(crate) use copy::MachineCopy;
 use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::crash::Survival;
+use ottla_log::storage::names::METADATA_LOG_DIR;
 use ottla_runtime::{Clock, FatalError, random, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::check::epochs;
 use crate::check::losses::{Contents, Loss};
 use crate::disk::{ROOT, SimDisk};
 use crate::environment::Environment;
@@ -165,6 +169,7 @@ impl Machine {
             on_current_arbiter: true,
             clock: self.clock.clone(),
             network: ottla_broker::broker::Network::Simulated(Arc::new(self.net.clone())),
+            entries_per_snapshot: self.env.config.variation.entries_per_snapshot,
         };
         let broker = match Broker::start_with_options(settings, disk, options).await {
             Ok(broker) => broker,
@@ -231,6 +236,7 @@ impl Machine {
         self.net.mark_down();
         if let Some(broker) = self.take_broker() {
             broker.stop().await;
+            epochs::check(&self.env, self.host_id, &self.disk);
         }
         self.net.close();
         self.on_stopped();
@@ -263,7 +269,7 @@ impl Machine {
     fn replace_disk(&mut self, loss: Loss, new: impl FnOnce(&Self) -> SimDisk) {
         let before = Contents::of(&self.disk, &self.env.config);
         self.set_disk(new(self));
-        self.env.observer.borrow_mut().damaged.insert(self.host_id);
+        self.env.observer.borrow_mut().on_disk_loss(self.host_id);
         self.env.observer.borrow_mut().refresh();
         self.env.losses.borrow_mut().on_fault(loss, self.host_id, before, &self.env);
     }
@@ -285,6 +291,21 @@ impl Machine {
         });
         self.has_changed_files = true;
         result.map_err(|error| format!("cannot change the files of node {}: {error}", self.host_id))
+    }
+
+    /// Removes the metadata log of the stopped node. Its next start may import its logs.
+    ///
+    /// # Errors
+    /// The directory cannot be removed.
+    pub(crate) fn remove_metadata_log(&mut self) -> io::Result<()> {
+        for dir in self.disk.subdirs(Path::new(ROOT)) {
+            if self.disk.has_metadata(&dir) {
+                self.disk.remove_dir(&dir.join(METADATA_LOG_DIR))?;
+            }
+        }
+        self.has_changed_files = true;
+        self.overrides.push(("ottla.unknown.logs", "import".to_owned()));
+        Ok(())
     }
 
     /// Replaces every file of the stopped broker with a copy of it.

@@ -6,13 +6,16 @@ use std::io;
 use std::time::Duration;
 
 use ottla_wire::base::TopicPartition;
+use ottla_wire::record::BatchHeader;
 use tokio::time::{Instant, sleep};
 
+use super::outages::{shut_down, start};
 use super::{Done, Operator};
 use crate::check::losses::Loss;
 use crate::check::observer::machine_of;
 use crate::check::recovery::check_whole;
 use crate::disk::{SegmentFile, SimDisk};
+use crate::machine::Shutdown;
 use crate::net::HostId;
 use crate::topics::{all_partitions, is_compacted};
 
@@ -55,6 +58,64 @@ impl Operator<'_> {
             self.bring_up(&mut machines).await?;
         }
         self.await_repair(broker, &damaged).await
+    }
+
+    /// Kills a broker, and flips a bit in a header that its recovery is going to read.
+    pub(super) async fn flip_headers(&mut self) -> Done {
+        let broker = self.any_broker();
+        let mut machine = self.cluster.hold(broker).await;
+        let partitions = self.shuffled(self.replicated_on(broker));
+        shut_down(self.env, &mut machine, Shutdown::Kill).await;
+        let mut damaged = Vec::new();
+        machine.change_files(Loss::Files, |disk| {
+            for partition in partitions {
+                let Some(mut file) = disk.segment_files(&partition).pop() else { continue };
+                let batches = file.batches();
+                if batches.is_empty() || !file.is_intact() || self.rng.bool() {
+                    continue;
+                }
+                let earlier = &batches[..self.rng.usize(..batches.len())];
+                let start: usize = earlier.iter().map(|(_, batch)| batch.len()).sum();
+                let bit = (start * 8 + self.rng.usize(..BatchHeader::SIZE * 8)) as u64;
+                let bit = disk.detectable_bit(&file.path, bit)?;
+                self.env.log(format!("flip bit {bit} of {} on node {broker}", file.path.display()));
+                disk.flip(&file.path, bit)?;
+                file.content = disk.content(&file.path)?.into();
+                damaged.push(Damaged { partition, file });
+            }
+            Ok(())
+        })?;
+        start(self.env, &mut machine).await?;
+        drop(machine);
+        self.await_repair(broker, &damaged).await
+    }
+
+    /// Makes a sector unreadable under a running broker, which may then be killed and started.
+    pub(super) async fn break_sector(&mut self) -> Done {
+        let broker = self.any_broker();
+        let mut machine = self.cluster.hold(broker).await;
+        let picked = self.pick_segments(self.replicated_on(broker), machine.disk());
+        let Some(Damaged { file, .. }) = picked.first() else { return Ok(()) };
+        let position = self.rng.u64(..file.content.len() as u64);
+        self.env.log(format!(
+            "byte {position} of {} is unreadable on node {broker}",
+            file.path.display()
+        ));
+        machine.disk().set_bad_sector(&file.path, position);
+        self.env.disturb();
+        if self.rng.bool() {
+            shut_down(self.env, &mut machine, Shutdown::Kill).await;
+            start(self.env, &mut machine).await?;
+        }
+        drop(machine);
+        let deadline = Instant::now() + REPAIR_TIMEOUT;
+        while self.env.observer.borrow().disks[&broker].has_bad_sector() {
+            if Instant::now() > deadline {
+                return Err(format!("{} stays unreadable on node {broker}", file.path.display()));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Removes or shortens segments of a stopped broker, as the repair of a file system may.

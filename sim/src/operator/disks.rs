@@ -144,6 +144,19 @@ impl<'a> Operator<'a> {
         self.bring_up(&mut machines).await
     }
 
+    /// Removes only the metadata log of a node, which then copies it from the quorum again.
+    pub(super) async fn lose_metadata(&mut self) -> Done {
+        let _turn = self.cluster.quorum_change.lock().await;
+        let node = self.one_of(&self.cluster.members());
+        let mut machine = self.cluster.hold(node).await;
+        shut_down(self.env, &mut machine, self.stop_or_kill()).await;
+        if self.cluster.can_lose_metadata(node).await? {
+            self.env.log(format!("remove the metadata log of node {node}"));
+            machine.remove_metadata_log().map_err(|error| error.to_string())?;
+        }
+        start(self.env, &mut machine).await
+    }
+
     /// Removes the directory of one replica that clients write to.
     pub(super) async fn wipe_partition(&mut self) -> Done {
         let broker = self.any_broker();

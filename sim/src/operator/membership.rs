@@ -231,7 +231,7 @@ impl Operator<'_> {
     fn attribute_disk(&self, node: HostId, disk: &SimDisk) {
         let previous = self.env.observer.borrow_mut().disks.insert(node, disk.clone());
         if let Some(previous) = previous {
-            self.env.observer.borrow_mut().damaged.insert(node);
+            self.env.observer.borrow_mut().on_disk_loss(node);
             let before = Contents::of(&previous, &self.env.config);
             self.env.losses.borrow_mut().on_fault(Loss::Files, node, before, self.env);
         }

@@ -8,11 +8,11 @@
 //! |---|---|
 //! | `outages` | stopping several nodes and bringing them back; swapped names |
 //! | `settings` | `min.insync.replicas` |
-//! | `reassignments` | starting, replacing and cancelling reassignments |
+//! | `reassignments` | starting, replacing and cancelling reassignments; preferred elections |
 //! | `topics` | creating and deleting topics; deleting records |
 //! | `membership` | adding and removing voters and brokers; duplicate ids |
 //! | `disks` | backups, restores and wiped directories |
-//! | `damage` | flipped bits and lost segments on a minority of replicas |
+//! | `damage` | flipped bits, bad sectors and lost segments on a minority of replicas |
 //! | `elections` | leaders that die in quick succession |
 
 mod damage;
@@ -117,6 +117,10 @@ impl<'a> Operator<'a> {
             Fault::FlipBits => self.flip_bits().await,
             Fault::LoseSegments => self.lose_segments().await,
             Fault::TwoElections => self.fail_two_leaders().await,
+            Fault::Elect => self.rotate_leaders().await,
+            Fault::FlipHeaders => self.flip_headers().await,
+            Fault::BadSector => self.break_sector().await,
+            Fault::LoseMetadata => self.lose_metadata().await,
             other => Err(format!("{other} is not a procedure of the operator")),
         }
     }

@@ -1,11 +1,14 @@
-//! Reassignments that are started, given a new target or cancelled.
+//! Reassignments that are started, given a new target or cancelled, or only change the leader.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::try_join;
 use ottla_client::Admin;
 use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_wire::base::TopicPartition;
+use tokio::time::Instant;
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
@@ -81,6 +84,37 @@ impl Operator<'_> {
         self.reassign(partition, target.as_deref()).await?;
         self.wait_for_writes().await;
         self.bring_up(&mut machines).await
+    }
+
+    /// Hands the leadership of all partitions round several times. Links stall meanwhile, too
+    /// briefly for a fencing, so a replica that is behind may lead for a moment.
+    pub(super) async fn rotate_leaders(&mut self) -> Done {
+        let admin = self.cluster.admin()?;
+        let partitions = user_partitions(&self.env.config);
+        for _ in 0..self.rng.u8(2..10) {
+            self.env.disturb();
+            for _ in 0..self.rng.u8(..4) {
+                let until = Instant::now() + Duration::from_millis(self.rng.u64(..500));
+                let [from, to] = [self.any_broker(), self.any_broker()];
+                self.env.net.links.block(from, to, until.max(self.env.net.links.open_at(from, to)));
+            }
+            let max_ms = self.one_of(&[1, 30, 300]);
+            self.wait(0..max_ms).await;
+            let image = Arc::clone(&self.env.observer.borrow().image);
+            let mut targets = BTreeMap::new();
+            for partition in &partitions {
+                let current = image.partition(&partition.topic, partition.partition);
+                if let Some(current) = current.filter(|it| !it.is_reassigning()) {
+                    let replicas = current.replicas.iter().map(|id| id.0).collect();
+                    targets.insert(partition.clone(), Some(self.shuffled(replicas)));
+                }
+            }
+            self.env.log("reorder the replicas, and elect the preferred leaders".to_owned());
+            // a round that fails leaves the leaders as they are
+            drop(admin.reassign(&targets, false).await);
+            drop(admin.elect_leaders(Some(&partitions), false).await);
+        }
+        Ok(())
     }
 
     /// Picks up to `count` brokers in random order.

@@ -385,6 +385,7 @@ fn make_node(
         mirror_fetchers: Arc::default(),
         recoveries: Arc::default(),
         request_time: Arc::default(),
+        entries_per_snapshot: startup.options.entries_per_snapshot,
         is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,
         cluster_id: opened.cluster_id,

@@ -23,6 +23,9 @@ pub struct StartOptions {
     pub clock: Clock,
     /// How the broker reaches other nodes, and is reached.
     pub network: Network,
+    /// The entries of the metadata log between two snapshots, if not the default. A simulation is
+    /// too short to reach that.
+    pub entries_per_snapshot: Option<u64>,
 }
 
 /// The network of a broker.

@@ -393,11 +393,12 @@ impl Startup {
         server
     }
 
-    /// A broker on its caller's arbiter starts no thread, which keeps a simulation deterministic.
+    /// A broker on its caller's arbiter starts no thread. In a simulation, the watchdog shares
+    /// that arbiter, and so detects only hung disks.
     fn start_watchdog(&self, broker: &Broker) -> Option<SideThread> {
         let node = &broker.node;
-        let cluster = node.controller.cluster().filter(|_| !self.options.on_current_arbiter)?;
-        let started = watchdog::start(WatchdogHandles {
+        let cluster = node.controller.cluster()?;
+        let handles = WatchdogHandles {
             broker_id: node.broker_id,
             cores: Arc::clone(&node.cores),
             storage: Arc::clone(&node.storage),
@@ -405,11 +406,17 @@ impl Startup {
             image: Arc::clone(&node.image),
             server: broker.server.clone(),
             fatal_error: node.supervisor.fatal_error().clone(),
-        });
+        };
+        if self.options.on_current_arbiter {
+            if self.options.network.simulated().is_some() {
+                node.cores.run_on(0, move || watchdog::start_on_this_thread(handles));
+            }
+            return None;
+        }
         let log = |error: &std::io::Error| {
             tracing::error!(%error, "cannot start the watchdog: a hung disk will not be detected");
         };
-        started.inspect_err(log).ok()
+        watchdog::start(handles).inspect_err(log).ok()
     }
 }
 

@@ -46,12 +46,15 @@ pub(super) struct WatchdogHandles {
 /// Starts the watchdog, which ends with the returned thread.
 pub(super) fn start(handles: WatchdogHandles) -> std::io::Result<SideThread> {
     let thread = SideThread::start("ottla-watchdog", handles.cores.clock().clone())?;
-    thread.run(move || {
-        let probes = (0..handles.cores.count()).map(|_| Probe::default()).collect();
-        let disks = handles.storage.dirs().iter().map(|_| Disk::default()).collect();
-        drop(start_here("watchdog", Watchdog { handles, probes, disks }));
-    });
+    thread.run(move || start_on_this_thread(handles));
     Ok(thread)
+}
+
+/// Starts the watchdog on the current arbiter.
+pub(super) fn start_on_this_thread(handles: WatchdogHandles) {
+    let probes = (0..handles.cores.count()).map(|_| Probe::default()).collect();
+    let disks = handles.storage.dirs().iter().map(|_| Disk::default()).collect();
+    drop(start_here("watchdog", Watchdog { handles, probes, disks }));
 }
 
 /// The actor that probes the cores.

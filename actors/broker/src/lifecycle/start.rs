@@ -280,7 +280,7 @@ fn raft_settings(node: &Node) -> RaftSettings {
         node: node.broker_id,
         env,
         dir: path.join(format!("{CLUSTER_METADATA}-0")),
-        entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
+        entries_per_snapshot: node.entries_per_snapshot.unwrap_or(ENTRIES_PER_SNAPSHOT),
         lock: LogLock::default(),
     }
 }

@@ -36,7 +36,7 @@ use ottla_coordinator::share_partition::{Rules, SharePartition, Slot};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::{Isolation, ReadView};
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
+use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, is_simulated, now, tell};
 use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
 use outcomes::Outcomes;
 use source::{Selection, Source};
@@ -290,6 +290,9 @@ impl SharePartitionActor {
         queue.write_letters(env, now);
         let write_ms = queue.write(env, now);
         queue.report(env, now, view, &self.outcomes, &mut self.inspections);
+        if is_simulated() {
+            queue.machine.validate();
+        }
         let hurry_ms = queue.hurry(now, &mut self.claims);
         let retry_ms = queue.retry_ms(env, now, view).filter(|_| !self.claims.is_empty());
         [write_ms, hurry_ms, retry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()

@@ -56,8 +56,8 @@ impl<'a> DiskCall<'a> {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum FileCall<'a> {
-    /// [`DiskFile::read_at`].
-    Read,
+    /// [`DiskFile::read_at`], with the position and the number of bytes.
+    Read(u64, usize),
     /// [`DiskFile::write_at`], with the bytes and their position.
     Write(&'a [IoSlice<'a>], u64),
     /// [`DiskFile::len`].
@@ -239,7 +239,7 @@ impl<T: DiskLayer> LayerFile<T> {
 
 impl<T: DiskLayer> DiskFile for LayerFile<T> {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.before(FileCall::Read)?;
+        self.before(FileCall::Read(position, buf.len()))?;
         self.file.read_at(buf, position)
     }
 
@@ -286,7 +286,7 @@ impl<T: DiskLayer> DiskFile for LayerFile<T> {
     }
 
     fn read_direct(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.before(FileCall::Read)?;
+        self.before(FileCall::Read(position, buf.len()))?;
         self.file.read_direct(buf, position)
     }
 

@@ -123,19 +123,11 @@ pub enum Bug {
     TimeIndexTrusted,
     /// Recovery applies a batch header to the producer state before it checks the batch.
     UnverifiedHeaderReplayed,
-    /// A poll returns prefetched records while a rebalance waits for it.
-    PollSkipsRebalance,
-    /// An asynchronous commit reads the positions only when the consumer's actor gets to it.
-    LateCommitPositions,
-    /// A subscribed consumer commits after it has lost its membership.
-    CommitWithoutGeneration,
-    /// A coordinator reloads its state when a write times out.
-    SlowCommitReloadsCoordinator,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 62] = [
+    pub const ALL: [Self; 58] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -194,10 +186,6 @@ impl Bug {
         Self::OldMetadataApplied,
         Self::TimeIndexTrusted,
         Self::UnverifiedHeaderReplayed,
-        Self::PollSkipsRebalance,
-        Self::LateCommitPositions,
-        Self::CommitWithoutGeneration,
-        Self::SlowCommitReloadsCoordinator,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use ottla_sim::{DEFAULT_WORKLOADS, FAULTS, Fault, Options, Outcome, WORKLOADS, Workload};
+use ottla_sim::{
+    Coverage, DEFAULT_WORKLOADS, FAULTS, Fault, Options, Outcome, WORKLOADS, Workload,
+};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -29,6 +31,9 @@ pub(crate) struct Arguments {
     /// Run all seeds even if some fail, and print one line for each that does
     #[arg(long)]
     keep_going: bool,
+    /// Let each seed draw its own nodes, roles, workloads, settings and a few kinds of fault
+    #[arg(long, conflicts_with_all = ["minutes", "brokers", "faults", "workloads", "zookeeper", "backup"])]
+    swarm: bool,
     /// How long faults are injected, in simulated minutes
     #[arg(long, value_name = "M", default_value = "1", value_parser = minutes)]
     minutes: f64,
@@ -42,11 +47,12 @@ pub(crate) struct Arguments {
     /// duplicate-id, wipe-disk, wipe-partition, flip-bits, lose-segments, two-elections,
     /// controller-only, bootstrap-servers, metadata-dir, late-names, slow-link and distant-link;
     /// with --zookeeper also zk-down, zk-expire, zk-lose, zk-wipe and kill-bridge; with --backup
-    /// also stale-copy
+    /// also stale-copy. The list may also have those that all leaves out: panic, hang,
+    /// damage-indexes, elect, flip-headers, bad-sector and lose-metadata
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// The workloads to run: all, or a comma-separated list of records, compaction, transactions,
-    /// groups and queues. In a cluster, the list may also have balancer
+    /// groups and queues. The list may also have administration and, in a cluster, balancer
     #[arg(long, value_name = "LIST", default_value = "records,compaction,transactions")]
     workloads: Workloads,
     /// Form the cluster through a simulated ZooKeeper, and write commands there as old tools do
@@ -127,6 +133,32 @@ impl FromStr for Workloads {
     }
 }
 
+impl Arguments {
+    fn options(&self, seed: u64) -> Options {
+        if self.swarm {
+            return Options::swarm(seed);
+        }
+        Options {
+            length: Duration::try_from_secs_f64(self.minutes * 60.0).unwrap_or_default(),
+            faults: self.faults.0.clone(),
+            machines: self.brokers,
+            workloads: self.workloads.0.clone(),
+            zookeeper: self.zookeeper,
+            backup: self.backup,
+            is_swarm: false,
+        }
+    }
+}
+
+/// The results of a range of seeds.
+#[derive(Default)]
+struct Sweep {
+    /// The last run that held.
+    held: Option<Outcome>,
+    broken: Vec<Outcome>,
+    coverage: Coverage,
+}
+
 /// Runs the simulation. The exit code is 1 if an invariant is violated.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if let Some(level) = &arguments.log {
@@ -141,18 +173,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             any..any + 1
         }
     };
-    let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).unwrap_or_default();
-    let (faults, workloads) = (arguments.faults.0.clone(), arguments.workloads.0.clone());
-    let options = Options {
-        length,
-        faults,
-        machines: arguments.brokers,
-        workloads,
-        zookeeper: arguments.zookeeper,
-        backup: arguments.backup,
-    };
     let begun = Instant::now();
-    let (held, mut broken) = all(&seeds, &options, arguments);
+    let Sweep { held, mut broken, coverage } = all(&seeds, arguments);
     let took = begun.elapsed();
     broken.sort_by_key(|run| run.seed);
     let failures: Vec<_> = broken.iter().map(|run| run.seed).collect();
@@ -160,21 +182,32 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         let seeds = json!({"first": seeds.start, "end": seeds.end});
         let run = run.map(|run| document(run, arguments));
         let seconds = took.as_secs_f64();
-        json!({"holds": holds, "seeds": seeds, "seconds": seconds, "run": run, "failed": failures})
+        json!({
+            "holds": holds,
+            "seeds": seeds,
+            "seconds": seconds,
+            "run": run,
+            "failed": failures,
+            "unsent_requests": coverage.unsent_requests(),
+            "untaken_branches": coverage.untaken_branches(),
+        })
     };
+    let is_sweep = arguments.swarm && seeds.end - seeds.start > 1;
+    let gaps = if is_sweep { unreached(&coverage) } else { String::new() };
     let Some(broken) = broken.into_iter().next() else {
         let only = held.as_ref().filter(|_| seeds.end - seeds.start == 1);
-        arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
+        arguments.output.print(&(gaps + &summary(only, &seeds, took)), &result(true, only))?;
         return Ok(ExitCode::SUCCESS);
     };
     if arguments.keep_going {
         let (Range { start, end }, count) = (&seeds, failures.len());
         let text = format!("seeds {start}..{end}: {count} broken; {:.1} s\n", took.as_secs_f64());
-        arguments.output.print(&text, &result(false, Some(&broken)))?;
+        arguments.output.print(&(gaps + &text), &result(false, Some(&broken)))?;
         return Ok(ExitCode::FAILURE);
     }
     // Minimising reruns the failing seed with fewer faults. Skip that with `--log`, so that the
     // report describes the same run as the log.
+    let options = arguments.options(broken.seed);
     let shown = match arguments.log {
         Some(_) => broken,
         None => ottla_sim::minimize(broken, &options),
@@ -183,13 +216,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Runs all seeds or, without `--keep-going`, until one violates an invariant. Returns the last
-/// passing run and the failing runs.
-fn all(
-    seeds: &Range<u64>,
-    options: &Options,
-    arguments: &Arguments,
-) -> (Option<Outcome>, Vec<Outcome>) {
+/// Runs all seeds or, without `--keep-going`, until one violates an invariant.
+fn all(seeds: &Range<u64>, arguments: &Arguments) -> Sweep {
     let count = seeds.end - seeds.start;
     let progress = match count > 1 && std::io::stderr().is_terminal() {
         true => ProgressBar::new(count),
@@ -197,18 +225,19 @@ fn all(
     };
     let next = AtomicU64::new(seeds.start);
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_PARALLEL);
-    let found = parking_lot::Mutex::new((None, Vec::new()));
+    let found = parking_lot::Mutex::new(Sweep::default());
     let work = || {
-        while arguments.keep_going || found.lock().1.is_empty() {
+        while arguments.keep_going || found.lock().broken.is_empty() {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
             }
-            let outcome = ottla_sim::run(seed, options);
+            let outcome = ottla_sim::run(seed, &arguments.options(seed));
             progress.inc(1);
             let mut found = found.lock();
+            found.coverage.add(&outcome.coverage);
             let Some(violation) = outcome.violations.first() else {
-                found.0 = Some(outcome);
+                found.held = Some(outcome);
                 continue;
             };
             if arguments.keep_going && arguments.output == Output::Table {
@@ -217,7 +246,7 @@ fn all(
                 // A failure to write is reported with the summary.
                 _ = progress.suspend(|| print(&line));
             }
-            found.1.push(outcome);
+            found.broken.push(outcome);
         }
     };
     std::thread::scope(|scope| {
@@ -228,6 +257,19 @@ fn all(
     });
     progress.finish_and_clear();
     found.into_inner()
+}
+
+/// Lists what no run has reached, and so what the sweep says nothing about.
+fn unreached(coverage: &Coverage) -> String {
+    let mut text = String::new();
+    let requests = coverage.unsent_requests();
+    if !requests.is_empty() {
+        text += &format!("request types never sent: {}\n", requests.join(", "));
+    }
+    for branch in coverage.untaken_branches() {
+        text += &format!("branch never taken: {branch}\n");
+    }
+    text
 }
 
 fn summary(only: Option<&Outcome>, seeds: &Range<u64>, took: Duration) -> String {
@@ -255,6 +297,12 @@ fn failure(broken: &Outcome, arguments: &Arguments) -> String {
     for violation in broken.violations.iter().take(20) {
         text += &format!("  {violation}\n");
     }
+    if arguments.swarm {
+        text += "what was drawn:\n";
+        for line in &broken.setup {
+            text += &format!("  {line}\n");
+        }
+    }
     text += "its faults:\n";
     for event in &broken.plan {
         text += &format!("  {event}\n");
@@ -275,6 +323,7 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
         "transactions": run.transactions,
         "compacted": run.compacted,
         "commands": run.commands,
+        "setup": run.setup,
         "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "actions": run.actions,
         "violations": run.violations,
@@ -284,6 +333,9 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
 
 /// Returns the command that reproduces a seed's run.
 fn command(seed: u64, arguments: &Arguments) -> String {
+    if arguments.swarm {
+        return format!("ottla sim --swarm --seed {seed}");
+    }
     let Arguments { minutes, brokers, .. } = arguments;
     let mut text = format!("ottla sim --seed {seed} --minutes {minutes}");
     let Faults(faults) = &arguments.faults;

@@ -1,0 +1,55 @@
+//! Compares each replica's table of leader epochs with its batches. Followers are truncated by that
+//! table, so a wrong one lets replicas diverge long after the fault that caused it.
+
+use std::path::Path;
+
+use ottla_wire::record::BatchHeader;
+
+use crate::disk::SimDisk;
+use crate::environment::Environment;
+use crate::net::HostId;
+
+const CHECKPOINT: &str = "leader-epoch-checkpoint";
+
+/// Checks the replicas of a broker that has closed its logs cleanly.
+pub(crate) fn check(env: &Environment, node: HostId, disk: &SimDisk) {
+    // a table that was damaged from outside is corrected only when it is about to decide something
+    if env.observer.borrow().has_damaged_files {
+        return;
+    }
+    for (partition, dir) in disk.replicas() {
+        let is_closed = dir.parent().is_some_and(|it| disk.is_closed_cleanly(it));
+        let Some(table) = read_table(disk, &dir).filter(|table| !table.is_empty()) else {
+            continue;
+        };
+        if !is_closed || disk.log_dirs(&partition).count() > 1 {
+            continue;
+        }
+        for (base, batch) in disk.batches(&partition) {
+            let Ok(header) = BatchHeader::parse(&batch) else { continue };
+            // batches below the first entry are below the log start offset
+            let Some((listed, _)) = table.iter().rfind(|(_, start)| *start <= base) else {
+                continue;
+            };
+            let epoch = header.partition_leader_epoch.0;
+            if *listed != epoch {
+                env.add_violation(format!(
+                    "{partition}: the batch at {base} has the leader epoch {epoch}, but the table \
+                     of replica {node} is {table:?}"
+                ));
+                break;
+            }
+        }
+    }
+}
+
+/// Returns each leader epoch with its start offset.
+fn read_table(disk: &SimDisk, dir: &Path) -> Option<Vec<(i32, i64)>> {
+    let text = String::from_utf8(disk.content(&dir.join(CHECKPOINT)).ok()?).ok()?;
+    // the version and the number of entries come first
+    let entries = text.lines().skip(2).map(|line| {
+        let (epoch, start) = line.split_once(' ')?;
+        Some((epoch.parse().ok()?, start.parse().ok()?))
+    });
+    entries.collect()
+}

@@ -1,0 +1,82 @@
+//! Checks the topics of the `administration` workload, whose names are used again and again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_wire::base::{TopicId, TopicPartition};
+use tokio::time::{Instant, sleep};
+
+use super::observer::machine_of;
+use crate::disk::SimDisk;
+use crate::environment::Environment;
+use crate::net::HostId;
+
+/// How long a replica may seem to lack a record, as while its directory is renamed.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// One topic, from its creation to its deletion. Only its first partition gets records.
+#[derive(Clone, Debug)]
+pub(crate) struct TenantTopic {
+    pub(crate) id: TopicId,
+    pub(crate) partition: TopicPartition,
+    /// The number of replicas that an acknowledged record is promised.
+    pub(crate) copies: usize,
+    /// The length of the observer's list of disk losses before the topic was created.
+    pub(crate) earlier_losses: usize,
+    /// The values that were acknowledged and that nothing may have deleted, by offset.
+    pub(crate) required: BTreeMap<i64, Bytes>,
+}
+
+impl TenantTopic {
+    /// The nodes whose disks have lost data during the topic's life, once for each loss.
+    pub(crate) fn losses(&self, env: &Environment) -> Vec<HostId> {
+        env.observer.borrow().disk_losses[self.earlier_losses..].to_vec()
+    }
+
+    /// Reports a violation unless each ISR member soon has all required records on its disk.
+    pub(crate) async fn verify(&self, env: &Environment) {
+        let deadline = Instant::now() + TIMEOUT;
+        while let Err(why) = self.check(env) {
+            if Instant::now() >= deadline {
+                return env.add_violation(format!("{} ({}): {why}", self.partition, self.id));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn check(&self, env: &Environment) -> Result<(), String> {
+        let losses = self.losses(env);
+        if losses.len() >= self.copies {
+            return Ok(());
+        }
+        let mut observer = env.observer.borrow_mut();
+        observer.refresh();
+        let topic = observer.image.topic_by_id(self.id).ok_or("the topic is gone")?;
+        let isr = topic.partitions.first().into_iter().flat_map(|it| &it.isr);
+        for node in isr.filter_map(|id| machine_of(*id)).filter(|id| !losses.contains(id)) {
+            let Some(disk) = observer.disks.get(&node) else { continue };
+            if let Some(offset) = self.first_missing(disk) {
+                return Err(format!("the record at {offset} is lost on ISR member {node}"));
+            }
+            let set_aside = disk.log_files(&self.partition, |it| it.starts_with(".aside"));
+            if let Some(file) = set_aside.first()
+                && !env.config.damages_files
+            {
+                return Err(format!("node {node} has set {} aside", file.path.display()));
+            }
+        }
+        Ok(())
+    }
+
+    fn first_missing(&self, disk: &SimDisk) -> Option<i64> {
+        let batches = disk.batches(&self.partition);
+        let holds = |batch: &Bytes, value: &Bytes| batch.windows(value.len()).any(|it| it == value);
+        // the retry of an expired producer may repeat a record, and compaction keeps the later one
+        let mut required = self.required.iter();
+        let missing = required
+            .find(|(offset, value)| !batches.range(*offset..).any(|(_, it)| holds(it, value)));
+        missing.map(|(offset, _)| *offset)
+    }
+}

@@ -1,0 +1,116 @@
+//! What a tenant does to its topic while it writes. Any of these requests may fail.
+
+use std::collections::BTreeMap;
+
+use ottla_client::Offset;
+use ottla_client::admin::{ConfigChange, ResourceKind};
+use ottla_runtime::random;
+
+use super::{Policy, Tenant};
+use crate::check::tenants::TenantTopic;
+use crate::clients::one_of;
+use crate::disk::ROOT;
+use crate::swarm::variation::respell;
+
+/// The most partitions that a topic grows to.
+const MAX_PARTITIONS: i32 = 3;
+
+impl Tenant {
+    /// Takes one step at random.
+    pub(super) async fn administer(&mut self, topic: &mut TenantTopic) {
+        match random() % 12 {
+            0..3 => self.delete_records(topic).await,
+            3..6 => self.move_to_another_disk(topic).await,
+            6..8 => self.commit_group_offset(topic).await,
+            8 => self.reassign(topic).await,
+            9 => {
+                let partitions = [topic.partition.clone()];
+                drop(self.admin.elect_leaders(Some(&partitions), false).await);
+            }
+            10 => {
+                let count = one_of(&[2, MAX_PARTITIONS]);
+                drop(self.admin.create_partitions(&[(&self.name, count)]).await);
+            }
+            _ => {
+                let bytes = one_of(&["100", "500", "2000"]);
+                self.set(ResourceKind::Topic, &self.name, "index.interval.bytes", bytes).await;
+            }
+        }
+    }
+
+    async fn set(&self, kind: ResourceKind, name: &str, key: &str, value: &str) {
+        let change = [ConfigChange::Set(key.to_owned(), respell(value, random()))];
+        drop(self.admin.alter_configs(kind, name, &change).await);
+    }
+
+    /// The brokers that hold the topic's first partition.
+    fn replicas_of(&self, topic: &TenantTopic) -> Vec<i32> {
+        let observer = self.env().observer.borrow();
+        let partition = observer.image.topic_by_id(topic.id).and_then(|it| it.partitions.first());
+        partition.iter().flat_map(|it| &it.replicas).map(|id| id.0).collect()
+    }
+
+    async fn delete_records(&mut self, topic: &mut TenantTopic) {
+        let offsets: Vec<_> = topic.required.keys().copied().collect();
+        if self.policy == Policy::Compact || offsets.is_empty() || self.keeps_oldest_records {
+            return;
+        }
+        let before = one_of(&offsets);
+        topic.required = topic.required.split_off(&before);
+        if self.admin.delete_records(&topic.partition, Offset(before)).await.is_err() {
+            self.deletion_in_doubt = self.deletion_in_doubt.max(before);
+        }
+    }
+
+    /// Starts a move that is throttled, so that it often outlasts the topic.
+    async fn move_to_another_disk(&self, topic: &TenantTopic) {
+        let replicas = self.replicas_of(topic);
+        if replicas.is_empty() {
+            return;
+        }
+        let broker = one_of(&replicas);
+        let key = "replica.alter.log.dirs.io.max.bytes.per.second";
+        let rate = one_of(&["2000", "10000", "1000000"]);
+        self.set(ResourceKind::Broker, &broker.to_string(), key, rate).await;
+        let target = format!("{ROOT}/{}", one_of(&["a", "b"]));
+        self.env().log(format!("move {} to {target} on node {broker}", topic.partition));
+        let targets = BTreeMap::from([(topic.partition.clone(), target)]);
+        drop(self.admin.alter_replica_log_dirs(broker, &targets).await);
+    }
+
+    /// Moves the first partition to as many other brokers, or only reorders them.
+    async fn reassign(&self, topic: &TenantTopic) {
+        let mut target: Vec<_> = (1..=i32::from(self.env().topology.brokers)).collect();
+        fastrand::Rng::with_seed(random()).shuffle(&mut target);
+        target.truncate(self.replicas.into());
+        let first = target[0].to_string();
+        self.set(ResourceKind::Broker, &first, "follower.replication.throttled.rate", "20000")
+            .await;
+        let key = "follower.replication.throttled.replicas";
+        self.set(ResourceKind::Topic, &self.name, key, "*").await;
+        self.env().log(format!("reassign {} to {target:?}", topic.partition));
+        let targets = BTreeMap::from([(topic.partition.clone(), Some(target))]);
+        drop(self.admin.reassign(&targets, false).await);
+    }
+
+    /// Commits an offset, which names no topic id, once every broker knows the current topic.
+    async fn commit_group_offset(&mut self, topic: &TenantTopic) {
+        if !self.env().observer.borrow().is_known_everywhere(topic.id) {
+            return;
+        }
+        let offsets = BTreeMap::from([(topic.partition.clone(), Offset(1))]);
+        let results = self.admin.alter_group_offsets(&self.name, &offsets).await;
+        self.has_group_offset |= results.is_ok_and(|all| all.iter().all(|(_, it)| it.is_ok()));
+    }
+
+    /// Checks that the deletion of an earlier topic has not removed this topic's group offset.
+    pub(super) async fn check_group_offset(&self, topic: &TenantTopic) {
+        if self.has_group_offset
+            && let Ok(offsets) = self.admin.group_offsets(&self.name).await
+            && !offsets.contains_key(&topic.partition)
+            && topic.losses(self.env()).is_empty()
+        {
+            self.env().add_violation(format!("{}: its group offset is lost", topic.partition));
+        }
+    }
+}

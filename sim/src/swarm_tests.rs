@@ -1,0 +1,66 @@
+//! Tests of the swarm: that its seeds hold, and that it finds planted bugs without any help.
+
+use std::collections::BTreeSet;
+
+use ottla_wire::base::Bug;
+
+use super::*;
+use crate::scenarios::first_seed;
+
+/// The bugs that the swarm must find.
+pub(crate) const BUGS: [Bug; 9] = [
+    Bug::UnusedEpochKept,
+    Bug::LateResponseAppended,
+    Bug::LogStartInherited,
+    Bug::CaughtUpFollowerIgnored,
+    Bug::ExpiredProducerRevived,
+    Bug::MoveOutlivesTopic,
+    Bug::OldMetadataApplied,
+    Bug::TimeIndexTrusted,
+    Bug::UnverifiedHeaderReplayed,
+];
+
+#[test]
+fn a_thousand_seeds_draw_every_fault_and_workload() {
+    let (mut faults, mut workloads) = (BTreeSet::new(), BTreeSet::new());
+    for seed in 0..1_000 {
+        let options = Options::swarm(seed);
+        let planned: BTreeSet<_> = plan::draw(seed, &options).iter().map(|it| it.fault).collect();
+        assert_eq!(planned, options.faults.iter().copied().collect(), "seed {seed}");
+        let kinds = planned.iter().filter(|fault| fault.scope() != fault::Scope::Topology);
+        assert!((2..=4).contains(&kinds.count()), "seed {seed}: {planned:?}");
+        faults.extend(planned);
+        workloads.extend(options.workloads.iter().map(Workload::to_string));
+    }
+    let never: Vec<_> = fault::named().filter(|(_, fault)| !faults.contains(fault)).collect();
+    assert_eq!(never, []);
+    assert_eq!(workloads.len(), 7, "{workloads:?}");
+}
+
+fn assert_holds(seed: u64) -> Outcome {
+    let outcome = run(seed, &Options::swarm(seed));
+    assert!(outcome.violations.is_empty(), "{outcome:#?}");
+    outcome
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_run_with_tenants_holds_and_is_reproducible() {
+    let has_tenants = |seed: &u64| {
+        let options = Options::swarm(*seed);
+        options.machines == 3 && options.workloads == [Workload::Administration]
+    };
+    let seed = (0..).find(has_tenants).expect("some seed has tenants");
+    let [first, second] = [(); 2].map(|()| assert_holds(seed));
+    assert!(first.actions.iter().any(|it| it.contains("is created as")), "{first:#?}");
+    assert!(!first.coverage.unsent_requests().contains(&"DeleteTopics"), "{first:#?}");
+    assert_eq!((first.trace, first.actions), (second.trace, second.actions));
+}
+
+#[test]
+#[ignore = "full"]
+fn the_first_seeds_hold() {
+    for seed in (first_seed()..).take(30) {
+        assert_holds(seed);
+    }
+}
