@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use ottla_config::Settings;
 use ottla_log::storage::relocation::FutureLog;
 use ottla_log::storage::{Disk, DiskLayer, DiskSpace, FreeSpaceConfig};
@@ -146,14 +146,16 @@ async fn a_move_ends_with_its_partition() {
 #[actix::test]
 async fn a_stop_waits_for_the_work_on_a_future_replica() {
     let moves = Moves::new();
-    let partition = moves.create(spec("heavy", 0)).await;
+    // The log stays empty, so that closing it writes nothing and only the mover meets the gate.
+    let partition = TopicPartition::new("heavy", 0);
+    moves.rig.open(spec("heavy", 0)).await;
     let writes = &moves.disk.slow.writes;
     writes.set(true);
     moves.request(&partition, "b");
     until(async || *writes.waiting.lock() > 0).await;
     let mut stopped = moves.rig.partitions.stop(&partition, false);
     until(async || moves.rig.storage.dirs()[0].log_count() == 0).await;
-    let was_stopped = (&mut stopped).now_or_never().is_some();
+    let was_stopped = tokio::time::timeout(Duration::from_millis(300), &mut stopped).await.is_ok();
     writes.set(false);
     assert!(!was_stopped);
     stopped.await;
