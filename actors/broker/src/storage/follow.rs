@@ -177,10 +177,14 @@ impl StorageActor {
             msg.reply = ReplyPort::new(move |_| reply.send(Err(NOT_OPEN)));
             (msg.action, msg.committed) = (FollowerAction::ReportPosition, Offset::NONE);
         }
+        let may_truncate = slot.may_truncate(&msg);
+        if !may_truncate {
+            slot.record_leader_start(self.dir.log_dir(), msg.leader_start);
+        }
         // Truncation waits for fsyncs and may copy a segment, so every action that may truncate or
         // fsync runs on a worker thread.
         let is_scrubbed = slot.is_being_scrubbed() && self.close_later.is_none();
-        if slot.may_truncate(&msg) || slot.may_sync(&msg) || should_offload || is_scrubbed {
+        if may_truncate || slot.may_sync(&msg) || should_offload || is_scrubbed {
             return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);
@@ -280,6 +284,17 @@ impl Slot {
         self.log.pending().is_some()
             || has_abort_marker(message.records())
             || message.leader_start > self.log.log().log_start_offset()
+    }
+
+    /// Puts the log start offset that a follower action is about to set into the checkpoint, before
+    /// the action waits for a worker thread. One fetch response may move the start of thousands of
+    /// logs, and the next fetch waits for all of them, so they must share a write of that file.
+    fn record_leader_start(&self, dir: &LogDir, leader_start: Offset) {
+        let log = self.log.log();
+        let start = leader_start.min(log.log_end_offset());
+        if start > log.log_start_offset() {
+            dir.update_checkpoint(Checkpoint::LogStart, log.partition(), Some(start));
+        }
     }
 
     /// Whether to truncate to the high watermark before fetching. Without leader epochs, that is
