@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::compaction::{Candidate, CleanError, Outcome, Pass, PassStats, Step};
-use ottla_log::storage::CleanerState;
+use ottla_log::storage::{CleanerState, StorageError};
 use ottla_runtime::{BlockingError, ReplyPort, blocking, monotonic_ms, sleep, tell};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -79,8 +79,13 @@ pub(super) async fn clean(handles: Arc<CleanerHandles>, log: Candidate<LogLocati
         Err(Interruption::Failed(error)) => {
             let (reason, is_transient) = (error.to_string(), error.is_transient());
             if let CleanError::Storage(error) = error {
+                let is_routine = matches!(error, StorageError::Unverified { .. });
                 let (partition, step) = (log.partition, RepairStep::Scan(error));
                 tell(&log.location.storage, RepairLog { partition, step });
+                if is_routine {
+                    // Nothing is known to be wrong. A later survey finds the segment checked.
+                    return Outcome::Abandoned;
+                }
             }
             Outcome::Failed { reason, is_transient }
         }

@@ -38,7 +38,7 @@ pub struct Candidate<L> {
 pub enum Outcome {
     /// The pass is complete.
     Cleaned,
-    /// The log changed, was no longer due, or the cleaner was paused.
+    /// The log changed, was no longer due or awaits a routine scan, or the cleaner was paused.
     Abandoned,
     /// The pass failed.
     Failed {
