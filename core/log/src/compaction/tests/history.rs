@@ -1,4 +1,7 @@
-//! The repair of a log whose cleanup policy no longer compacts it.
+//! The repair and recovery of a log whose cleanup policy no longer compacts it.
+
+use ottla_wire::base::LeaderEpoch;
+use ottla_wire::record::BatchBuilder;
 
 use super::*;
 use crate::storage::LogState;
@@ -92,4 +95,23 @@ fn a_change_of_policy_lets_no_repair_bring_back_a_deleted_key() {
     damage_batch(&mut it, 3);
     repair(&mut it, &mut source);
     assert_eq!(table(&mut it), table(&mut source));
+}
+
+#[test]
+fn a_rebuilt_epoch_starts_in_the_gap_of_an_earlier_policy() {
+    let mut it = Fixture::new();
+    it.write("a=1");
+    for offset in [1, 2] {
+        let mut builder = BatchBuilder::new();
+        builder.push(it.now.wall_ms, Some(b"b"), Some(b"1"), &[]);
+        let batch = builder.build(Offset(offset), LeaderEpoch(1), it.codec);
+        it.log.append_as_follower(it.now, &batch).unwrap();
+    }
+    it.roll();
+    it.clean();
+    assert_eq!(it.text(), "0:a=1 2:b=1");
+    it.configure(uncompacted_config());
+    it.disk.remove_file(&Path::new(DIR).join(names::LEADER_EPOCH_CHECKPOINT)).unwrap();
+    it.reopen(LogState { recovery_point: Offset(3), ..LogState::default() });
+    assert_eq!(it.log.epochs().epoch_for_offset(Offset(1)), Some(LeaderEpoch(1)));
 }

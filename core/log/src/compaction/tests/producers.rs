@@ -3,9 +3,9 @@
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::BatchBuilder;
 
-use super::fixture::{Fixture, START};
+use super::fixture::{Fixture, START, config};
 use crate::storage::crash::Survival;
-use crate::storage::{Disk, LogState, names};
+use crate::storage::{Disk, LogConfig, LogState, names};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -53,4 +53,13 @@ fn a_snapshot_keeps_an_active_producer_with_old_timestamps() {
     it.clean();
     it.restart(Survival::Written);
     assert!(it.log.producers().get(ProducerId(7)).is_some());
+}
+
+#[test]
+fn a_producer_stays_expired_after_a_change_of_policy() {
+    let mut it = with_expired_producer();
+    it.configure(LogConfig { compact: false, ..config() });
+    it.disk.remove_file(&Fixture::path(3, names::SNAPSHOT)).unwrap();
+    it.reopen(LogState { recovery_point: Offset(3), ..LogState::default() });
+    assert_eq!(it.log.producers().get(ProducerId(7)), None);
 }

@@ -35,7 +35,7 @@ impl Log {
             let end = text.strip_prefix("0 ").and_then(|it| it.strip_suffix('\n')?.parse().ok());
             self.once_compacted_end = end.map_or(Offset::ZERO, Offset);
         }
-        self.raise_compacted_end(cleaned)
+        self.raise_compacted_end(cleaned.min(self.active_base_offset()))
     }
 
     /// Records where compaction has ended, if `old` had it and the current policy does not.

@@ -87,7 +87,7 @@ impl PartitionLog {
         self.log.raise_compacted_end(original.log.compacted_end())
     }
 
-    /// Loads what is known about the log's compaction.
+    /// Loads [`Self::expired`].
     pub(super) fn load_expired(
         &mut self,
         open: &OpenLog<'_>,
@@ -104,6 +104,6 @@ impl PartitionLog {
             // Another digest after each restart would make unfinished copies begin again.
             self.ensure_expired_file()?;
         }
-        self.log.load_compacted_end(files, cleaned)
+        Ok(())
     }
 }

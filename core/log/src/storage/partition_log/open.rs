@@ -84,6 +84,8 @@ impl PartitionLog {
         // After an unclean shutdown, do not trust an empty leader epoch checkpoint: a power loss
         // may have kept the file's rename but lost its contents.
         let believed = written.is_some() && (open.state.clean || !epochs.entries().is_empty());
+        let cleaned_end =
+            if open.config.compact { Offset(i64::MAX) } else { open.state.first_dirty };
         let mut rebuild = Rebuild {
             open,
             snapshots: &on_disk,
@@ -92,12 +94,13 @@ impl PartitionLog {
                 Offset::ZERO,
                 ProducerStates::new(rules.producer_expiration_ms),
             ),
-            epochs: Epochs::new(epochs.clone(), open),
+            epochs: Epochs::new(epochs.clone(), cleaned_end),
             checkpointed: epochs,
             contradictions: 0,
             scanned_from: None,
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
+        log.load_compacted_end(&files, open.state.first_dirty)?;
         let Rebuild { replay, epochs, scanned_from, checkpointed, contradictions, .. } = rebuild;
         // The checkpoint is written before the batches and synced with them. If it cannot be behind
         // and only the last batch contradicts it, that batch is corrupt.
@@ -106,7 +109,7 @@ impl PartitionLog {
         let mut epochs =
             if is_current && contradictions == 1 { checkpointed } else { epochs.cache };
         if !believed {
-            let mut found = Epochs::new(LeaderEpochCache::default(), open);
+            let mut found = Epochs::new(LeaderEpochCache::default(), log.compacted_end());
             match log.visit(log.log_start_offset(), &mut found) {
                 Ok(()) => epochs = found.cache,
                 Err(error @ StorageError::Corrupt { .. }) => {
@@ -312,16 +315,16 @@ fn snapshots_of(files: &[DirEntry]) -> BTreeSet<Offset> {
 /// A visitor that records the start offset of each leader epoch.
 struct Epochs {
     cache: LeaderEpochCache,
-    /// Whether batches may have been removed. An epoch then starts where the previous batch ends,
-    /// as it does on a follower.
-    is_compacted: bool,
+    /// The offset below which batches may have been removed. An epoch there starts where the
+    /// previous batch ends, as it does on a follower.
+    compacted_end: Offset,
     /// The end of the previous batch.
     end: Option<Offset>,
 }
 
 impl Epochs {
-    fn new(cache: LeaderEpochCache, open: &OpenLog<'_>) -> Self {
-        Self { cache, is_compacted: open.config.compact, end: None }
+    fn new(cache: LeaderEpochCache, compacted_end: Offset) -> Self {
+        Self { cache, compacted_end, end: None }
     }
 }
 
@@ -331,7 +334,8 @@ impl BatchVisitor for Epochs {
     }
 
     fn visit(&mut self, header: &BatchHeader) {
-        let previous_end = self.end.replace(header.next_offset()).filter(|_| self.is_compacted);
+        let previous_end = self.end.replace(header.next_offset());
+        let previous_end = previous_end.filter(|end| *end < self.compacted_end);
         if self.cache.latest_epoch().is_none_or(|latest| header.partition_leader_epoch > latest) {
             let start = previous_end.unwrap_or(header.base_offset).min(header.base_offset);
             self.cache.assign(header.partition_leader_epoch, start);

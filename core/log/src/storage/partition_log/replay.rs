@@ -122,10 +122,11 @@ impl PartitionLog {
     /// in line with it.
     pub(super) fn adopt(&mut self, replay: Replay) -> Result<(), StorageError> {
         let Replay { from, gap_end, mut producers, mut unstable, aborted, now, .. } = replay;
-        if self.log.config().compact && !Bug::ExpiredProducerRevived.is_planted() {
+        if !Bug::ExpiredProducerRevived.is_planted() {
             // Compaction may have removed the last batches of an expired producer and kept earlier
             // ones. If those counted as written now, its next sequence would be out of order.
-            producers.expire_by_timestamp(from..gap_end, now.wall_ms);
+            let compacted = from..gap_end.min(self.log.compacted_end());
+            producers.expire_by_timestamp(compacted, now.wall_ms);
         }
         unstable.apply(TransactionChange {
             first_open: producers.first_open_offset(),
