@@ -112,6 +112,16 @@ pub(crate) async fn start_in_cluster_on(
     controller: &str,
     dir: &TempDir,
 ) -> Broker {
+    Broker::start(Arc::new(settings_in_cluster(more, id, controller, dir)), disk).await.unwrap()
+}
+
+/// The settings of [`start_in_cluster_on`].
+pub(crate) fn settings_in_cluster(
+    more: &[(&str, &str)],
+    id: &str,
+    controller: &str,
+    dir: &TempDir,
+) -> Settings {
     let (roles, listeners) = match id {
         "1" => ("broker,controller", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}")),
         _ => ("broker", "PLAINTEXT://127.0.0.1:0".to_owned()),
@@ -126,6 +136,5 @@ pub(crate) async fn start_in_cluster_on(
         ("log.dirs", dir.path().to_str().unwrap()),
         ("ottla.cores", "1"),
     ];
-    let settings = Settings::with(pairs.into_iter().chain(more.iter().copied())).unwrap();
-    Broker::start(Arc::new(settings), disk).await.unwrap()
+    Settings::with(pairs.into_iter().chain(more.iter().copied())).unwrap()
 }

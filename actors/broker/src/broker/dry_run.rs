@@ -118,8 +118,15 @@ async fn plan_takeover(
     }
     if plan.role == Role::Unused && plan.refusals.is_empty() {
         takeover::check_without_znodes(settings, scan)?;
-        let decided = decide(&dirs::startup_settings(settings), scan);
-        decided.map_err(|refusal| StartError::LogDir(refusal.into()))?;
+        let mut asked = dirs::startup_settings(settings);
+        if asked.has_peers
+            && let Some((_, fault)) = dirs::cluster_of_corrupt_metadata(settings, scan)
+        {
+            asked.copies_metadata = true;
+            plan.warnings
+                .push(format!("{fault}; the start waits for a controller that has a copy"));
+        }
+        decide(&asked, scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
         if plan.summary.is_empty() {
             plan.summary.push("Nothing is taken over from a Kafka cluster in ZooKeeper.".into());
         }

@@ -17,11 +17,11 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use tempfile::TempDir;
 
-use super::Broker;
+use super::{Broker, dry_run};
 use crate::partition::messages::Append;
 use crate::partition::testing::{batch, until};
 use crate::storage::slow_disk::SlowDisk;
-use crate::test_kit::{start_in_cluster, start_in_cluster_on};
+use crate::test_kit::{settings_in_cluster, start_in_cluster, start_in_cluster_on};
 
 /// A running controller, and the directory of broker 2.
 struct Site {
@@ -102,6 +102,9 @@ async fn a_corrupt_metadata_log_is_copied_again_and_the_logs_stay() {
     // This is in the records of the first entry.
     bytes[70] ^= 1;
     std::fs::write(&path, bytes).unwrap();
+    let plan = dry_run(settings_in_cluster(&[], "2", &site.address, &site.dir)).await.unwrap();
+    assert!(plan.refusals.is_empty(), "{:?}", plan.refusals);
+    assert!(plan.warnings.iter().any(|it| it.contains("a controller that has a copy")));
     assert_eq!(site.log_end_after_restart().await, Offset(3));
 }
 
