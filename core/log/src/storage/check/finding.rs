@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use ottla_metadata::CLUSTER_METADATA;
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::partition::SnapshotError;
@@ -166,6 +167,10 @@ impl FindingKind {
             }
             Self::Batches { torn: true, .. } => {
                 "no action needed: the broker truncates the torn tail during recovery"
+            }
+            Self::Batches { partition, .. } if &*partition.topic == CLUSTER_METADATA => {
+                "a node copies the metadata from another controller when it starts. \
+                 Without one, restore __cluster_metadata-0 from a backup"
             }
             Self::Batches { partition, .. } if partition.topic.starts_with("__") => {
                 "ottla scrub repairs it from another replica. Without one, \
