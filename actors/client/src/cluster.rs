@@ -1,6 +1,6 @@
 //! A client's broker connections and its cached cluster metadata.
 
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,8 +15,13 @@ use tokio::time::Instant;
 use super::config::ClientConfig;
 use super::connection::Connection;
 use super::error::ClientError;
-use crate::machine::{Endpoint, LeaderHint, Metadata};
+use crate::machine::{Endpoint, LeaderHint, Metadata, RefreshSchedule};
 use crate::staggered::first_success;
+
+/// After this many stale answers, another broker is asked. One that is cut off from its cluster
+/// responds for ever, with what it knew. A change at every request would instead let the metadata
+/// go back and forth while the brokers are a moment apart.
+const MAX_STALE_ANSWERS: u8 = 3;
 
 /// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,8 +90,10 @@ pub(crate) struct Cluster {
     metadata: RefCell<Metadata>,
     slots: RefCell<Slots>,
     coordinators: RefCell<HashMap<(KeyType, String), BrokerId>>,
-    /// The address that last responded in place of an earlier one, and is now tried before it.
+    /// The address that requests for any broker try first.
     preferred: RefCell<Option<Endpoint>>,
+    /// How often the answers from that address have proved wrong, or have not come.
+    stale_answers: Cell<u8>,
 }
 
 impl Cluster {
@@ -97,6 +104,7 @@ impl Cluster {
             slots: RefCell::default(),
             coordinators: RefCell::default(),
             preferred: RefCell::default(),
+            stale_answers: Cell::new(0),
         })
     }
 
@@ -106,6 +114,28 @@ impl Cluster {
 
     pub(crate) fn metadata(&self) -> Ref<'_, Metadata> {
         self.metadata.borrow()
+    }
+
+    pub(crate) fn refresh_schedule(&self) -> RefreshSchedule {
+        RefreshSchedule::new(self.config.retry_backoff, self.config.metadata_max_age)
+    }
+
+    /// Notes that a leader or a coordinator was not where a broker said.
+    pub(crate) fn note_stale_answer(&self) {
+        self.stale_answers.set(self.stale_answers.get() + 1);
+        if self.stale_answers.get() >= MAX_STALE_ANSWERS {
+            self.prefer_next_broker();
+        }
+    }
+
+    fn prefer_next_broker(&self) {
+        self.stale_answers.set(0);
+        let (metadata, mut preferred) = (self.metadata(), self.preferred.borrow_mut());
+        let known: Vec<_> = metadata.brokers().map(|(_, endpoint)| endpoint).collect();
+        let current = known.iter().position(|it| Some(*it) == preferred.as_ref()).unwrap_or(0);
+        if let Some(next) = known.get(current + 1).or(known.first()) {
+            *preferred = Some(Endpoint::clone(next));
+        }
     }
 
     /// Applies a leader hint, the partition's current leader as a broker named it in a response, to
@@ -164,7 +194,11 @@ impl Cluster {
     ) -> Result<R::Response, ClientError> {
         let connection = self.any().await?;
         let version = connection.version::<R>(max)?;
-        connection.call(version, &build(version), self.config.request_timeout).await
+        let response = connection.call(version, &build(version), self.config.request_timeout).await;
+        if matches!(response, Err(ClientError::TimedOut)) {
+            self.prefer_next_broker();
+        }
+        response
     }
 
     /// Resolves a route and returns the connection to that broker.
@@ -312,6 +346,23 @@ impl Cluster {
         Ok(self.metadata.borrow_mut().update(&response, topics.is_none()))
     }
 
+    /// Like [`refresh`](Self::refresh), for topics whose metadata is missing or has proved wrong.
+    pub(crate) async fn correct(
+        &self,
+        topics: &[TopicName],
+        create: bool,
+    ) -> Result<Vec<(TopicName, i16)>, ClientError> {
+        let cached = || Vec::from_iter(topics.iter().map(|it| self.metadata().topic(it).cloned()));
+        let before = cached();
+        let failed = self.refresh(Some(topics), create).await?;
+        if cached() == before {
+            self.note_stale_answer();
+        } else {
+            self.stale_answers.set(0);
+        }
+        Ok(failed)
+    }
+
     async fn controller(&self) -> Result<BrokerId, ClientError> {
         if self.metadata().controller().is_none() {
             self.refresh(Some(&[]), false).await?;
@@ -340,6 +391,7 @@ impl Cluster {
     /// Invalidates the cached coordinator of a transactional id.
     pub(crate) fn forget_transaction_coordinator(&self, id: &str) {
         self.coordinators.borrow_mut().remove(&(KeyType::Transaction, id.to_owned()));
+        self.note_stale_answer();
     }
 
     async fn find_coordinator(&self, kind: KeyType, name: &str) -> Result<BrokerId, ClientError> {
@@ -358,12 +410,17 @@ impl Cluster {
             _ => request().with_coordinator_keys(vec![key.clone()]),
         };
         let response = self.call_any(i16::MAX, build).await?;
-        let (code, broker) = match response.coordinators.first() {
-            Some(found) => (found.error_code, found.node_id),
-            None => (response.error_code, response.node_id),
+        let (code, broker, host, port) = match response.coordinators.first() {
+            Some(found) => (found.error_code, found.node_id, &found.host, found.port),
+            None => (response.error_code, response.node_id, &response.host, response.port),
         };
         ClientError::check(code)?;
         let broker = BrokerId(broker.0);
+        // The broker may be back at another address, and nothing else may refresh the metadata.
+        if let Ok(port) = u16::try_from(port) {
+            let endpoint = Endpoint { host: host.to_string(), port };
+            self.metadata.borrow_mut().set_endpoint(broker, endpoint);
+        }
         self.coordinators.borrow_mut().insert(entry, broker);
         Ok(broker)
     }
@@ -384,7 +441,8 @@ impl Cluster {
                 self.coordinators.borrow_mut().remove(&(KeyType::Group, group.clone()));
             }
             Route::Controller => self.metadata.borrow_mut().forget_controller(),
-            Route::Any | Route::Broker(_) => {}
+            Route::Any | Route::Broker(_) => return,
         }
+        self.note_stale_answer();
     }
 }

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::login::Login;
+use crate::staggered::first_success;
 use crate::{ClientError, Connection};
 
 /// A bidirectional byte stream.
@@ -118,7 +119,8 @@ pub(crate) async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> 
     let found = tokio::net::lookup_host((host, port)).await;
     // The resolver's own error kind is uncategorized, so map it to `NotFound`.
     let found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
-    let stream = TcpStream::connect(&*found.collect::<Vec<_>>()).await?;
+    let attempts = found.collect::<Vec<_>>().into_iter().map(TcpStream::connect);
+    let stream = first_success(attempts).await.ok_or(io::ErrorKind::NotFound)??;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

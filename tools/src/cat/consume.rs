@@ -185,8 +185,8 @@ impl<'a> Reading<'a> {
     async fn run(&mut self, consumer: &Consumer, out: &mut Out) -> Result<(), Stop> {
         self.seek_to_start(consumer).await?;
         while !self.at_ends(consumer).await? {
-            let records = self.poll(consumer).await?;
-            if self.take_all(&records, consumer, out)? {
+            let mut records = self.poll(consumer).await?;
+            if self.take_all(&mut records, consumer, out)? {
                 return Ok(());
             }
         }
@@ -203,20 +203,22 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Prints messages. Returns whether consumption is finished.
+    /// Prints messages, and leaves in `records` those that may not have been written. Returns
+    /// whether consumption is finished.
     pub(super) fn take_all(
         &mut self,
-        records: &[ConsumerRecord],
+        records: &mut Vec<ConsumerRecord>,
         consumer: &Consumer,
         out: &mut Out,
     ) -> Result<bool, Stop> {
-        for record in records {
-            if self.take(record, consumer, out)? {
-                return Ok(true);
-            }
+        let (mut taken, mut is_finished) = (0, false);
+        while let Some(record) = records.get(taken).filter(|_| !is_finished) {
+            is_finished = self.take(record, consumer, out)?;
+            taken += 1;
         }
         out.flush()?;
-        Ok(false)
+        records.drain(..taken);
+        Ok(is_finished)
     }
 
     /// Updates the tracked partitions to match the group assignment.

@@ -80,12 +80,15 @@ pub(super) async fn join(
     subscribe(options, &consumer, listener)?;
     let mut reading = Reading::new(options, printer, BTreeMap::new());
     reading.notice("Waiting for group rebalance");
+    let mut unprinted = Vec::new();
     let read = async {
         loop {
-            let records = reading.poll(&consumer).await?;
+            unprinted = reading.poll(&consumer).await?;
             report(options, &consumer, &reading, &changes);
             reading.sync_assignment(&consumer).await?;
-            if reading.take_all(&records, &consumer, out)? || reading.at_ends(&consumer).await? {
+            if reading.take_all(&mut unprinted, &consumer, out)?
+                || reading.at_ends(&consumer).await?
+            {
                 return Ok(());
             }
         }
@@ -96,6 +99,7 @@ pub(super) async fn join(
         () = interrupted() => Ok(()),
     };
     let member = member(&consumer);
+    consumer.rewind(&unprinted);
     consumer.close().await;
     if options.verbosity > 0 {
         print_changes(options, &member, &changes);

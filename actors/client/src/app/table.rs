@@ -281,7 +281,14 @@ impl<K: Codec, V: Codec> Shared<K, V> {
                 _ = tokio::time::timeout_at(refresh_at, self.refresh.notified()) => {
                     let all = match client.look_up(topic).await {
                         Err(error) if error.is_retriable() => Vec::new(),
-                        Ok(found) if found.id != topic_id => return Ok(()),
+                        // Reads fail until the topic is created again.
+                        Err(error @ Error::UnknownTopic(_)) => {
+                            *self.entries.write() = Err(error);
+                            Vec::new()
+                        }
+                        Ok(found) if found.id != topic_id || self.entries.read().is_err() => {
+                            return Ok(());
+                        }
                         found => found?.partitions(topic),
                     };
                     for added in all.into_iter().skip(partitions.len()) {

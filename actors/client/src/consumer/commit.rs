@@ -73,6 +73,9 @@ pub(super) struct Committer {
     pub(super) cluster: Rc<Cluster>,
     pub(super) group: String,
     pub(super) identity: Identity,
+    /// Whether the member has lost its generation. A group without members would accept its commit,
+    /// although others may have committed later offsets.
+    pub(super) is_former_member: bool,
     /// The topics that the offsets belong to. Others are committed by name.
     pub(super) topic_ids: TopicIds,
 }
@@ -128,6 +131,9 @@ impl Committer {
     async fn attempt(&self, identity: &Identity, offsets: &Offsets) -> Result<(), ClientError> {
         if offsets.is_empty() {
             return Ok(());
+        }
+        if self.is_former_member {
+            return Err(ClientError::Refused(ResponseError::UnknownMemberId));
         }
         let route = Route::Coordinator(self.group.clone());
         let timeout = self.cluster.config().request_timeout;

@@ -84,7 +84,7 @@ impl Group {
 
 impl ConsumerActor {
     /// Applies any subscription change that the application has made.
-    pub(super) fn take_subscription(&mut self, outputs: &mut Outputs) {
+    pub(super) fn take_subscription(&mut self) {
         let Some(group) = &mut self.group else { return };
         let (wanted, listener) = {
             let mut state = self.hold.0.lock();
@@ -100,7 +100,7 @@ impl ConsumerActor {
         let Some(wanted) = wanted else { return };
         match &wanted {
             SubscribedTopics::Names(names) => group.membership.subscribe(names.clone()),
-            SubscribedTopics::Pattern(_) => self.metadata.all = true,
+            SubscribedTopics::Pattern(_) => self.metadata.request_full(0),
             SubscribedTopics::Regex(_) => group.membership.subscribe(BTreeSet::new()),
         }
         if !group.membership.is_classic() {
@@ -108,50 +108,33 @@ impl ConsumerActor {
                 if let SubscribedTopics::Regex(regex) = &wanted { regex.as_str() } else { "" };
             group.membership.subscribe_regex(regex);
             // This creates missing topics, as the lookup by the leader of a classic group does.
-            self.metadata.topics.extend(group.membership.topics().iter().cloned());
+            self.metadata.request(group.membership.topics().iter().cloned());
         }
         group.wanted = wanted;
         self.match_topics(false);
-        // Revoke unsubscribed partitions now rather than at the next deadline.
-        self.poll_group(outputs);
     }
 
-    /// Passes new metadata to the group membership state machine. If `all` is set, the metadata
-    /// covers every topic, so a pattern subscription is also matched against the topics again.
-    pub(super) fn match_topics(&mut self, all: bool) {
+    /// Lets the membership take its next step, and shows the result to the handle.
+    pub(super) fn poll_group(&mut self, mut outputs: Outputs, ctx: &mut Context<Self>) {
         let Some(group) = &mut self.group else { return };
-        let metadata = self.cluster.metadata();
-        if let SubscribedTopics::Pattern(matches) = &group.wanted
-            && all
-        {
-            let topics = metadata.topics().filter(|(name, topic)| {
-                matches(name) && !(group.exclude_internal && topic.internal)
-            });
-            let topics: BTreeSet<TopicName> = topics.map(|(name, _)| name.clone()).collect();
-            if topics != *group.membership.topics() {
-                self.hold.0.lock().subscription = topics.clone();
-                group.membership.subscribe(topics);
-            }
-        }
-        group.membership.on_metadata(&metadata);
-    }
-
-    /// Asks for the names of the topics that the coordinator has assigned by id.
-    pub(super) fn look_up_assigned_topics(&mut self) {
-        let Some(group) = &mut self.group else { return };
-        if group.membership.lacks_topic_names() && !self.metadata.in_flight {
-            self.metadata.all |= !matches!(group.wanted, SubscribedTopics::Names(_));
-            self.metadata.topics.extend(group.membership.topics().iter().cloned());
-        }
-    }
-
-    pub(super) fn poll_group(&mut self, outputs: &mut Outputs) {
-        let Some(group) = &mut self.group else { return };
-        let (in_poll, last_poll_at) = {
-            let state = self.hold.0.lock();
-            (state.active_polls > 0, state.last_poll_at)
+        let (is_handed_over, in_poll, last_poll_at) = {
+            let mut state = self.hold.0.lock();
+            state.awaited = group.membership.awaits_application();
+            // A poll on another thread must not take records between this look and a revocation.
+            state.is_handing_over |= state.awaited && state.active_polls > 0;
+            let in_poll = state.is_handing_over || state.active_polls > 0;
+            (state.is_handing_over, in_poll, state.last_poll_at)
         };
-        group.membership.poll(now(), in_poll, last_poll_at, outputs);
+        group.membership.poll(now(), in_poll, last_poll_at, &mut outputs);
+        let (identity, awaited) =
+            (group.membership.identity(), group.membership.awaits_application());
+        self.apply_group_outputs(outputs, ctx);
+        let mut state = self.hold.0.lock();
+        (state.identity, state.awaited) = (Some(identity), awaited);
+        if is_handed_over {
+            state.is_handing_over = false;
+            self.hold.0.changed.notify_waiters();
+        }
     }
 
     /// The next time at which the group membership state machine or auto-commit has work to do, in
@@ -166,7 +149,7 @@ impl ConsumerActor {
         [group.membership.next_deadline(in_poll, last_poll_at), commits].into_iter().flatten().min()
     }
 
-    pub(super) fn apply_group_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
+    fn apply_group_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
         for output in outputs {
             match output {
                 Output::Revoke { partitions, lost } => {
@@ -264,9 +247,10 @@ impl ConsumerActor {
     }
 
     pub(super) fn committer(&self) -> Option<Committer> {
-        let group = self.group.as_ref()?;
+        let (group, state) = (self.group.as_ref()?, self.hold.0.lock());
         Some(Committer {
-            topic_ids: self.hold.0.lock().fetcher.topic_ids(),
+            topic_ids: state.fetcher.topic_ids(),
+            is_former_member: !state.manual && group.membership.is_former_member(),
             shared: Arc::clone(&self.hold.0),
             cluster: Rc::clone(&self.cluster),
             group: group.id(),
@@ -366,10 +350,9 @@ impl ConsumerActor {
 
     /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.
     fn describe_for_group(&mut self, topics: BTreeSet<TopicName>, ctx: &mut Context<Self>) {
-        let shared = Arc::clone(&self.hold.0);
+        let (shared, create) = (Arc::clone(&self.hold.0), self.creates_topics());
         self.spawn_request(ctx, async move |cluster| {
             let topics: Vec<TopicName> = topics.into_iter().collect();
-            let create = cluster.config().auto_create_topics;
             let failed = loop {
                 match cluster.refresh(Some(&topics), create).await {
                     Ok(failed) => break failed,
@@ -403,15 +386,25 @@ impl ConsumerActor {
         let Some(due) = auto.due(now(), done) else { return };
         let Some(committer) = self.committer() else { return };
         self.spawn_request(ctx, async move |_| {
-            Completion::AutoCommitted(committer.try_commit(&offsets(due)).await)
+            let result = committer.try_commit(&offsets(due)).await;
+            Completion::AutoCommitted { generation: identity.generation, result }
         });
     }
 
-    /// Handles a commit that was rejected or got no response.
-    pub(super) fn on_commit_error(&mut self, error: &ClientError, outputs: &mut Outputs) {
+    /// Handles a commit in `generation` that was rejected or got no response.
+    pub(super) fn on_commit_error(
+        &mut self,
+        generation: i32,
+        error: &ClientError,
+        outputs: &mut Outputs,
+    ) {
         let Some(group) = &mut self.group else { return };
-        if let ClientError::Refused(error) = error {
-            group.membership.on_member_error(*error, outputs);
+        // The member may have joined again since, and must not give that up.
+        let is_current = generation >= 0 && generation == group.membership.identity().generation;
+        if let ClientError::Refused(refusal) = error
+            && (is_current || !commit::is_membership_error(error))
+        {
+            group.membership.on_member_error(*refusal, outputs);
         }
     }
 }

@@ -10,7 +10,7 @@ use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::commit::{self, Offsets};
-use super::group::SubscribedTopics;
+use super::group::{self, SubscribedTopics};
 use super::listener::RebalanceListener;
 use super::messages::{Commit, Committed};
 use super::{Consumer, ConsumerError};
@@ -146,7 +146,8 @@ impl Consumer {
     /// to `default.api.timeout.ms`. Dropping the future does not cancel the commit.
     ///
     /// # Errors
-    /// The consumer has no group, or the commit failed.
+    /// The consumer has no group, has lost its membership (`UNKNOWN_MEMBER_ID`), or the commit
+    /// failed.
     pub async fn commit(&self) -> Result<(), ConsumerError> {
         self.commit_with(None).await
     }
@@ -166,7 +167,7 @@ impl Consumer {
         let (sender, response) = oneshot::channel();
         // Ignore a failed send of the result: the caller may have been cancelled.
         let done: Committed = Box::new(|result| drop(sender.send(result)));
-        tell(&*self.actor, Commit { offsets, retry: true, done });
+        self.send_commit(offsets, true, done);
         async { response.await.unwrap_or(Err(ClientError::Closed.into())) }
     }
 
@@ -177,7 +178,16 @@ impl Consumer {
         offsets: Option<Offsets>,
         done: impl FnOnce(Result<(), ConsumerError>) + Send + 'static,
     ) {
-        tell(&*self.actor, Commit { offsets, retry: false, done: Box::new(done) });
+        self.send_commit(offsets, false, Box::new(done));
+    }
+
+    /// The positions are read here, because the next poll may move them before the actor runs.
+    fn send_commit(&self, offsets: Option<Offsets>, retry: bool, done: Committed) {
+        let (offsets, topic_ids) = {
+            let fetcher = &self.shared.lock().fetcher;
+            (offsets.unwrap_or_else(|| group::offsets(fetcher.positions())), fetcher.topic_ids())
+        };
+        tell(&*self.actor, Commit { offsets, topic_ids, retry, done });
     }
 
     /// Returns the group's committed offsets for these partitions. Partitions without one are

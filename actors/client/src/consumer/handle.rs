@@ -33,6 +33,10 @@ const MAX_LOOKUPS: usize = 64;
 /// tasks on its thread.
 const CORRUPTION_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The longest time for which polls return buffered records without yielding. The actor may share
+/// their thread, and must send its heartbeats while the application works through a backlog.
+const YIELD_INTERVAL_MS: u64 = 10;
+
 /// A handle to a consumer. Tasks may share it through an `Arc`; each record goes to one of them.
 pub struct Consumer {
     pub(super) actor: Arc<Addr<ConsumerActor>>,
@@ -168,7 +172,10 @@ impl Consumer {
         mut on_taken: impl FnMut(&State),
     ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let until = limit.and_then(|limit| Instant::now().checked_add(limit));
-        let _inside = PollGuard::enter(self);
+        let inside = PollGuard::enter(self);
+        if inside.must_yield {
+            tokio::task::yield_now().await;
+        }
         let mut has_waited = false;
         loop {
             let mut changed = pin!(self.shared.changed.notified());
@@ -224,6 +231,17 @@ impl Consumer {
         to: Position,
     ) -> Result<(), ConsumerError> {
         self.on_partition(partition, |state| state.fetcher.seek(partition, to))
+    }
+
+    /// Seeks back to polled records that were not processed, so that no commit passes them.
+    /// Internal to Ottla.
+    #[doc(hidden)]
+    pub fn rewind(&self, records: &[ConsumerRecord]) {
+        let firsts = records.iter().rev().map(|it| (it.topic_partition(), it.offset));
+        for (partition, offset) in BTreeMap::from_iter(firsts) {
+            // This fails only for a revoked partition, which has no position to commit.
+            _ = self.seek(&partition, offset);
+        }
     }
 
     /// Seeks to the beginning, to the end, or to the first record at or after a timestamp.
@@ -445,22 +463,31 @@ impl Drop for Consumer {
 }
 
 /// A guard that marks the application as being inside a poll.
-struct PollGuard<'a>(&'a Consumer);
+struct PollGuard<'a> {
+    consumer: &'a Consumer,
+    must_yield: bool,
+}
 
 impl<'a> PollGuard<'a> {
     fn enter(consumer: &'a Consumer) -> Self {
+        let mut must_yield = false;
         consumer.change_if(|state| {
             state.fetcher.on_application_poll();
             state.active_polls += 1;
+            must_yield = state.last_poll_at >= state.last_yield_at + YIELD_INTERVAL_MS;
+            if must_yield {
+                state.last_yield_at = state.last_poll_at;
+            }
+            state.is_handing_over |= state.awaited;
             state.awaited
         });
-        Self(consumer)
+        Self { consumer, must_yield }
     }
 }
 
 impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.shared.lock();
+        let mut state = self.consumer.shared.lock();
         state.active_polls = state.active_polls.saturating_sub(1);
         state.last_poll_at = monotonic_ms();
     }
@@ -472,9 +499,9 @@ fn take(state: &mut State, max_records: usize) -> Result<Vec<ConsumerRecord>, Co
     if let Some(error) = state.errors.pop_front() {
         return Err(error);
     }
-    // Offsets without a generation would be committed even if another member owns the partition.
-    let has_no_generation = state.identity.as_ref().is_some_and(|it| it.generation < 0);
-    if state.changing_assignment || state.is_transactional && !state.manual && has_no_generation {
+    // Other members may already own the partitions of one that has no generation.
+    let is_outside = !state.manual && state.identity.as_ref().is_some_and(|it| it.generation < 0);
+    if is_outside || state.is_handing_over || state.changing_assignment {
         return Ok(Vec::new());
     }
     Ok(state.fetcher.take(max_records)?)

@@ -7,10 +7,10 @@ use std::time::Duration;
 use actix::{ActorContext, Context, Handler};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
-use ottla_runtime::{monotonic_ms, now};
+use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
 
-use super::commit::Offsets;
+use super::commit::{Committer, Offsets};
 use super::group::{self, Group};
 use super::listener::Rebalance;
 use super::messages::{Answered, Commit, Completion, End, RunLookup, StateChanged, Stop};
@@ -22,9 +22,6 @@ use crate::machine::{LeaderHint, membership};
 
 /// The time that a closing consumer has to commit and to leave its group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The metadata refresh interval, in milliseconds, while this consumer leads its group and a topic
-/// that the group subscribes to is missing from the metadata.
-const MISSING_TOPIC_MS: u64 = 1_000;
 
 impl Handler<StateChanged> for ConsumerActor {
     type Result = ();
@@ -49,17 +46,15 @@ impl Handler<Commit> for ConsumerActor {
         let Some(committer) = self.committer() else {
             return (commit.done)(Err(ConsumerError::NoGroup));
         };
-        let offsets = commit.offsets.unwrap_or_else(|| {
-            let state = self.hold.0.lock();
-            group::offsets(state.fetcher.positions())
-        });
+        let Commit { offsets, topic_ids, retry, done } = commit;
+        let committer = Committer { topic_ids, ..committer };
         self.spawn_request(ctx, async move |_| {
-            let result = if commit.retry {
+            let result = if retry {
                 committer.commit(&offsets).await
             } else {
                 committer.try_commit(&offsets).await.map_err(Into::into)
             };
-            Completion::CommitDone { result, done: commit.done }
+            Completion::CommitDone { generation: committer.identity.generation, result, done }
         });
     }
 }
@@ -164,13 +159,15 @@ impl Handler<Answered> for ConsumerActor {
                 self.on_committed_offsets(id, response, &mut outputs)
             }
             Completion::Described { all, response } => self.on_metadata(all, response),
-            Completion::CommitDone { result, done } => {
+            Completion::CommitDone { generation, result, done } => {
                 if let Err(ConsumerError::Client(error)) = &result {
-                    self.on_commit_error(error, &mut group_outputs);
+                    self.on_commit_error(generation, error, &mut group_outputs);
                 }
                 done(result);
             }
-            Completion::AutoCommitted(result) => self.auto_committed(result, &mut group_outputs),
+            Completion::AutoCommitted { generation, result } => {
+                self.auto_committed(generation, result, &mut group_outputs)
+            }
             response => self.on_group_completion(response, &mut group_outputs),
         }
         self.drive(outputs, group_outputs, ctx);
@@ -215,7 +212,7 @@ impl ConsumerActor {
             Completion::GroupDescribed(failed) => {
                 membership.on_topics(&self.cluster.metadata(), outputs);
                 // Starts the periodic refresh by which the leader notices new partitions.
-                self.metadata.topics.extend(membership.led_topics().cloned());
+                self.metadata.request(membership.led_topics().cloned());
                 self.report_topic_errors(failed);
             }
             Completion::Revoked { partitions, listener } => {
@@ -289,43 +286,15 @@ impl ConsumerActor {
 
     fn auto_committed(
         &mut self,
+        generation: i32,
         result: Result<(), ClientError>,
         outputs: &mut membership::Outputs,
     ) {
         let Err(error) = result else { return };
         tracing::warn!(%error, "offset auto-commit failed");
-        self.on_commit_error(&error, outputs);
+        self.on_commit_error(generation, &error, outputs);
         if let Some(auto) = self.group.as_mut().and_then(|group| group.auto_commit.as_mut()) {
             auto.on_failed();
-        }
-    }
-
-    /// Reports topics with non-retriable metadata errors to the application.
-    fn report_topic_errors(&mut self, failed: Vec<(TopicName, i16)>) {
-        let mut state = self.hold.0.lock();
-        for (topic, code) in failed {
-            // A missing topic may still be created, so retriable errors are not reported.
-            let error = ResponseError::try_from_code(code).filter(|e| !e.is_retriable());
-            if let Some(error) = error {
-                state.report_error(ConsumerError::Topic { topic, error });
-            }
-        }
-    }
-
-    fn on_metadata(&mut self, all: bool, response: Result<Vec<(TopicName, i16)>, ClientError>) {
-        self.metadata.in_flight = false;
-        let backoff = self.cluster.config().retry_backoff.as_millis();
-        let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
-        self.metadata.not_before = monotonic_ms().saturating_add(backoff);
-        // Retry a failed refresh of all topics.
-        self.metadata.all |= all && response.is_err();
-        self.report_topic_errors(response.unwrap_or_default());
-        self.match_topics(all && !self.metadata.all);
-        let metadata = self.cluster.metadata();
-        let mut led = self.group.iter().flat_map(|group| group.membership.led_topics());
-        if led.any(|topic| metadata.topic(topic).is_none()) {
-            let soon = monotonic_ms().saturating_add(MISSING_TOPIC_MS);
-            self.metadata.stale_at = self.metadata.stale_at.min(soon);
         }
     }
 }

@@ -122,6 +122,7 @@ mod tests {
         let limit = config.api_timeout;
         let rebalance = Rebalance(Committer {
             topic_ids: BTreeMap::new(),
+            is_former_member: false,
             shared: Shared::new(Fetcher::new(FetcherConfig::default())),
             cluster: Cluster::new(config),
             group: "billing".to_owned(),

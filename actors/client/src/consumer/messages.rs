@@ -13,6 +13,7 @@ use ottla_wire::base::TopicName;
 use tokio::sync::oneshot;
 
 use super::ConsumerError;
+use super::by_id::TopicIds;
 use super::commit::Offsets;
 use super::listener::RebalanceListener;
 use crate::ClientError;
@@ -43,12 +44,14 @@ pub struct Stop;
 /// The callback that receives the result of a commit.
 pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
 
-/// Makes the `ConsumerActor` commit `offsets`, or the current positions if that is `None`. Sent by
-/// the `Consumer` handle, with no reply; `done` is called when the coordinator has responded.
+/// Makes the `ConsumerActor` commit `offsets`. Sent by the `Consumer` handle, with no reply; `done`
+/// is called when the coordinator has responded.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Commit {
-    pub(super) offsets: Option<Offsets>,
+    pub(super) offsets: Offsets,
+    /// The topics that the offsets belong to.
+    pub(super) topic_ids: TopicIds,
     /// Whether retriable errors are retried.
     pub(super) retry: bool,
     pub(super) done: Committed,
@@ -115,9 +118,13 @@ pub(super) enum Completion {
     Assigned {
         listener: Listener,
     },
-    AutoCommitted(Result<(), ClientError>),
+    AutoCommitted {
+        generation: i32,
+        result: Result<(), ClientError>,
+    },
     /// The result of a commit that the application requested.
     CommitDone {
+        generation: i32,
         result: Result<(), ConsumerError>,
         done: Committed,
     },

@@ -13,13 +13,13 @@ mod handlers;
 mod listener;
 mod lookups;
 pub mod messages;
+mod metadata;
 pub(crate) mod outputs;
 mod shared;
 mod supervised;
 mod topic_tag;
 mod transactional;
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -31,14 +31,13 @@ use group::Group;
 pub use handle::Consumer;
 pub use listener::{Rebalance, RebalanceListener};
 pub use lookups::TimedOffset;
-use ottla_runtime::{DeadlineDriver, monotonic_ms, now};
-use ottla_wire::base::TopicName;
+use ottla_runtime::{DeadlineDriver, now};
 use shared::{CloseGuard, Shared};
 pub use transactional::TransactionInput;
 
 use super::cluster::Cluster;
 use crate::machine::fetcher::Outputs;
-use crate::machine::membership;
+use crate::machine::{RefreshSchedule, membership};
 
 /// The actor behind one consumer.
 ///
@@ -50,20 +49,8 @@ pub struct ConsumerActor {
     hold: CloseGuard,
     cluster: Rc<Cluster>,
     group: Option<Group>,
-    metadata: MetadataRefresh,
+    metadata: RefreshSchedule,
     deadlines: DeadlineDriver,
-}
-
-/// The pending metadata refresh: which topics, and when.
-struct MetadataRefresh {
-    topics: BTreeSet<TopicName>,
-    /// Whether to refresh all topics, as a pattern subscription requires.
-    all: bool,
-    in_flight: bool,
-    /// The earliest time for the next refresh, in monotonic milliseconds.
-    not_before: u64,
-    /// The time at which the metadata becomes stale and must be refreshed.
-    stale_at: u64,
 }
 
 impl Actor for ConsumerActor {
@@ -72,13 +59,7 @@ impl Actor for ConsumerActor {
 
 impl ConsumerActor {
     fn new(shared: Arc<Shared>, cluster: Rc<Cluster>, group: Option<Group>) -> Self {
-        let metadata = MetadataRefresh {
-            topics: BTreeSet::new(),
-            all: false,
-            in_flight: false,
-            not_before: 0,
-            stale_at: u64::MAX,
-        };
+        let metadata = cluster.refresh_schedule();
         let deadlines = DeadlineDriver::new();
         Self { hold: CloseGuard(shared), cluster, group, metadata, deadlines }
     }
@@ -88,48 +69,31 @@ impl ConsumerActor {
     fn drive(
         &mut self,
         mut outputs: Outputs,
-        mut group_outputs: membership::Outputs,
+        group_outputs: membership::Outputs,
         ctx: &mut Context<Self>,
     ) {
         // Cleared before the state is read, so that a change on another thread wakes the actor
         // again.
         self.hold.0.lock().wake_pending = false;
-        self.take_subscription(&mut group_outputs);
-        self.poll_group(&mut group_outputs);
-        self.apply_group_outputs(group_outputs, ctx);
+        self.take_subscription();
+        self.poll_group(group_outputs, ctx);
         self.look_up_assigned_topics();
         self.commit_if_due(ctx);
         let tick = now();
         let next = {
             let mut state = self.hold.0.lock();
-            let identity = self.group.as_ref().map(|group| group.membership.identity());
-            state.identity = identity;
-            state.awaited = self.group.as_ref().is_some_and(|g| g.membership.awaits_application());
             state.fetcher.poll(tick, &self.cluster.metadata(), &mut outputs);
             state.fetcher.next_deadline(tick)
         };
         self.apply_outputs(outputs, ctx);
         self.refresh_if_due(ctx);
-        let wanted = self.metadata.all || !self.metadata.topics.is_empty();
-        let refresh_at = wanted.then_some(self.metadata.not_before);
-        let refresh_at = refresh_at.filter(|_| !self.metadata.in_flight);
-        let next = [next, refresh_at, self.group_deadline(), Some(self.metadata.stale_at)];
+        let next = [next, self.metadata.next_deadline(), self.group_deadline()];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }
 
     fn on_deadline(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
-        if self.metadata.stale_at <= monotonic_ms() {
-            self.metadata.stale_at = u64::MAX;
-            let state = self.hold.0.lock();
-            let used = state.fetcher.assignment().map(|p| TopicName::clone(&p.topic));
-            self.metadata.topics.extend(used);
-            if let Some(group) = &self.group {
-                self.metadata.topics.extend(group.membership.led_topics().cloned());
-                self.metadata.all = matches!(group.wanted, group::SubscribedTopics::Pattern(_));
-            }
-        }
         self.drive(Outputs::new(), membership::Outputs::new(), ctx);
     }
 }

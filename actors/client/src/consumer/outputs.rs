@@ -12,7 +12,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
-use ottla_runtime::{monotonic_ms, tell};
+use ottla_runtime::tell;
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 pub(crate) use ottla_wire::codec::text;
 
@@ -38,7 +38,7 @@ impl ConsumerActor {
                 }
                 Output::EpochEnds { id, node, queries } => self.epoch_ends(id, node, &queries, ctx),
                 Output::Committed { id, partitions } => self.committed(id, partitions, ctx),
-                Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
+                Output::NeedMetadata(topic) => self.metadata.request([topic]),
             }
         }
     }
@@ -124,26 +124,6 @@ impl ConsumerActor {
             let versions = MIN_EPOCH_END_VERSION..=i16::MAX;
             let response = cluster.call_within(&Route::Broker(node), versions, |_| request).await;
             Completion::EpochEnds { id, response }
-        });
-    }
-
-    pub(super) fn refresh_if_due(&mut self, ctx: &mut Context<Self>) {
-        let needs = &mut self.metadata;
-        if needs.in_flight
-            || !needs.all && needs.topics.is_empty()
-            || needs.not_before > monotonic_ms()
-        {
-            return;
-        }
-        needs.in_flight = true;
-        let age = self.cluster.config().metadata_max_age.as_millis();
-        needs.stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
-        let topics: Vec<TopicName> = std::mem::take(&mut needs.topics).into_iter().collect();
-        let all = std::mem::take(&mut needs.all);
-        self.spawn_request(ctx, async move |cluster| {
-            let create = cluster.config().auto_create_topics;
-            let asked = (!all).then_some(&topics[..]);
-            Completion::Described { all, response: cluster.refresh(asked, create).await }
         });
     }
 }

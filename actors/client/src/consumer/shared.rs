@@ -36,6 +36,11 @@ pub(super) struct State {
     /// Whether the group membership cannot proceed until the application polls. If so, the next
     /// poll wakes the actor.
     pub(super) awaited: bool,
+    /// Whether a poll has met the membership waiting, and the actor has yet to take its next step.
+    /// Polls return no records meanwhile, so the step is safe even if that poll has ended.
+    pub(super) is_handing_over: bool,
+    /// When a poll last let the other tasks of its thread run, in monotonic milliseconds.
+    pub(super) last_yield_at: u64,
     /// Whether partitions are being revoked or assigned. Polls return no records meanwhile.
     pub(super) changing_assignment: bool,
     /// Whether the application assigns partitions manually.
@@ -95,6 +100,8 @@ impl Shared {
             active_polls: 0,
             last_poll_at: monotonic_ms(),
             awaited: false,
+            is_handing_over: false,
+            last_yield_at: monotonic_ms(),
             changing_assignment: false,
             manual: true,
             is_transactional: false,

@@ -60,7 +60,9 @@ impl Consumer {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
         let (shared, topic_ids) = (self.shared.clone(), self.shared.lock().fetcher.topic_ids());
         self.run_lookup(async move |cluster| {
-            let committer = Committer { shared, cluster, group, identity: member, topic_ids };
+            let (identity, is_former_member) = (member, false);
+            let committer =
+                Committer { shared, cluster, group, identity, is_former_member, topic_ids };
             Ok(committer.commit(&offsets).await)
         })
         .await?

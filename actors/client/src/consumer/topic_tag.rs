@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_wire::base::{Offset, TopicId};
+use ottla_wire::base::{Offset, TopicId, TopicPartition};
 
 use super::{OffsetAndMetadata, Offsets};
 use crate::ClientError;
@@ -20,12 +20,18 @@ pub(super) fn tag(cluster_id: &str, topic_id: TopicId) -> String {
     format!("{PREFIX}{cluster_id}/{}", topic_id.simple())
 }
 
-/// Whether an offset was committed for another topic of this name; `None` if that is not known.
-fn is_stale(metadata: &Metadata, topic: &str, at: &OffsetAndMetadata) -> Option<bool> {
+/// Whether an offset was committed for another topic of this name, whose log this one does not
+/// continue; `None` if that is not known.
+fn is_stale(
+    metadata: &Metadata,
+    partition: &TopicPartition,
+    at: &OffsetAndMetadata,
+) -> Option<bool> {
     match at.metadata.strip_prefix(PREFIX).and_then(|ids| ids.rsplit_once('/')) {
         Some((cluster_id, _)) if Some(cluster_id) == metadata.cluster_id() => {
-            let id = metadata.topic(topic)?.id;
-            Some(!id.is_nil() && at.metadata != tag(cluster_id, id))
+            let id = metadata.topic(&partition.topic)?.id;
+            let is_other = !id.is_nil() && at.metadata != tag(cluster_id, id);
+            Some(is_other && !metadata.continues(partition, at.leader_epoch))
         }
         _ => Some(false),
     }
@@ -38,7 +44,7 @@ pub(super) async fn rewind_stale(
 ) -> Result<Offsets, ClientError> {
     let doubtful: BTreeSet<_> = offsets
         .iter()
-        .filter(|(it, at)| is_stale(&cluster.metadata(), &it.topic, at) != Some(false))
+        .filter(|(it, at)| is_stale(&cluster.metadata(), it, at) != Some(false))
         .map(|(it, _)| it.topic.clone())
         .collect();
     // The cached id may be the one that is out of date.
@@ -46,7 +52,7 @@ pub(super) async fn rewind_stale(
         cluster.refresh(Some(&Vec::from_iter(doubtful)), false).await?;
     }
     for (partition, at) in &mut offsets {
-        if is_stale(&cluster.metadata(), &partition.topic, at).ok_or(ClientError::NotKnown)? {
+        if is_stale(&cluster.metadata(), partition, at).ok_or(ClientError::NotKnown)? {
             *at = OffsetAndMetadata::at(Offset::ZERO);
         }
     }

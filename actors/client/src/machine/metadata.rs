@@ -1,10 +1,13 @@
 //! The client's cache of cluster metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::MetadataResponse;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, TopicId, TopicName, TopicPartition};
+
+/// An election raises a leader epoch by one, and a promotion or a topic's recovery by 1,000.
+pub const EPOCH_JUMP: i32 = 500;
 
 /// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +82,9 @@ impl Metadata {
             self.brokers = brokers.collect();
         }
         if all {
-            self.topics.clear();
+            let listed = response.topics.iter().filter_map(|it| Some(it.name.as_ref()?.as_str()));
+            let listed = BTreeSet::from_iter(listed);
+            self.topics.retain(|name, _| listed.contains(&**name));
         }
         let mut failed = Vec::new();
         for topic in &response.topics {
@@ -132,7 +137,7 @@ impl Metadata {
             return false;
         }
         if let Some(endpoint) = &hint.endpoint {
-            self.brokers.insert(hint.leader, endpoint.clone());
+            self.set_endpoint(hint.leader, endpoint.clone());
         }
         if !self.brokers.contains_key(&hint.leader) {
             return false;
@@ -147,6 +152,11 @@ impl Metadata {
             *known = PartitionMetadata { leader: Some(hint.leader), epoch: hint.epoch };
         }
         newer
+    }
+
+    /// Notes a broker's address from a response other than Metadata.
+    pub(crate) fn set_endpoint(&mut self, broker: BrokerId, endpoint: Endpoint) {
+        self.brokers.insert(broker, endpoint);
     }
 
     pub(crate) fn cluster_id(&self) -> Option<&str> {
@@ -192,6 +202,13 @@ impl Metadata {
     pub(crate) fn partition(&self, partition: &TopicPartition) -> Option<PartitionMetadata> {
         let index = usize::try_from(partition.partition).ok()?;
         self.topics.get(&partition.topic)?.partitions.get(index).copied()
+    }
+
+    /// Whether a partition continues the log that had the leader epoch `earlier` under another topic
+    /// id, as it does after a recovery. The epochs of a topic that is created anew start at 0.
+    pub(crate) fn continues(&self, partition: &TopicPartition, earlier: LeaderEpoch) -> bool {
+        self.partition(partition)
+            .is_some_and(|it| it.epoch.0 > earlier.0.saturating_add(EPOCH_JUMP))
     }
 
     /// The leader of a partition, if known.

@@ -15,16 +15,19 @@ mod metadata;
 mod murmur2;
 mod partitioner;
 mod random;
+mod refresh;
 pub(crate) mod share;
 pub mod transactor;
 
 pub(crate) use accumulator::Accumulator;
 pub(crate) use fetcher::Fetcher;
+pub use metadata::EPOCH_JUMP;
 pub(crate) use metadata::{Endpoint, LeaderHint, Metadata, by_topic};
 pub(crate) use murmur2::murmur2;
 pub(crate) use partitioner::Partitioner;
 pub use partitioner::{Strategy, partition_for_key};
 pub(crate) use random::Random;
+pub(crate) use refresh::{Refresh, RefreshSchedule};
 
 #[cfg(test)]
 mod testing;

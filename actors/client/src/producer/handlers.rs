@@ -82,6 +82,11 @@ impl Handler<Finished> for ProducerActor {
                 self.produced(request, response, &mut outputs);
             }
             Completion::Described(failed) => self.on_metadata(failed, &mut outputs),
+            Completion::Disconnected(node) => {
+                self.watched.remove(&node);
+                self.metadata.request_full(0);
+                self.cluster.note_stale_answer();
+            }
             Completion::ProducerIdInitialized(response) => {
                 let refused = match response {
                     Ok(response) => match ClientError::check(response.error_code) {
@@ -121,14 +126,11 @@ impl ProducerActor {
         failed: Result<Vec<(ottla_wire::base::TopicName, i16)>, ClientError>,
         outputs: &mut Outputs<super::Waiter>,
     ) {
-        self.metadata.in_flight = false;
+        self.metadata.finish(monotonic_ms(), failed.is_err());
         self.publish_partition_counts();
-        let backoff = self.cluster.config().retry_backoff.as_millis();
-        let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
-        self.metadata.not_before = monotonic_ms().saturating_add(backoff);
         let failed = failed.unwrap_or_default();
         self.machine.on_metadata(now(), &self.cluster.metadata(), &failed, outputs);
         // Schedule another metadata refresh for the topics that records are still waiting for.
-        self.metadata.topics.extend(self.machine.unresolved_topics().cloned());
+        self.metadata.request(self.machine.unresolved_topics().cloned());
     }
 }

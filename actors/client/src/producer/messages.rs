@@ -2,7 +2,7 @@
 
 use actix::Message;
 use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse};
-use ottla_wire::base::TopicName;
+use ottla_wire::base::{BrokerId, TopicName};
 use tokio::sync::oneshot;
 
 use crate::ClientError;
@@ -51,6 +51,8 @@ pub(super) enum Completion {
     Produced { request: u64, response: Result<Option<ProduceResponse>, ClientError> },
     /// A metadata refresh is done. Holds the topics that could not be described.
     Described(Result<Vec<(TopicName, i16)>, ClientError>),
+    /// The watched connection to this broker has ended.
+    Disconnected(BrokerId),
     /// The result of an InitProducerId request.
     ProducerIdInitialized(Result<InitProducerIdResponse, ClientError>),
 }

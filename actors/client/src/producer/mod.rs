@@ -20,8 +20,8 @@ use actix::{Actor, ActorContext, Context};
 pub use conditional::AppendAtError;
 pub use handle::{Acks, Delivery, Producer, ProducerConfig};
 use handle::{Inbox, Waiter};
-use ottla_runtime::{DeadlineDriver, monotonic_ms};
-use ottla_wire::base::{HashMap, TopicName};
+use ottla_runtime::DeadlineDriver;
+use ottla_wire::base::{BrokerId, HashMap};
 #[doc(hidden)]
 pub use rejections::Rejections;
 use tokio::sync::oneshot;
@@ -30,8 +30,8 @@ pub use transactional::TransactionalProducer;
 use transactions::Transactions;
 
 use super::cluster::Cluster;
-use crate::machine::Accumulator;
 use crate::machine::accumulator::{Outputs, ProduceError};
+use crate::machine::{Accumulator, RefreshSchedule};
 
 /// The actor behind one producer.
 ///
@@ -51,25 +51,15 @@ pub struct ProducerActor {
     /// The callers waiting for a flush, by flush token.
     flushes: HashMap<u64, oneshot::Sender<()>>,
     next_flush: u64,
-    metadata: MetadataRefresh,
+    metadata: RefreshSchedule,
+    /// The brokers whose connection is watched for its end, which is done only with acks=0.
+    watched: BTreeSet<BrokerId>,
     partition_counts: partitions::PublishedCounts,
     deadlines: DeadlineDriver,
     /// The in-flight requests. They are aborted with the actor, which closes its connections.
     tasks: JoinSet<()>,
     /// Whether the producer was closed or its last handle dropped, so no more records arrive.
     closing: bool,
-}
-
-/// The pending metadata refresh: which topics, and when.
-struct MetadataRefresh {
-    topics: BTreeSet<TopicName>,
-    /// Topics that have been written to.
-    used: BTreeSet<TopicName>,
-    in_flight: bool,
-    /// The earliest time for the next refresh, in monotonic milliseconds.
-    not_before: u64,
-    /// The time at which the metadata becomes stale and must be refreshed.
-    stale_at: u64,
 }
 
 impl Actor for ProducerActor {
@@ -95,13 +85,7 @@ impl ProducerActor {
         acks: Acks,
         transactions: Option<Transactions>,
     ) -> Self {
-        let metadata = MetadataRefresh {
-            topics: BTreeSet::new(),
-            used: BTreeSet::new(),
-            in_flight: false,
-            not_before: 0,
-            stale_at: u64::MAX,
-        };
+        let metadata = cluster.refresh_schedule();
         Self {
             machine,
             cluster,
@@ -112,6 +96,7 @@ impl ProducerActor {
             flushes: HashMap::default(),
             next_flush: 0,
             metadata,
+            watched: BTreeSet::new(),
             partition_counts: Default::default(),
             deadlines: DeadlineDriver::new(),
             tasks: JoinSet::new(),
@@ -139,21 +124,14 @@ impl ProducerActor {
             return;
         }
         self.refresh_if_due(ctx);
-        let refresh_at = (!self.metadata.topics.is_empty()).then_some(self.metadata.not_before);
-        let refresh_at = refresh_at.filter(|_| !self.metadata.in_flight);
         let transactions = self.transactions.as_ref().and_then(Transactions::next_deadline);
-        let next =
-            [self.machine.next_deadline(), transactions, refresh_at, Some(self.metadata.stale_at)];
+        let next = [self.machine.next_deadline(), transactions, self.metadata.next_deadline()];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }
 
     fn on_deadline(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
-        if self.metadata.stale_at <= monotonic_ms() {
-            self.metadata.stale_at = u64::MAX;
-            self.metadata.topics.extend(self.metadata.used.iter().cloned());
-        }
         self.drive(Outputs::new(), ctx);
     }
 }

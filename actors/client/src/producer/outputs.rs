@@ -23,7 +23,7 @@ use super::{Acks, ProducerActor, Waiter};
 use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
 use crate::machine::accumulator::{Output, Outputs, PartitionBatch, PartitionResponse};
-use crate::machine::{Endpoint, LeaderHint};
+use crate::machine::{Endpoint, LeaderHint, Refresh};
 use crate::{CONDITIONAL_APPEND_TAG, throttle};
 
 /// The last Produce version that uses topic names rather than ids.
@@ -50,7 +50,7 @@ impl ProducerActor {
                 Output::Send { id, node, batches } => self.send(id, node, batches, ctx),
                 Output::Done { waiter, result } => waiter.done(result),
                 Output::Mismatch { waiter, end } => waiter.mismatch(end),
-                Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
+                Output::NeedMetadata(topic) => self.metadata.request([topic]),
                 Output::NeedProducerId => self.init_producer_id(ctx),
                 Output::Flushed(token) => {
                     // Ignore a failed notification: the caller of `flush` may have been cancelled.
@@ -83,6 +83,20 @@ impl ProducerActor {
             let response = produce(&cluster, node, options, batches).await;
             tell(&actor, Finished(Completion::Produced { request: id, response }));
         });
+        if self.acks == Acks::None && self.watched.insert(node) {
+            self.watch_connection(node, ctx);
+        }
+    }
+
+    /// With acks=0, closing the connection is a broker's only way to say that it no longer leads.
+    fn watch_connection(&mut self, node: BrokerId, ctx: &mut Context<Self>) {
+        let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());
+        self.tasks.spawn_local(async move {
+            if let Ok(connection) = cluster.connection(&Route::Broker(node)).await {
+                connection.ended().await;
+            }
+            tell(&actor, Finished(Completion::Disconnected(node)));
+        });
     }
 
     fn init_producer_id(&mut self, ctx: &mut Context<Self>) {
@@ -98,21 +112,20 @@ impl ProducerActor {
     }
 
     pub(super) fn refresh_if_due(&mut self, ctx: &mut Context<Self>) {
-        let needs = &mut self.metadata;
-        if needs.in_flight || needs.topics.is_empty() || needs.not_before > monotonic_ms() {
+        let Some(Refresh { mut topics, is_full }) = self.metadata.start(monotonic_ms()) else {
             return;
-        }
-        needs.in_flight = true;
-        let age = self.cluster.config().metadata_max_age.as_millis();
-        let stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
-        // A refresh of some topics does not postpone that of the others.
-        needs.stale_at = needs.stale_at.min(stale_at);
-        let topics: Vec<TopicName> = std::mem::take(&mut needs.topics).into_iter().collect();
-        needs.used.extend(topics.iter().cloned());
+        };
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());
+        if is_full {
+            topics.extend(cluster.metadata().topics().map(|(name, _)| name.clone()));
+        }
         self.tasks.spawn_local(async move {
-            let create = cluster.config().auto_create_topics;
-            let failed = cluster.refresh(Some(&topics), create).await;
+            let topics = Vec::from_iter(topics);
+            // Only a record creates its topic, or an idle producer would bring back deleted ones.
+            let failed = match is_full {
+                true => cluster.refresh(Some(&topics), false).await,
+                false => cluster.correct(&topics, cluster.config().auto_create_topics).await,
+            };
             tell(&actor, Finished(Completion::Described(failed)));
         });
     }

@@ -48,9 +48,9 @@ impl Handler<RefreshTopic> for ProducerActor {
     type Result = ();
 
     fn handle(&mut self, RefreshTopic(topic): RefreshTopic, ctx: &mut Context<Self>) {
-        self.metadata.topics.insert(topic);
+        self.metadata.request([topic]);
         // The backoff is for topics that are missing, and this one was just found.
-        self.metadata.not_before = 0;
+        self.metadata.skip_backoff();
         self.drive(Outputs::new(), ctx);
     }
 }

@@ -216,9 +216,7 @@ async fn send(
     match &result {
         Err(ClientError::Refused(E::NotCoordinator | E::CoordinatorNotAvailable)) => {}
         Ok(_) | Err(ClientError::Refused(_)) => return result,
-        // The broker may be back at another address. If this fails too, the next attempt repeats
-        // it.
-        Err(_) => drop(cluster.refresh(Some(&[]), false).await),
+        Err(_) => {}
     }
     match &group {
         Some(route) => cluster.invalidate(route),

@@ -148,7 +148,7 @@ async fn refresh_metadata(shared: &Shared, cluster: &Cluster) {
     loop {
         _ = timeout(config.metadata_max_age, shared.wake_metadata.notified()).await;
         let topics: Vec<_> = shared.state.lock().topics.iter().cloned().collect();
-        let refreshed = cluster.refresh(Some(&topics), config.auto_create_topics).await;
+        let refreshed = cluster.correct(&topics, config.auto_create_topics).await;
         for (topic, code) in refreshed.unwrap_or_default() {
             if let Err(ClientError::Refused(error)) = ClientError::check(code)
                 && !error.is_retriable()

@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use ottla_client::machine::EPOCH_JUMP;
+
 use super::checkpoint::{Checkpoint, Mismatch, StoredPosition};
 
-/// An election raises the leader epoch by one, and a promotion or a topic's recovery by 1,000.
-pub(super) const EPOCH_JUMP: i32 = 500;
-/// A restore raises it by 100,000.
+/// A restore raises the leader epoch by 100,000.
 const RESTORE_JUMP: i32 = 50_000;
 
 /// The response to OffsetForLeaderEpoch.

@@ -294,13 +294,7 @@ struct Polled<'a> {
 
 impl Drop for Polled<'_> {
     fn drop(&mut self) {
-        let rest = self.records.iter().skip(self.delivered).rev();
-        for (partition, first) in
-            BTreeMap::from_iter(rest.map(|it| (it.topic_partition(), it.offset)))
-        {
-            // This fails only if the partition has a new owner.
-            _ = self.consumer.seek(&partition, first);
-        }
+        self.consumer.rewind(self.records.get(self.delivered..).unwrap_or_default());
     }
 }
 

@@ -15,7 +15,6 @@ pub mod share;
 mod standalone;
 mod start;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::{self, IsTerminal};
 use std::pin::{Pin, pin};
@@ -29,7 +28,7 @@ use kafka_protocol::error::ResponseError;
 use options::{From, Options, Source};
 use ottla_client::{Consumer, ConsumerError, ConsumerRecord};
 use ottla_metadata::is_internal_topic;
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::TopicPartition;
 use output::Output;
 use regex::Regex;
 use search::Search;
@@ -364,7 +363,7 @@ impl Reader<'_> {
                 let decoded = match self.select(&mut records).await {
                     Ok(decoded) => decoded,
                     Err(stop) => {
-                        self.rewind(&records);
+                        self.consumer.rewind(&records);
                         return End::Failed(stop);
                     }
                 };
@@ -426,13 +425,13 @@ impl Reader<'_> {
                 }
             }
             if let Err(end) = self.write(ended.as_mut()).await {
-                self.rewind(records.get(first..).unwrap_or_default());
+                self.consumer.rewind(records.get(first..).unwrap_or_default());
                 return Err(end);
             }
             self.count += u64::try_from(next - first).unwrap_or(0);
             first = next;
         }
-        self.rewind(records.get(next..).unwrap_or_default());
+        self.consumer.rewind(records.get(next..).unwrap_or_default());
         failed.map_or(Ok(()), |stop| Err(End::Failed(stop)))
     }
 
@@ -455,20 +454,6 @@ impl Reader<'_> {
             (None, Some(code)) => Err(End::Signalled(code)),
             (Some(Err(error)), _) => Err(write_failure(error)),
             (None, None) => Err(End::Closed),
-        }
-    }
-
-    /// Seeks back over records that were polled but not written, so that they are not committed.
-    fn rewind(&self, records: &[ConsumerRecord]) {
-        let mut first: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-        for record in records {
-            first.entry(record.topic_partition()).or_insert(record.offset);
-        }
-        for (partition, offset) in first {
-            // Seeking fails if the partition has been assigned to another member meanwhile.
-            if let Err(error) = self.consumer.seek(&partition, offset) {
-                eprintln!("WARN {error}");
-            }
         }
     }
 }

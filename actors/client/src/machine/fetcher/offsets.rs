@@ -28,7 +28,27 @@ impl Fetcher {
                 recreated.push(partition.clone());
             }
         }
-        recreated.into_iter().for_each(|partition| self.on_recreated(partition));
+        for partition in recreated {
+            if !self.continue_recovered(&partition, metadata) {
+                self.on_recreated(partition);
+            }
+        }
+    }
+
+    /// Keeps the position if the topic was recovered, and returns whether it was. The log may end
+    /// earlier now, which the validation for its new leader epoch finds.
+    fn continue_recovered(&mut self, partition: &TopicPartition, metadata: &Metadata) -> bool {
+        let version = self.new_version();
+        let Some(state) = self.partitions.get_mut(partition) else { return false };
+        if !metadata.continues(partition, state.leader_epoch) {
+            return false;
+        }
+        tracing::info!(%partition, "the topic was recovered");
+        state.reset(state.phase, version);
+        state.next_fetch = state.position.offset;
+        (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
+        self.discard_buffered(partition);
+        true
     }
 
     /// Gives up a position in the deleted topic. Every record of the new topic was written after

@@ -113,7 +113,7 @@ enum Stage {
     Idle,
     Revoking(Partitions, Next),
     Joining(u64),
-    Choosing(Vec<MemberSubscription>),
+    Choosing { members: Vec<MemberSubscription>, skips_assignment: bool },
     Syncing(u64),
     Synced(Partitions),
     Assigning(Partitions),
@@ -141,6 +141,8 @@ pub(crate) struct Membership {
     /// Whether the member was dropped from its group generation, so that other members may already
     /// own its partitions.
     lost: bool,
+    /// Whether the member has had an assignment since it subscribed.
+    was_assigned: bool,
     rejoin: bool,
     /// Whether the application has exceeded `max.poll.interval.ms`.
     poll_expired: bool,
@@ -174,6 +176,7 @@ impl Membership {
             owned: Partitions::new(),
             last: (Partitions::new(), -1),
             lost: false,
+            was_assigned: false,
             rejoin: false,
             poll_expired: false,
             failed: false,
@@ -212,6 +215,12 @@ impl Membership {
             member_id: self.member_id.clone(),
             instance_id: self.config.instance_id.clone(),
         }
+    }
+
+    /// Whether the member has lost its generation, and has not joined again.
+    #[must_use]
+    pub(crate) fn is_former_member(&self) -> bool {
+        self.was_assigned && self.generation < 0
     }
 
     /// The partitions that the member owns.
@@ -350,7 +359,14 @@ impl Membership {
         out: &mut Outputs,
     ) {
         if in_poll {
-            self.poll_expired = false;
+            // The session of a static member has run on without heartbeats.
+            let session_end = self.heartbeat_at.saturating_add(self.config.session_timeout_ms);
+            if std::mem::take(&mut self.poll_expired)
+                && !self.announces_leave()
+                && now.monotonic_ms + self.config.heartbeat_interval_ms >= session_end
+            {
+                self.reset_member();
+            }
         } else if !self.poll_expired
             && self.is_member()
             && now.monotonic_ms >= self.expires(last_poll_at)
@@ -388,6 +404,7 @@ impl Membership {
         }
         self.reset_member();
         self.joined_topics.clear();
+        self.was_assigned = false;
         (self.lost, self.rejoin) = (false, !self.topics.is_empty());
     }
 
@@ -413,7 +430,7 @@ impl Membership {
     /// the poll interval has expired.
     fn should_heartbeat(&self) -> bool {
         let waits =
-            matches!(self.stage, Stage::Joining(_) | Stage::Choosing(_) | Stage::Syncing(_));
+            matches!(self.stage, Stage::Joining(_) | Stage::Choosing { .. } | Stage::Syncing(_));
         self.generation >= 0 && !waits && !self.poll_expired
     }
 
@@ -487,6 +504,7 @@ impl Membership {
         let added = assigned.difference(&self.owned).cloned().collect();
         self.last = (assigned.clone(), self.generation);
         self.owned = assigned.clone();
+        self.was_assigned = true;
         out.push(Output::Assign { all: assigned.clone(), added });
         self.stage = Stage::Assigning(assigned);
     }

@@ -40,7 +40,7 @@ impl Membership {
         self.is_leader = response.leader.as_str() == self.member_id;
         self.counts.clear();
         self.led.clear();
-        if !self.is_leader || response.skip_assignment {
+        if !self.is_leader {
             return self.sync(assignor.name().to_owned(), Vec::new(), out);
         }
         let members = response.members.iter().filter_map(|member| {
@@ -50,20 +50,24 @@ impl Membership {
         });
         let members: Vec<_> = members.collect();
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
-        self.stage = Stage::Choosing(members);
+        self.stage = Stage::Choosing { members, skips_assignment: response.skip_assignment };
         out.push(Output::NeedTopics(topics));
     }
 
     /// Computes the assignment as group leader, once the metadata of the group's topics has
-    /// arrived.
+    /// arrived. A static leader that has restarted assigns nothing, but watches the topics all the
+    /// same (KIP-814).
     pub(crate) fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
-        let (Stage::Choosing(members), Some(assignor)) = (&self.stage, &self.assignor) else {
+        let (Stage::Choosing { members, skips_assignment }, Some(assignor)) =
+            (&self.stage, &self.assignor)
+        else {
             return;
         };
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
         let counts = count(metadata, &topics);
         self.led = topics;
-        let assignments = assignor.assign(&counts, members);
+        let assignments =
+            if *skips_assignment { Vec::new() } else { assignor.assign(&counts, members) };
         self.counts = counts;
         self.sync(assignor.name().to_owned(), assignments, out);
     }
@@ -195,6 +199,7 @@ impl Membership {
         self.stage = Stage::Idle;
         self.generation = -1;
         self.is_leader = false;
+        self.lost = !self.owned.is_empty();
         out.push(Output::Fatal(error));
     }
 }

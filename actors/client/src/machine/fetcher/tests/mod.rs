@@ -457,6 +457,21 @@ fn a_recreated_topic_is_read_from_its_beginning_without_having_been_missing() {
 }
 
 #[test]
+fn a_recovered_topic_is_continued_up_to_its_restore_point() {
+    let (old, recovered) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1_001)]));
+    for (end, continues_at) in [(9, 5), (3, 3)] {
+        let (mut fetcher, id) = reading(ResetPolicy::Earliest, &old);
+        let unknown = data(0, ResponseError::UnknownTopicId.code(), None);
+        fetcher.on_fetched(Tick::at(1), id, &fetched(0, vec![unknown]), &mut Outputs::new());
+        let [Output::EpochEnds { id, .. }] = poll(&mut fetcher, 101, &recovered)[..] else {
+            panic!("the position is not validated")
+        };
+        fetcher.on_epoch_ends(Tick::at(102), id, &epoch_end(0, 1, end), &mut Outputs::new());
+        assert_eq!(the_fetch(&poll(&mut fetcher, 102, &recovered)).1, [(0, continues_at)]);
+    }
+}
+
+#[test]
 fn a_stale_topic_id_does_not_undo_a_seek_or_a_committed_offset() {
     let (old, new) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
     let (mut fetcher, id) = reading(ResetPolicy::Earliest, &old);
