@@ -56,6 +56,8 @@ pub(crate) struct RunConfig {
     pub(crate) damages_files: bool,
     /// Whether the cluster must recover while the clients still run.
     pub(crate) demands_progress: bool,
+    /// Whether slow consumers work through a backlog.
+    pub(crate) has_backlog: bool,
     pub(crate) variation: Variation,
 }
 
@@ -121,6 +123,7 @@ impl RunConfig {
             may_lose_records: has_outage && (machines > 1 || losses > 0),
             damages_files: plan.iter().any(|event| event.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
+            has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
             variation: Variation::draw(seed, options),
         }
     }

@@ -57,6 +57,25 @@ fn a_run_with_tenants_holds_and_is_reproducible() {
     assert_eq!((first.trace, first.actions), (second.trace, second.actions));
 }
 
+/// Only without faults must each member know what it owns.
+#[test]
+#[ignore = "gate"]
+fn slow_consumers_get_and_commit_only_their_own_records() {
+    for seed in 0..4 {
+        let options = Options {
+            length: Duration::from_secs(40),
+            faults: Vec::new(),
+            machines: 1,
+            workloads: vec![Workload::Groups],
+            zookeeper: false,
+            backup: false,
+            is_swarm: true,
+        };
+        let outcome = run(seed, &options);
+        assert!(outcome.violations.is_empty(), "{outcome:#?}");
+    }
+}
+
 #[test]
 #[ignore = "full"]
 fn the_first_seeds_hold() {

@@ -18,6 +18,8 @@ pub(crate) const OUTPUT: &str = "x";
 /// The number of transactional ids. Each has a partition of `__transaction_state` to itself, and
 /// commits the group offset of one partition of the output topic.
 pub(crate) const TRANSACTIONAL_IDS: i32 = 2;
+/// The topic of the slow consumers, with as many partitions as the plain one.
+pub(crate) const BACKLOG: &str = "b";
 /// The topic of the share group.
 pub(crate) const QUEUE: &str = "q";
 pub(crate) const QUEUE_PARTITIONS: i32 = 2;
@@ -55,6 +57,9 @@ pub(crate) fn ledger_partitions(config: &RunConfig) -> Vec<TopicPartition> {
 /// Returns the partitions that producers write to.
 pub(crate) fn user_partitions(config: &RunConfig) -> Vec<TopicPartition> {
     let mut all = [partitions(), ledger_partitions(config)].concat();
+    if config.has_backlog {
+        all.extend(partitions_of(BACKLOG, PARTITIONS));
+    }
     if config.runs(Workload::Queues) {
         all.extend(partitions_of(QUEUE, QUEUE_PARTITIONS));
         all.extend(partitions_of(DEAD_LETTERS, 1));
@@ -100,6 +105,10 @@ pub(crate) fn new_topics(config: &RunConfig) -> Vec<NewTopic> {
             NewTopic::new(OUTPUT, TRANSACTIONAL_IDS),
             &[("retention.bytes", "-1")],
         ));
+    }
+    if config.has_backlog {
+        topics
+            .push(with_settings(NewTopic::new(BACKLOG, PARTITIONS), &[("retention.bytes", "-1")]));
     }
     if config.runs(Workload::Queues) {
         let keeps_all = ("retention.bytes", "-1");

@@ -1,14 +1,19 @@
-//! Checks the traffic on one connection: each request gets exactly one response, in order.
+//! Checks the traffic on one connection: each request gets exactly one response, in order, unless
+//! it is a Produce request with acks=0.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kafka_protocol::messages::ApiKey;
 use tokio::time::Instant;
 
-/// The size of a request's length, API key, version and correlation id.
-const REQUEST_HEADER_SIZE: usize = 12;
-/// The size of a response's length and correlation id.
-const RESPONSE_HEADER_SIZE: usize = 8;
+/// How much of a frame is read: enough for a request's header, and the acks of a Produce request.
+const HEAD_SIZE: usize = 64;
+/// Where the fields of a frame start.
+const API_KEY_AT: usize = 4;
+const REQUEST_ID_AT: usize = 8;
+const CLIENT_ID_AT: usize = 12;
+const RESPONSE_ID_AT: usize = 4;
 
 /// A request this recent does not count as left unanswered when the broker closes the connection,
 /// because the broker may close an idle connection just as a request arrives.
@@ -27,9 +32,12 @@ impl Wire {
     /// Processes bytes written by the client, which arrive at `at`.
     pub(crate) fn on_request_bytes(&mut self, bytes: &[u8], at: Instant) {
         let Self { requests, pending, .. } = self;
-        requests.take(bytes, REQUEST_HEADER_SIZE, |header| {
-            crate::coverage::note_request(i16::from_be_bytes([header[4], header[5]]));
-            pending.push_back((correlation_id(header), at));
+        requests.take(bytes, |head| {
+            let api_key = i16::from_be_bytes(field(head, API_KEY_AT));
+            crate::coverage::note_request(api_key);
+            if api_key != ApiKey::Produce as i16 || !has_acks_0(head) {
+                pending.push_back((i32::from_be_bytes(field(head, REQUEST_ID_AT)), at));
+            }
         });
     }
 
@@ -37,8 +45,8 @@ impl Wire {
     pub(crate) fn on_response_bytes(&mut self, bytes: &[u8]) -> Option<String> {
         let Self { responses, pending, .. } = self;
         let mut violation = None;
-        responses.take(bytes, RESPONSE_HEADER_SIZE, |header| {
-            let id = correlation_id(header);
+        responses.take(bytes, |head| {
+            let id = i32::from_be_bytes(field(head, RESPONSE_ID_AT));
             let next = pending.pop_front().map(|(next, _)| next);
             if next != Some(id) {
                 violation = Some(format!("response has correlation id {id}, expected {next:?}"));
@@ -54,39 +62,40 @@ impl Wire {
     }
 }
 
-/// The correlation id, with which the header of a request or a response ends.
-fn correlation_id(header: &[u8]) -> i32 {
-    i32::from_be_bytes(header.last_chunk().copied().unwrap_or_default())
+fn field<const N: usize>(head: &[u8], at: usize) -> [u8; N] {
+    head.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0xff; N])
 }
 
-/// A parser for a stream of frames that reads only their headers.
+/// Whether the client id of a Produce request in a flexible version is followed by no tagged
+/// fields, no transactional id and acks=0, which are all encoded as zeros.
+fn has_acks_0(head: &[u8]) -> bool {
+    let client_id = usize::try_from(i16::from_be_bytes(field(head, CLIENT_ID_AT))).unwrap_or(0);
+    field(head, CLIENT_ID_AT + 2 + client_id) == [0; 4]
+}
+
+/// A parser for a stream of frames that reads only their first bytes.
 #[derive(Debug, Default)]
 struct Frames {
     head: Vec<u8>,
-    /// The number of bytes of the current frame that remain after its header.
+    /// The number of bytes of the current frame that remain after its head.
     left: usize,
 }
 
 impl Frames {
-    /// Consumes the next bytes of the stream, and calls `each` with each header.
-    fn take(&mut self, mut bytes: &[u8], head: usize, mut each: impl FnMut(&[u8])) {
-        while !bytes.is_empty() {
-            let missing = head - self.head.len();
-            let (now, later) = bytes.split_at(bytes.len().min(missing.max(self.left)));
+    /// Consumes the next bytes of the stream, and calls `each` with the head of each frame.
+    fn take(&mut self, mut bytes: &[u8], mut each: impl FnMut(&[u8])) {
+        loop {
+            let skipped = self.left.min(bytes.len());
+            self.left -= skipped;
+            let Some((next, later)) = bytes[skipped..].split_first() else { return };
+            self.head.push(*next);
             bytes = later;
-            if missing == 0 {
-                self.left -= now.len();
-            } else {
-                self.head.extend_from_slice(now);
-                if self.head.len() < head {
-                    continue;
-                }
-                let length = self.head.first_chunk().copied().unwrap_or_default();
-                let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(0);
-                self.left = (length + 4).saturating_sub(head);
+            let Ok(length) = usize::try_from(i32::from_be_bytes(field(&self.head, 0))) else {
+                continue;
+            };
+            if self.head.len() == HEAD_SIZE.min(4 + length) {
                 each(&self.head);
-            }
-            if self.left == 0 {
+                self.left = 4 + length - self.head.len();
                 self.head.clear();
             }
         }
@@ -120,7 +129,7 @@ mod tests {
 
     #[test]
     fn pieces_of_any_size_are_put_together() {
-        let requests = [request(1, 0), request(2, 30), request(3, 5)].concat();
+        let requests = [request(1, 0), request(2, 90), request(3, 5)].concat();
         let responses = [response(1, 9), response(2, 0), response(3, 40)].concat();
         for size in 1..20 {
             let mut wire = Wire::default();

@@ -6,10 +6,12 @@
 //! | `keys` | the producers of the compacted topic |
 //! | `transactions` | the transactional applications |
 //! | `members` | the members of a KIP-848 group |
+//! | `backlog` | the slow members of a group, with every way to commit |
 //! | `queue` | the producer and the workers of a share group |
 //! | `tenant`, `monitor` | the owners of short-lived topics, and a client that describes them |
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
+mod backlog;
 mod committed;
 pub(crate) mod groups;
 mod keys;
@@ -125,6 +127,9 @@ impl Clients {
         }
         if config.runs(Workload::Groups) {
             tasks.push(spawn(self.clone().run_members()));
+        }
+        if config.has_backlog {
+            tasks.push(spawn(self.clone().run_backlog()));
         }
         if config.runs(Workload::Queues) {
             tasks.push(spawn(self.clone().run_queue()));
