@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
+use ottla_wire::record::BatchHeader;
 
 use super::{
     DirInventory, FoundLog, ImportHints, Inventory, StartupConflict, StartupSettings,
@@ -18,8 +19,8 @@ use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::{
-    Checkpoint, DirEntry, DirOrigin, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
-    read_partition_metadata,
+    Checkpoint, DirEntry, DirOrigin, Disk, LogDir, MetadataScan, OpenMode, StorageError,
+    read_leader_epochs, read_partition_metadata,
 };
 
 /// The file that identifies a log directory.
@@ -264,20 +265,35 @@ impl FoundLog {
     pub fn traces(&self, disk: &dyn Disk) -> ImportHints {
         let dir = self.dir.join(self.partition.dir_name());
         let epochs = read_leader_epochs(disk, &dir).unwrap_or_default();
-        let snapshots: BTreeMap<_, _> = disk
-            .list(&dir)
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|file| match names::classify(&file.name) {
-                FileKind::Snapshot(offset) => Some((offset, file.name)),
+        let (mut snapshots, mut segments) = (BTreeMap::new(), BTreeMap::new());
+        for file in disk.list(&dir).unwrap_or_default() {
+            match names::classify(&file.name) {
+                FileKind::Snapshot(offset) => snapshots.insert(offset, file.name),
+                FileKind::Log(offset) if file.len > 0 => segments.insert(offset, file.name),
                 _ => None,
-            })
-            .collect();
+            };
+        }
         let newest = snapshots.last_key_value().and_then(|(_, name)| {
             let content = disk.read_small(&dir.join(name), MAX_SNAPSHOT).ok()??;
             decode_snapshot(&content).ok()?.into_iter().map(|(id, _)| id).max()
         });
-        let epoch = epochs.last().map_or(LeaderEpoch(0), |last| last.epoch);
-        ImportHints { epoch, producer_id: newest }
+        let of_batches = || last_batch_epoch(disk, &dir.join(segments.last_key_value()?.1));
+        let epoch = epochs.last().map(|last| last.epoch).or_else(of_batches);
+        ImportHints { epoch: epoch.unwrap_or(LeaderEpoch(0)), producer_id: newest }
     }
+}
+
+/// The leader epoch at the end of a segment, for a log without its checkpoint. Followers refuse the
+/// batches of an epoch above their leader's.
+fn last_batch_epoch(disk: &dyn Disk, segment: &Path) -> Option<LeaderEpoch> {
+    let file = disk.open(segment, OpenMode::Read).ok()?;
+    let (mut position, mut epoch) = (0, None);
+    let mut bytes = [0; BatchHeader::SIZE];
+    while file.read_at(&mut bytes, position).is_ok_and(|read| read == bytes.len())
+        && let Ok(header) = BatchHeader::parse(&bytes)
+    {
+        epoch = Some(header.partition_leader_epoch);
+        position += header.size_in_bytes() as u64;
+    }
+    epoch.filter(|epoch| epoch.0 >= 0)
 }

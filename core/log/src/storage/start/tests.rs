@@ -2,16 +2,19 @@
 //! abandoned.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
+use std::io::IoSlice;
 use std::path::Path;
 
 use ottla_metadata::{
     MetadataImage, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use ottla_wire::base::{BrokerId, LeaderEpoch};
+use ottla_wire::record::{BatchBuilder, Compression};
 use proptest::prelude::*;
 
 use super::*;
-use crate::storage::MetadataFault;
+use crate::storage::crash::CrashDisk;
+use crate::storage::{Disk, MetadataFault, OpenMode};
 
 const A: Uuid = Uuid::from_u128(0xa);
 const B: Uuid = Uuid::from_u128(0xb);
@@ -607,4 +610,24 @@ proptest! {
             Err(refusal) => prop_assert!(false, "{refusal}"),
         }
     }
+}
+
+#[test]
+fn a_log_without_its_epoch_checkpoint_is_imported_at_the_epoch_of_its_last_batch() {
+    let (disk, dir) = (CrashDisk::new(), Path::new("/a/t-0"));
+    disk.create_dir_all(dir).unwrap();
+    let batches = [(0, 2), (1, 5)].map(|(offset, epoch)| {
+        let mut builder = BatchBuilder::new();
+        builder.push(0, None, Some(b"value"), &[]);
+        let mut batch = builder.finish(Compression::None);
+        batch.header.base_offset = Offset(offset);
+        batch.header.partition_leader_epoch = LeaderEpoch(epoch);
+        batch.to_bytes()
+    });
+    for (base, bytes) in [(0, batches.concat()), (2, Vec::new())] {
+        let file = disk.open(&dir.join(format!("{base:020}.log")), OpenMode::Create).unwrap();
+        file.write_at(&[IoSlice::new(&bytes)], 0).unwrap();
+    }
+    let log = FoundLog { dir: "/a".into(), partition: TopicPartition::new("t", 0), topic_id: None };
+    assert_eq!(log.traces(&disk).epoch, LeaderEpoch(5));
 }
