@@ -124,6 +124,14 @@ impl<S: Service> Coordinators<S> {
         self.routes.all().into_iter().map(|(index, _)| index).collect()
     }
 
+    /// The partitions that a listing must cover. They come from `image`, because clients go by that
+    /// and a coordinator may not be running yet.
+    pub(crate) fn indexes_to_list(image: &MetadataImage, broker: BrokerId) -> Vec<i32> {
+        let partitions = image.topic(S::TOPIC).into_iter().flat_map(|it| &it.partitions);
+        let listed = partitions.zip(0..).filter(|(it, _)| it.leader == broker);
+        listed.map(|(_, index)| index).collect()
+    }
+
     /// Sends a request to the coordinator of `key`, a group id or a transactional id. `done`
     /// receives the response, which may be an error.
     pub fn call(
@@ -182,6 +190,15 @@ pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, key: &str) -> O
     let partition = image.partition(topic, partition_for(key, count))?;
     let leader = image.broker(partition.leader).filter(|_| partition.has_leader())?;
     leader.is_active().then_some(leader.id)
+}
+
+/// The error of a listing that one coordinator has failed with `error`. `NotCoordinator` does not
+/// mean that another broker lists that partition, and clients would not retry after it.
+pub(crate) fn listing_error(error: ResponseError) -> ResponseError {
+    match error {
+        ResponseError::NotCoordinator => ResponseError::CoordinatorLoadInProgress,
+        other => other,
+    }
 }
 
 fn partition_count<S: Service>(image: &MetadataImage) -> i32 {

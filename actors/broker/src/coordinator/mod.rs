@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Actor, Addr, AsyncContext, Context};
 use arc_swap::ArcSwap;
 pub use handle::Coordinators;
-pub(crate) use handle::coordinator_of;
+pub(crate) use handle::{coordinator_of, listing_error};
 use log::CoordinatorLog;
 use messages::{Notify, ResponsePort};
 use ottla_config::Settings;

@@ -17,10 +17,11 @@ use ottla_coordinator::group::{
     Call, Caller, DeletedTopic, GroupCoordinator, GroupView, Request, Response, TopicChange,
 };
 use ottla_metadata::{ImageDelta, MetadataImage};
+use ottla_wire::base::BrokerId;
 use ottla_wire::record::Marker;
 use service::GroupService;
 
-use crate::coordinator::{CoordinatorHost, Coordinators, Service};
+use crate::coordinator::{CoordinatorHost, Coordinators, Service, listing_error};
 use crate::share_state::Persister;
 
 /// The maximum number of groups and offsets that a scan visits at once.
@@ -83,6 +84,11 @@ impl GroupsHandle {
     /// Returns the offsets topic partitions that are coordinated here.
     pub(crate) fn indexes(&self) -> Vec<i32> {
         self.0.indexes()
+    }
+
+    /// The offsets topic partitions that the ListGroups response of `broker` must cover.
+    pub(crate) fn indexes_to_list(image: &MetadataImage, broker: BrokerId) -> Vec<i32> {
+        Coordinators::<GroupService>::indexes_to_list(image, broker)
     }
 
     /// Sends a call to the coordinator of `group`; `done` receives the response, which may be an
@@ -154,16 +160,14 @@ impl GroupsHandle {
     }
 }
 
-/// Merges the ListGroups responses of all coordinators, skipping those whose partition this broker
-/// no longer leads.
+/// Merges the ListGroups responses of all coordinators. It fails if any of them has.
 pub(crate) fn merge_listings(responses: Vec<Option<Response>>) -> ListResult {
     let mut groups = Vec::new();
     for response in responses {
-        match response {
-            Some(Response::List(Err(ResponseError::NotCoordinator))) => {}
-            Some(Response::List(listed)) => groups.extend(listed?),
-            _ => {}
-        }
+        let Some(Response::List(listed)) = response else {
+            return Err(ResponseError::CoordinatorNotAvailable);
+        };
+        groups.extend(listed.map_err(listing_error)?);
     }
     Ok(groups)
 }

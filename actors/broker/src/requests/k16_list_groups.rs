@@ -14,7 +14,7 @@ use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
 use super::{Request, group_call};
-use crate::group::merge_listings;
+use crate::group::{GroupsHandle, merge_listings};
 use crate::node::Node;
 
 /// Queries every coordinator on this broker.
@@ -32,7 +32,7 @@ async fn serve(request: Request, call: group::Request) {
         let done = |response| reply.send(Some(response));
         node.groups.call_index(index, caller.clone(), call.clone(), done);
     };
-    let indexes = request.node.groups.indexes();
+    let indexes = GroupsHandle::indexes_to_list(&request.node.image.load(), request.node.broker_id);
     let listed = request.fan_out(indexes, group_call::response_memory, send).await;
     let Some((request, responses)) = listed else { return };
     let response = ListGroupsResponse::default();

@@ -18,7 +18,8 @@ use ottla_wire::base::ProducerId;
 use regex_lite::{Regex, RegexBuilder};
 
 use super::Request;
-use crate::transaction::{requested_coordinators, wire_id};
+use crate::coordinator::listing_error;
+use crate::transaction::{TransactionsHandle, requested_coordinators, wire_id};
 
 /// The limit on a compiled pattern, which bounds the time to match each byte of an id.
 const PATTERN_BYTES: usize = 32 << 10;
@@ -69,11 +70,12 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
     if requested.is_some() && node.access.is_some() && !request.may_as_node(Operation::Describe) {
         return reject(request, ResponseError::ClusterAuthorizationFailed);
     }
-    let skips_moved = requested.is_none();
+    let lists_all = requested.is_none();
+    let all = || TransactionsHandle::indexes_to_list(&node.image.load(), node.broker_id);
     // `None` once memory is short: the rest is then only measured.
     let mut kept = Some(Vec::new());
     let mut has_hidden = false;
-    for index in requested.unwrap_or_else(|| node.transactions.indexes()) {
+    for index in requested.unwrap_or_else(all) {
         let keep = |mut page: Vec<Listing>| {
             let found = page.len();
             page.retain(|it| {
@@ -92,7 +94,7 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
             }
         };
         match node.transactions.list(index, &filter, keep).await {
-            Err(ResponseError::NotCoordinator) if skips_moved => {}
+            Err(error) if lists_all => return reject(request, listing_error(error)),
             Err(error) => return reject(request, error),
             Ok(()) => {}
         }

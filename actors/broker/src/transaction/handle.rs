@@ -231,9 +231,10 @@ impl TransactionsHandle {
         }
     }
 
-    /// The partitions of the transaction topic that are coordinated here.
-    pub(crate) fn indexes(&self) -> Vec<i32> {
-        self.0.coordinators.indexes()
+    /// The partitions of the transaction topic that the ListTransactions response of `broker` must
+    /// cover.
+    pub(crate) fn indexes_to_list(image: &MetadataImage, broker: BrokerId) -> Vec<i32> {
+        Coordinators::<TransactionService>::indexes_to_list(image, broker)
     }
 
     /// Passes the ids of one coordinator of this broker to `each`, a page at a time.

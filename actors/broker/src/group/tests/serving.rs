@@ -156,6 +156,9 @@ fn a_resigned_coordinator_serves_no_requests() {
         assert!(coordinated.groups.indexes().is_empty());
         let code = ResponseError::NotCoordinator.code();
         assert_eq!(coordinated.commit("simple", 1).await, code);
+        let listed = coordinated.call(5, Request::list(&[], &[])).await;
+        let merged = crate::group::merge_listings(vec![Some(listed)]);
+        assert_eq!(merged, Err(ResponseError::CoordinatorLoadInProgress));
         assert!(coordinated.rig.close().await);
     });
 }
