@@ -13,15 +13,18 @@ impl<S: Service> Handler<Call<S>> for CoordinatorActor<S> {
     type Result = ();
 
     fn handle(&mut self, call: Call<S>, ctx: &mut Context<Self>) {
+        let now = now();
+        self.report_refusals(now);
         // Another broker may already have acknowledged newer state. A coordinator that is loading
         // takes the call, because its partition may just be starting to lead.
         if self.runtime.loaded().is_some() && !self.log.is_led() {
-            return call.reply.send(None);
+            call.reply.send(None);
+            return self.run(ctx);
         }
         self.last_waiter += 1;
         let waiter = Waiter(self.last_waiter);
         self.waiters.insert(waiter, call.reply);
-        self.runtime.on_request(now(), call.request, waiter, &mut self.out);
+        self.runtime.on_request(now, call.request, waiter, &mut self.out);
         self.run(ctx);
     }
 }

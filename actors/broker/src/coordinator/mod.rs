@@ -28,9 +28,10 @@ use ottla_coordinator::runtime::{Coordinator, Output, Runtime, RuntimeSettings, 
 use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice, Supervisor, tell};
-use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch};
+use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Tick};
 use ottla_wire::record::Compression;
 
+use crate::controller::cluster::Cluster;
 use crate::partition::Partitions;
 
 type Request<S> = <<S as Service>::Machine as Coordinator>::Request;
@@ -90,9 +91,16 @@ pub struct CoordinatorHost {
     pub partitions: Arc<Partitions>,
     /// The supervisor of the coordinators.
     pub supervisor: Supervisor,
+    /// The broker's cluster, unless it stands alone.
+    pub(crate) cluster: Option<Arc<Cluster>>,
 }
 
 impl CoordinatorHost {
+    /// Identifies the broker's current lease. Without one, calls do not reach its coordinators.
+    fn lease_number(&self) -> Option<u64> {
+        self.cluster.as_ref().map_or(Some(0), |cluster| cluster.status.lease_number())
+    }
+
     /// False while topics may be missing from the metadata because they are yet to be imported.
     pub(crate) fn knows_all_topics(&self) -> bool {
         UnknownLogsPolicy::from_name(&self.settings.ottla_unknown_logs) != UnknownLogsPolicy::TakeIn
@@ -161,6 +169,8 @@ pub(crate) struct CoordinatorActor<S: Service> {
     /// The reply ports of pending calls, by the waiter id that the state machine uses.
     waiters: HashMap<Waiter, ResponsePort<S>>,
     last_waiter: u64,
+    /// The broker's lease at the last call or deadline.
+    lease_number: Option<u64>,
     deadlines: DeadlineDriver,
     exit_notice: ExitNotice,
 }
@@ -185,6 +195,7 @@ impl<S: Service> CoordinatorActor<S> {
         };
         Self {
             runtime: start_runtime(&service, &host, &log, &mut out),
+            lease_number: host.lease_number(),
             service,
             host,
             log,
@@ -194,6 +205,15 @@ impl<S: Service> CoordinatorActor<S> {
             last_waiter: 0,
             deadlines: DeadlineDriver::with_grace(),
             exit_notice,
+        }
+    }
+
+    /// Tells the runtime if calls are refused, or have been since the last call or deadline.
+    fn report_refusals(&mut self, now: Tick) {
+        let lease = self.host.lease_number();
+        let has_lapsed = std::mem::replace(&mut self.lease_number, lease) != lease;
+        if has_lapsed || lease.is_none() || !self.log.is_led() {
+            self.runtime.on_refusal(now);
         }
     }
 

@@ -50,7 +50,9 @@ impl<S: Service> CoordinatorActor<S> {
 
     fn on_deadline(&mut self, ctx: &mut Context<Self>) {
         self.deadlines.fired();
-        self.runtime.on_time(now(), &mut self.out);
+        let now = now();
+        self.report_refusals(now);
+        self.runtime.on_time(now, &mut self.out);
         self.run(ctx);
     }
 }

@@ -105,6 +105,7 @@ impl ReplicaHandles {
             image: Arc::clone(&self.image),
             partitions: Arc::clone(&self.partitions),
             supervisor: self.supervisor.clone(),
+            cluster: self.controller.cluster().cloned(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Tick, TimerWheel};
+use ottla_wire::base::{Tick, TimerId, TimerWheel};
 pub(super) use ottla_wire::codec::text as wire_string;
 use ottla_wire::record::Marker;
 
@@ -27,6 +27,9 @@ use super::{
     TopicChange,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Sequence, Waiter};
+
+/// How long no timer fires after a call was refused.
+const PAUSE_MS: u64 = 500;
 
 /// The coordinator's settings, named after Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +105,8 @@ pub struct GroupCoordinator {
     pub(super) last_removal: Sequence,
     pub(super) offsets: Offsets,
     pub(super) timers: TimerWheel<Timer>,
+    /// Set after a refusal: when the members' timeouts start afresh. No timer fires before then.
+    paused_until: Option<u64>,
     pub(super) pending_offsets: PendingOffsets,
     pub(super) guards: Guards,
     pub(super) writes: Writes,
@@ -126,6 +131,7 @@ impl GroupCoordinator {
             last_removal: Sequence::default(),
             offsets: Offsets::default(),
             timers: TimerWheel::new(),
+            paused_until: None,
             pending_offsets: PendingOffsets::default(),
             guards: Guards::default(),
             writes: Writes::default(),
@@ -160,6 +166,30 @@ impl GroupCoordinator {
         if members.len() > self.settings.max_size {
             tracing::info!(group = %id, size = members.len(), "group exceeds its maximum size");
             self.prepare_rebalance(now, id, out);
+        }
+    }
+
+    /// Gives every member its full time for the next heartbeat, and for its part of a rebalance.
+    fn restart_timeouts(&mut self, now: Tick, out: &mut Outputs) {
+        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
+            let group = &self.groups[&id];
+            let armed = |timer: Option<TimerId>| self.timers.get(timer?);
+            let is_joining = matches!(armed(group.join_timer), Some(Timer::Join(_)));
+            let is_syncing = armed(group.sync_timer).is_some();
+            // A new member sends no heartbeats until its JoinGroup is answered.
+            let members = group.members.values().filter(|member| !member.is_new);
+            for member in members.map(|it| Arc::clone(&it.id)).collect::<Vec<_>>() {
+                self.restart_session(now, &id, &member);
+            }
+            if is_joining {
+                self.wait_for_joins(now, &id);
+            }
+            if is_syncing {
+                self.wait_for_syncs(now, &id);
+            }
+        }
+        for id in self.modern.keys().cloned().collect::<Vec<_>>() {
+            self.visit(now, &id, out, &|group, cx| group.restart_timeouts(cx));
         }
     }
 
@@ -363,8 +393,18 @@ impl Coordinator for GroupCoordinator {
         self.finish_write(now, write, outcome, out);
     }
 
+    fn on_refusal(&mut self, now: Tick) {
+        self.paused_until = Some(now.monotonic_ms.saturating_add(PAUSE_MS));
+    }
+
     /// Fires every due timer, except those that the handler of an earlier timer cancels.
     fn on_time(&mut self, now: Tick, out: &mut Outputs) {
+        if self.paused_until.is_some_and(|until| now.monotonic_ms < until) {
+            return;
+        }
+        if self.paused_until.take().is_some() {
+            self.restart_timeouts(now, out);
+        }
         // Bound the loop: timers armed by these handlers fire on the next call.
         for _ in 0..self.timers.len() {
             let Some(timer) = self.timers.next_due(now.monotonic_ms) else { break };
@@ -391,7 +431,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn next_deadline(&self) -> Option<u64> {
-        self.timers.next_deadline()
+        self.paused_until.or_else(|| self.timers.next_deadline())
     }
 
     fn validate(&self) -> usize {

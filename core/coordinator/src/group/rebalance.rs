@@ -46,7 +46,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn wait_for_joins(&mut self, now: Tick, id: &GroupId) {
+    pub(super) fn wait_for_joins(&mut self, now: Tick, id: &GroupId) {
         let Some(group) = self.groups.get(id) else { return };
         let deadline = now.monotonic_ms.saturating_add(millis(group.rebalance_timeout_ms()));
         let timer = self.timers.insert(deadline, Timer::Join(Arc::clone(id)));

@@ -148,10 +148,19 @@ impl<C: Coordinator> Runtime<C> {
         }
         if self.is_stale || self.outbox.is_full() {
             let response = C::error_response(&request, ResponseError::CoordinatorNotAvailable);
+            self.machine.on_refusal(now);
             return out.push(Output::Reply(waiter, response));
         }
         self.machine.on_request(now, request, waiter, &mut self.outbox);
         self.advance(now, out);
+    }
+
+    /// The broker refuses the coordinator's calls, or has since the last input. See
+    /// [`Coordinator::on_refusal`].
+    pub fn on_refusal(&mut self, now: Tick) {
+        if self.loading.is_none() {
+            self.machine.on_refusal(now);
+        }
     }
 
     /// Handles the result of an [`Output::Effect`] of this runtime.
@@ -186,6 +195,9 @@ impl<C: Coordinator> Runtime<C> {
         if self.retry_at.take_if(|at| *at <= now.monotonic_ms).is_some() {
             let rejected = self.in_flight.front().expect("a batch waits for its retry");
             out.push(Output::Append(rejected.append.clone()));
+        }
+        if self.outbox.is_full() {
+            self.machine.on_refusal(now);
         }
         self.machine.on_time(now, &mut self.outbox);
         self.advance(now, out);

@@ -117,6 +117,10 @@ pub trait Coordinator: Sized + 'static {
     ) {
     }
 
+    /// Calls are being refused, or have been since the last one that was handled, so a client's
+    /// silence proves nothing. Repeated before each [`on_time`](Self::on_time) while that lasts.
+    fn on_refusal(&mut self, _now: Tick) {}
+
     /// Fires the timers that are due.
     fn on_time(&mut self, now: Tick, out: &mut Outbox<Self>);
 

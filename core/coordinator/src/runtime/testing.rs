@@ -138,6 +138,14 @@ impl<C: Coordinator> Driver<C> {
         self.input(Runtime::on_time);
     }
 
+    /// Lets time pass while the broker refuses all calls.
+    pub(crate) fn refuse_for(&mut self, ms: u64) {
+        for _ in 0..ms / 100 {
+            self.input(|runtime, now, _| runtime.on_refusal(now));
+            self.advance(100);
+        }
+    }
+
     /// Commits the oldest append in flight, or rejects it without writing it.
     pub(crate) fn finish_append(&mut self, result: Result<(), ResponseError>) {
         let Some(append) = self.in_flight.pop_front() else { return };

@@ -15,6 +15,8 @@ use super::wire::NodeIdentity;
 pub(crate) struct NodeStatus {
     machine: Mutex<Lifecycle>,
     lease_deadline_ms: AtomicU64,
+    /// How often the lease has begun: at the start, and after each expiry.
+    lease_number: AtomicU64,
     quorum_deadline_ms: AtomicU64,
     is_self_fenced: AtomicBool,
     found_duplicate: Notify,
@@ -26,6 +28,7 @@ impl NodeStatus {
         Self {
             machine: Mutex::new(Lifecycle::new(identity.node_id, identity.incarnation_id)),
             lease_deadline_ms: AtomicU64::new(0),
+            lease_number: AtomicU64::new(0),
             quorum_deadline_ms: AtomicU64::new(0),
             is_self_fenced: AtomicBool::new(false),
             found_duplicate: Notify::new(),
@@ -45,7 +48,12 @@ impl NodeStatus {
             machine.on_fatal_error();
         }
         let result = f(&mut machine);
-        self.lease_deadline_ms.store(machine.lease_deadline_ms(), Ordering::Release);
+        let (old_ms, new_ms) =
+            (self.lease_deadline_ms.load(Ordering::Acquire), machine.lease_deadline_ms());
+        if old_ms < new_ms && old_ms <= monotonic_ms() {
+            self.lease_number.fetch_add(1, Ordering::Release);
+        }
+        self.lease_deadline_ms.store(new_ms, Ordering::Release);
         self.quorum_deadline_ms.store(machine.quorum_deadline_ms(), Ordering::Release);
         self.is_self_fenced.store(machine.is_self_fenced(), Ordering::Release);
         if machine.duplicate().is_some() {
@@ -65,6 +73,11 @@ impl NodeStatus {
     pub(super) fn has_lease(&self) -> bool {
         monotonic_ms() < self.lease_deadline_ms.load(Ordering::Acquire)
             && (self.fatal_error.reason().is_none() || Bug::ZombieCoordinator.is_planted())
+    }
+
+    /// Identifies the current lease, if there is one. The number changes whenever it has expired.
+    pub(crate) fn lease_number(&self) -> Option<u64> {
+        self.has_lease().then(|| self.lease_number.load(Ordering::Acquire))
     }
 
     pub(super) fn has_quorum(&self) -> bool {
@@ -104,6 +117,7 @@ mod tests {
         let status = NodeStatus::new(&identity, fatal_error.clone());
         status.update(|machine| machine.on_confirmed(u64::MAX, 0));
         assert!(status.has_lease());
+        assert_eq!(status.lease_number(), Some(1));
         fatal_error.report("the metadata disk has failed");
         assert!(!status.has_lease());
     }

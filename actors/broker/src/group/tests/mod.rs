@@ -72,6 +72,7 @@ impl Coordinated {
             image: Arc::default(),
             partitions: Arc::clone(&self.rig.partitions),
             supervisor: self.rig.supervisor.clone(),
+            cluster: None,
         };
         self.groups.0.follow_leadership(&host, partitions);
     }

@@ -32,6 +32,8 @@ pub(crate) trait AnyGroup: Any + Debug + Send {
     fn tombstones(&self) -> Vec<EncodedRecord>;
     fn on_loaded(&mut self, cx: &mut Context<'_>);
     fn on_time(&mut self, cx: &mut Context<'_>);
+    /// Starts the members' running timeouts afresh.
+    fn restart_timeouts(&mut self, cx: &mut Context<'_>);
     /// Removes the dynamic members that earlier runs of an engine have left behind.
     fn remove_superseded(&mut self, cx: &mut Context<'_>, run: EngineRun);
     fn end_step(&mut self, cx: &mut Context<'_>);
@@ -110,6 +112,15 @@ impl<K: Kind> AnyGroup for Group<K> {
     fn on_time(&mut self, cx: &mut Context<'_>) {
         self.expire_members(cx);
         K::on_time(self, cx);
+    }
+
+    fn restart_timeouts(&mut self, cx: &mut Context<'_>) {
+        for id in self.members.keys().cloned().collect::<Vec<_>>() {
+            self.restart_session(cx, &id);
+            if self.member_or_new(&id).rebalance_deadline.take().is_some() {
+                self.start_rebalance_timeout(cx, &id);
+            }
+        }
     }
 
     fn remove_superseded(&mut self, cx: &mut Context<'_>, run: EngineRun) {

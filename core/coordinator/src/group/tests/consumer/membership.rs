@@ -312,3 +312,16 @@ fn a_restarted_engine_does_not_wait_for_its_old_member() {
         harness.reload();
     }
 }
+
+#[test]
+fn timeouts_start_afresh_after_calls_were_refused() {
+    let mut harness = with_partitions(2);
+    step(&mut harness, entering("a"));
+    step(&mut harness, entering("b"));
+    assert_eq!(step(&mut harness, beat("a", 2)), (2, Some(vec![0])));
+    harness.refuse_for(100_000);
+    harness.advance(19_000);
+    assert_eq!(step(&mut harness, owning("a", 2, &[0])).0, 3);
+    harness.advance(27_000);
+    rejects(&mut harness, beat("b", 3), E::UnknownMemberId);
+}
