@@ -45,9 +45,10 @@ impl CoordinatorLog {
                 Ok(info) => AppendResult::Committed(info.first_offset),
                 Err(rejected) => match rejected.write {
                     WriteStatus::NotWritten => AppendResult::Rejected(rejected.code),
-                    WriteStatus::Written { .. } | WriteStatus::Unknown => {
-                        AppendResult::Unknown(rejected.code)
+                    WriteStatus::Written { info, .. } => {
+                        AppendResult::Uncommitted(info.first_offset)
                     }
+                    WriteStatus::Unknown => AppendResult::Unknown(rejected.code),
                 },
             });
         });

@@ -30,6 +30,8 @@ impl<S: Service> CoordinatorActor<S> {
                     port.send(Some(response));
                 }
             }
+            // The call gets an error response when its reply port is dropped.
+            Output::Reject(waiter) => drop(self.waiters.remove(&waiter)),
             Output::Effect(effect) => self.service.execute(effect, &self.instance),
             Output::Read(from) => {
                 let own = Arc::clone(&self.instance.actor);

@@ -67,7 +67,7 @@ impl GroupCoordinator {
                 }
             }
         };
-        out.reply(waiter, Response::Describe(response));
+        self.reply_for(id, waiter, Response::Describe(response), out);
     }
 
     /// Handles ListGroups: returns this coordinator's groups that match the filters.

@@ -393,6 +393,16 @@ impl Coordinator for GroupCoordinator {
         self.finish_write(now, write, outcome, out);
     }
 
+    fn on_timed_out(
+        &mut self,
+        now: Tick,
+        write: &mut PendingWrite,
+        partial: PartialWrite,
+        out: &mut Outputs,
+    ) {
+        self.time_out_write(now, write, partial, out);
+    }
+
     fn on_refusal(&mut self, now: Tick) {
         self.paused_until = Some(now.monotonic_ms.saturating_add(PAUSE_MS));
     }

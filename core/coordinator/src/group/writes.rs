@@ -82,6 +82,18 @@ impl Writes {
         self.parked.len() + self.deleting.len()
     }
 
+    /// Rejects a group's parked calls, except the coordinator's own, which nothing would retry.
+    fn reject_parked(&mut self, group: &GroupId, error: ResponseError, out: &mut Outputs) {
+        for (waiter, call) in self.parked.remove(group).into_iter().flatten() {
+            if waiter == Waiter::NONE {
+                self.parked.entry(Arc::clone(group)).or_default().push_back((waiter, call));
+            } else {
+                self.parked_count -= 1;
+                out.reply_after(Sequence::default(), waiter, call.request.error_response(error));
+            }
+        }
+    }
+
     fn finished(&mut self, group: &GroupId) -> Option<VecDeque<(Waiter, Call)>> {
         let left = self.busy.get_mut(group)?;
         *left -= 1;
@@ -153,8 +165,43 @@ impl GroupCoordinator {
         outcome: Result<(), PartialWrite>,
         out: &mut Outputs,
     ) {
-        let result = outcome.map_err(|partial| partial.cause);
         let PendingWrite { group, then } = write;
+        self.complete_write(now, group.as_ref(), then, outcome, out);
+        let calls = group.and_then(|group| self.writes.finished(&group));
+        for (waiter, call) in calls.into_iter().flatten() {
+            self.admit(now, call, waiter, out);
+        }
+    }
+
+    /// Fails the calls that wait for a write. Its group stays busy, because the records may yet be
+    /// committed.
+    pub(super) fn time_out_write(
+        &mut self,
+        now: Tick,
+        write: &mut PendingWrite,
+        partial: PartialWrite,
+        out: &mut Outputs,
+    ) {
+        // A static member's JoinGroup goes on waiting: its failure would bring back the old member
+        // id, while the log gets the new one.
+        if !matches!(write.then, Completion::Replaced(_)) {
+            let then = std::mem::replace(&mut write.then, Completion::Nothing);
+            self.complete_write(now, write.group.as_ref(), then, Err(partial), out);
+        }
+        if let Some(group) = &write.group {
+            self.writes.reject_parked(group, partial.cause.code(), out);
+        }
+    }
+
+    fn complete_write(
+        &mut self,
+        now: Tick,
+        group: Option<&GroupId>,
+        then: Completion,
+        outcome: Result<(), PartialWrite>,
+        out: &mut Outputs,
+    ) {
+        let result = outcome.map_err(|partial| partial.cause);
         let Some(group) = group else {
             let Completion::Reply(waiter, _) = then else { return };
             return out.reply(waiter, Response::Marker(result.map_err(|cause| cause.0)));
@@ -164,22 +211,19 @@ impl GroupCoordinator {
             Completion::Reply(waiter, response) => {
                 let response = match outcome {
                     Ok(()) => response,
-                    Err(partial) => self.with_write_errors(&group, response, partial),
+                    Err(partial) => self.with_write_errors(group, response, partial),
                 };
                 // Whatever the response depends on precedes its records in the log.
                 out.reply_after(Sequence::default(), waiter, response);
             }
             Completion::Assign(assigned) => {
-                self.assignment_stored(now, &group, assigned, result, out);
+                self.assignment_stored(now, group, assigned, result, out);
             }
             Completion::Replaced(change) => {
-                self.static_member_stored(now, &group, change, result, out);
+                self.static_member_stored(now, group, change, result, out);
             }
             Completion::OffsetsPurged(keys) if outcome.is_err() => self.schedule_purge_retry(keys),
             Completion::OffsetsPurged(_) => {}
-        }
-        for (waiter, call) in self.writes.finished(&group).into_iter().flatten() {
-            self.admit(now, call, waiter, out);
         }
     }
 

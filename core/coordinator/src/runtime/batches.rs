@@ -49,6 +49,8 @@ pub struct Append {
 pub enum AppendResult {
     /// The batch is committed, at this base offset.
     Committed(Offset),
+    /// The batch is in the leader's log at this base offset, but was not committed in time.
+    Uncommitted(Offset),
     /// The batch is not in the log.
     Rejected(ResponseError),
     /// The batch may be in the log, and may yet be committed.
@@ -176,6 +178,11 @@ impl<C: Coordinator> Operation<C> {
     pub(super) fn fail(&mut self, error: ResponseError) {
         self.left.clear();
         self.failure = Some(AppendFailure(error));
+    }
+
+    /// The outcome to report for a write that has taken too long.
+    pub(super) fn timed_out(&self) -> PartialWrite {
+        PartialWrite { stored: self.stored, cause: AppendFailure(ResponseError::RequestTimedOut) }
     }
 
     pub(super) fn outcome(&self) -> Result<(), PartialWrite> {

@@ -10,7 +10,8 @@ use super::batches::{InFlight, Queued, Round};
 use super::load::Loading;
 use super::{Append, AppendResult, Chunk, Content, Coordinator, Outbox, Waiter};
 
-/// The pause before a rejected batch of applied records is sent again.
+/// The pause before a rejected batch of applied records is sent again, or an uncommitted batch is
+/// checked again.
 const RETRY_BACKOFF_MS: u64 = 100;
 
 /// A state with more entries is validated once in as many steps as it has entries, so that the cost
@@ -24,7 +25,7 @@ pub struct RuntimeSettings {
     pub append_max_bytes: usize,
     /// The codec of the batches.
     pub compression: Compression,
-    /// How long a rejected batch of applied records is retried.
+    /// How long calls wait for a round of batches to be committed.
     pub commit_timeout_ms: u32,
 }
 
@@ -38,6 +39,8 @@ impl Default for RuntimeSettings {
 pub enum Output<C: Coordinator> {
     /// Send a response.
     Reply(Waiter, C::Response),
+    /// Reject a call, as before a reload. It may still take effect.
+    Reject(Waiter),
     /// Start one of the coordinator's own actions.
     Effect(C::Effect),
     /// Read the log from this offset, or from the next that exists, up to the log end offset, and
@@ -65,10 +68,14 @@ pub struct Runtime<C: Coordinator> {
     last_append: u64,
     /// The offset after the last record that the state reflects.
     log_end: Offset,
-    /// When the first batch in flight, which was rejected, is sent again.
+    /// When the first batch in flight is sent again if it was rejected, or else checked again.
     retry_at: Option<u64>,
-    /// When that batch is given up.
-    retry_until: Option<u64>,
+    /// Whether that batch is uncommitted, and a check of the log is scheduled or in flight.
+    is_checking: bool,
+    /// When the calls that wait for the log fail, if the round is still held up.
+    time_out_at: u64,
+    /// Whether that has happened in this round.
+    is_overdue: bool,
     /// Whether the state may differ from the log.
     pub(super) is_stale: bool,
     steps_until_validation: usize,
@@ -93,7 +100,9 @@ impl<C: Coordinator> Runtime<C> {
             last_append: 0,
             log_end: Offset::NONE,
             retry_at: None,
-            retry_until: None,
+            is_checking: false,
+            time_out_at: 0,
+            is_overdue: false,
             is_stale: false,
             steps_until_validation: 0,
         }
@@ -111,14 +120,18 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     /// Handles the result of an [`Output::Read`]. `NotCoordinator` means that the broker is giving
-    /// up the partition, and is passed on to the calls that wait. Any failed read is retried.
+    /// up the partition, and is passed on to the calls that wait for a load. A load retries any
+    /// failed read.
     pub fn on_read(
         &mut self,
         now: Tick,
         read: Result<Chunk, ResponseError>,
         out: &mut Vec<Output<C>>,
     ) {
-        let mut loading = self.loading.take().expect("only a loading coordinator reads");
+        let Some(mut loading) = self.loading.take() else {
+            self.on_checked(now, read);
+            return self.advance(now, out);
+        };
         let Some(log_end) = loading.on_read(now, read, &mut self.machine, out) else {
             self.loading = Some(loading);
             return;
@@ -193,10 +206,16 @@ impl<C: Coordinator> Runtime<C> {
             return loading.on_time(now, out);
         }
         if self.retry_at.take_if(|at| *at <= now.monotonic_ms).is_some() {
-            let rejected = self.in_flight.front().expect("a batch waits for its retry");
-            out.push(Output::Append(rejected.append.clone()));
+            if !self.is_checking {
+                let rejected = self.in_flight.front().expect("a batch waits for its retry");
+                out.push(Output::Append(rejected.append.clone()));
+            } else if self.in_flight.iter().all(|batch| batch.result.is_some()) {
+                out.push(Output::Read(self.round_end()));
+            } else {
+                self.retry_later(now);
+            }
         }
-        if self.outbox.is_full() {
+        if self.is_overdue || self.outbox.is_full() {
             self.machine.on_refusal(now);
         }
         self.machine.on_time(now, &mut self.outbox);
@@ -223,12 +242,11 @@ impl<C: Coordinator> Runtime<C> {
             if self.in_flight.is_empty() && !self.is_stale {
                 self.start_round(now);
             }
-            let Some(result) = self.in_flight.front_mut().and_then(|it| it.result.take()) else {
-                break;
-            };
+            let Some(result) = self.in_flight.front().and_then(|it| it.result) else { break };
             if self.schedule_retry(now, result) {
                 break;
             }
+            self.is_overdue = false;
             let batch = self.in_flight.pop_front().expect("the batch has a result");
             self.complete(now, batch, result);
         }
@@ -246,6 +264,7 @@ impl<C: Coordinator> Runtime<C> {
     }
 
     fn start_round(&mut self, now: Tick) {
+        self.restart_commit_timeout(now);
         let mut round = Round::new(&mut self.outbox.queue, &self.settings);
         while let Some(batch) = round.next_batch(now, self.last_append + 1) {
             self.last_append += 1;
@@ -256,20 +275,87 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Applied records cannot be taken back, and a reload is expensive, so their batch is sent
-    /// again for a while if it is rejected.
+    fn restart_commit_timeout(&mut self, now: Tick) {
+        self.time_out_at = now.monotonic_ms.saturating_add(self.settings.commit_timeout_ms.into());
+    }
+
+    /// Whether the first batch in flight must wait despite its `result`. One that is in the log
+    /// waits for its commit. Applied records cannot be taken back, so a rejected batch of them is
+    /// sent again: until the commit timeout, or for as long as replicas or the lease are missing.
     fn schedule_retry(&mut self, now: Tick, result: AppendResult) -> bool {
-        let has_applied = self.in_flight.front().is_some_and(|batch| batch.applied.is_some());
-        if has_applied && !self.is_stale && matches!(result, AppendResult::Rejected(_)) {
-            let timeout = u64::from(self.settings.commit_timeout_ms);
-            let until = *self.retry_until.get_or_insert(now.monotonic_ms.saturating_add(timeout));
-            if now.monotonic_ms < until {
-                self.retry_at = Some(now.monotonic_ms.saturating_add(RETRY_BACKOFF_MS));
-                return true;
+        use ResponseError as E;
+        let Some(batch) = self.in_flight.front_mut().filter(|_| !self.is_stale) else {
+            return false;
+        };
+        match result {
+            AppendResult::Uncommitted(_) if self.is_checking => return true,
+            AppendResult::Uncommitted(_) => self.is_checking = true,
+            AppendResult::Rejected(error)
+                if batch.applied.is_some()
+                    && (now.monotonic_ms < self.time_out_at
+                        || matches!(error, E::NotEnoughReplicas | E::NotLeaderOrFollower)) =>
+            {
+                batch.result = None;
+            }
+            _ => return false,
+        }
+        self.retry_later(now);
+        true
+    }
+
+    fn retry_later(&mut self, now: Tick) {
+        self.retry_at = Some(now.monotonic_ms.saturating_add(RETRY_BACKOFF_MS));
+        if now.monotonic_ms >= self.time_out_at {
+            self.restart_commit_timeout(now);
+            self.time_out(now);
+        }
+    }
+
+    /// Fails the calls that wait for the log, and the writes that have not been sent.
+    fn time_out(&mut self, now: Tick) {
+        if !std::mem::replace(&mut self.is_overdue, true) {
+            let partition = &self.partition;
+            tracing::warn!(%partition, "coordinator write timed out, waiting for the replicas");
+        }
+        for operation in self.in_flight.iter_mut().flat_map(|batch| &mut batch.operations) {
+            let partial = operation.timed_out();
+            self.machine.on_timed_out(now, &mut operation.then, partial, &mut self.outbox);
+        }
+        for operation in self.outbox.take_operations() {
+            let outcome = Err(operation.timed_out());
+            self.machine.on_written(now, operation.then, outcome, &mut self.outbox);
+        }
+        self.outbox.reject_held();
+    }
+
+    /// The log end offset that the results of the current round imply.
+    fn round_end(&self) -> Offset {
+        let written = self.in_flight.iter().filter(|batch| {
+            matches!(batch.result, Some(AppendResult::Committed(_) | AppendResult::Uncommitted(_)))
+        });
+        self.log_end.plus(written.map(|batch| batch.count).sum())
+    }
+
+    /// Decides the round's uncommitted batches by a read at its end, if that is possible yet.
+    fn on_checked(&mut self, now: Tick, read: Result<Chunk, ResponseError>) {
+        use ResponseError as E;
+        assert!(self.is_checking, "a loaded coordinator reads only to check a batch");
+        let end = self.round_end();
+        let failure = match read {
+            Ok(chunk) if chunk.log_end != end => Some(E::RequestTimedOut),
+            Ok(chunk) if chunk.high_watermark >= end => None,
+            // Either the leadership goes on, or the coordinator is about to be stopped.
+            Ok(_) | Err(E::NotCoordinator | E::NotLeaderOrFollower | E::FencedLeaderEpoch) => {
+                return self.retry_later(now);
+            }
+            Err(_) => Some(E::RequestTimedOut),
+        };
+        self.is_checking = false;
+        for result in self.in_flight.iter_mut().filter_map(|batch| batch.result.as_mut()) {
+            if let AppendResult::Uncommitted(base) = *result {
+                *result = failure.map_or(AppendResult::Committed(base), AppendResult::Unknown);
             }
         }
-        self.retry_until = None;
-        false
     }
 
     fn complete(&mut self, now: Tick, batch: InFlight<C>, result: AppendResult) {
@@ -283,6 +369,7 @@ impl<C: Coordinator> Runtime<C> {
                 AppendResult::Rejected(error) | AppendResult::Unknown(error) => {
                     operation.fail(error);
                 }
+                AppendResult::Uncommitted(_) => operation.fail(ResponseError::RequestTimedOut),
             }
             if operation.is_split() {
                 // A split write is alone in its round, so the front of the queue keeps the order.
@@ -315,6 +402,7 @@ impl<C: Coordinator> Runtime<C> {
                 // Fenced producers cause this in normal operation.
                 false => tracing::debug!(%partition, %error, "transactional write rejected"),
             },
+            AppendResult::Uncommitted(_) => assert!(was_stale, "an uncommitted batch was given up"),
             AppendResult::Unknown(_) if Bug::ZombieCoordinator.is_planted() => {}
             AppendResult::Rejected(error) | AppendResult::Unknown(error) => {
                 self.is_stale = true;

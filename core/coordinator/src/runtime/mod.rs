@@ -10,10 +10,12 @@
 //! |---|---|---|
 //! | The state changes | at once | when the records are committed |
 //! | Responses and effects | wait for the commit | leave at once |
-//! | A rejected append | is retried until the commit timeout | is reported to the coordinator |
+//! | A rejected append | is retried | is reported to the coordinator |
 //!
-//! Either way no response shows uncommitted state. Whenever the state may differ from the log, the
-//! runtime gives up with [`Output::Reload`], and a new one must load the log.
+//! Either way no response shows uncommitted state. After the commit timeout, the calls that wait
+//! for the log fail, but the runtime goes on waiting, because the log is not the whole state. Only
+//! if the state may differ from the log does it give up with [`Output::Reload`], and a new one must
+//! load the log.
 
 mod batches;
 mod instance;
@@ -113,6 +115,17 @@ pub trait Coordinator: Sized + 'static {
         _now: Tick,
         _then: Self::Completion,
         _outcome: Result<(), PartialWrite>,
+        _out: &mut Outbox<Self>,
+    ) {
+    }
+
+    /// Fails the calls that wait for a [`Write`] that is in flight beyond the commit timeout. This
+    /// may be repeated, and [`on_written`](Self::on_written) still follows with the real outcome.
+    fn on_timed_out(
+        &mut self,
+        _now: Tick,
+        _then: &mut Self::Completion,
+        _partial: PartialWrite,
         _out: &mut Outbox<Self>,
     ) {
     }

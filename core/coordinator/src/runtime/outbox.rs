@@ -39,6 +39,8 @@ pub struct Outbox<C: Coordinator> {
     held: VecDeque<(Sequence, Output<C>)>,
     applied: Sequence,
     committed: Sequence,
+    /// Whether too many bytes of applied records wait for a log that has stalled.
+    is_backlogged: bool,
 }
 
 impl<C: Coordinator> Outbox<C> {
@@ -49,6 +51,7 @@ impl<C: Coordinator> Outbox<C> {
             held: VecDeque::new(),
             applied: Sequence::default(),
             committed: Sequence::default(),
+            is_backlogged: false,
         }
     }
 
@@ -106,7 +109,7 @@ impl<C: Coordinator> Outbox<C> {
         }
     }
 
-    /// Starts an effect once every record that has been applied is committed; never, if one fails.
+    /// Starts an effect once every record that has been applied is committed, if they ever are.
     pub fn emit(&mut self, effect: C::Effect) {
         let after =
             if Bug::MarkerBeforeCommit.is_planted() { self.committed } else { self.applied };
@@ -117,7 +120,7 @@ impl<C: Coordinator> Outbox<C> {
     /// starts by itself should wait too.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.queue.len() + self.held.len() >= MAX_WAITING
+        self.queue.len() + self.held.len() >= MAX_WAITING || self.is_backlogged
     }
 
     /// The number of writes that are not in flight yet.
@@ -142,10 +145,36 @@ impl<C: Coordinator> Outbox<C> {
         self.held.insert(position, (after, output));
     }
 
+    /// Takes the queued writes that have changed nothing yet. Applied records stay, and outlive the
+    /// requests whose memory permits have bounded them, so they get a limit of their own.
+    pub(super) fn take_operations(&mut self) -> Vec<Operation<C>> {
+        let (mut operations, mut bytes) = (Vec::new(), 0);
+        for queued in std::mem::take(&mut self.queue) {
+            match queued {
+                Queued::Operation(operation) => operations.push(operation),
+                Queued::Applied(sequence, records) => {
+                    bytes += records.iter().map(EncodedRecord::size).sum::<usize>();
+                    self.queue.push_back(Queued::Applied(sequence, records));
+                }
+            }
+        }
+        self.is_backlogged = bytes > MAX_RECORD_BYTES;
+        operations
+    }
+
+    /// Gives up the responses that wait for a commit. Effects go on waiting.
+    pub(super) fn reject_held(&mut self) {
+        self.held.retain(|(_, output)| {
+            let Output::Reply(waiter, _) = output else { return true };
+            self.ready.push(Output::Reject(*waiter));
+            false
+        });
+    }
+
     /// Releases the outputs that waited for the records up to `last`.
     pub(super) fn on_committed(&mut self, last: Sequence) {
         assert!(self.committed < last, "records were committed out of order");
-        self.committed = last;
+        (self.committed, self.is_backlogged) = (last, false);
         let released = self.held.partition_point(|(after, _)| *after <= last);
         self.ready.extend(self.held.drain(..released).map(|(_, output)| output));
     }

@@ -156,7 +156,17 @@ impl<C: Coordinator> Driver<C> {
         self.report(&append, result);
     }
 
-    /// Lets the oldest append in flight time out, whether or not it was `written`.
+    /// Writes the oldest append in flight, and lets it time out. It is committed once the test
+    /// clears `high_watermark`.
+    pub(crate) fn stall_append(&mut self) {
+        let Some(append) = self.in_flight.pop_front() else { return };
+        let base = self.store(&append.batch);
+        self.high_watermark.get_or_insert(base);
+        self.now = self.now.plus_ms(self.settings.commit_timeout_ms.into());
+        self.report(&append, AppendResult::Uncommitted(base));
+    }
+
+    /// Ends the oldest append in flight with an unknown outcome, whether or not it was `written`.
     pub(crate) fn time_out_append(&mut self, written: bool) {
         let Some(append) = self.in_flight.pop_front() else { return };
         if written {
@@ -232,6 +242,10 @@ impl<C: Coordinator> Driver<C> {
         for output in out {
             match output {
                 Output::Reply(waiter, response) => self.respond(waiter, response),
+                Output::Reject(waiter) => {
+                    let response = self.waiting.remove(&waiter).expect("the call waits");
+                    self.respond(waiter, response);
+                }
                 Output::Effect(effect) => self.effects.push(effect),
                 Output::Read(from) => read = Some(self.read(from)),
                 Output::Loaded => {}

@@ -173,22 +173,77 @@ fn a_write_with_an_unknown_outcome_causes_a_reload() {
 }
 
 #[test]
-fn rejected_applied_records_are_retried_until_the_commit_timeout() {
+fn rejected_applied_records_are_retried_for_as_long_as_replicas_are_missing() {
     let mut driver = holding();
     let write = driver.call(Request::Apply("a", "1"));
     driver.finish_append(Err(ResponseError::NotEnoughReplicas));
-    driver.call(Request::Apply("a", "2"));
+    let second = driver.call(Request::Apply("a", "2"));
     assert!(driver.in_flight.is_empty(), "nothing overtakes the rejected batch");
     driver.advance(100);
     driver.finish_append(Ok(()));
     assert_eq!(driver.responses[&write], Ok(None));
-    for _ in 0..=50 {
-        assert_eq!(driver.reloads, 0);
+    for _ in 0..200 {
         driver.finish_append(Err(ResponseError::NotEnoughReplicas));
         driver.advance(100);
     }
-    assert_eq!((driver.reloads, driver.effects.len()), (1, 1));
+    assert_eq!(driver.responses[&second], Err(ResponseError::NotCoordinator));
+    assert_eq!((driver.reloads, driver.effects.len()), (0, 1));
+    driver.finish_append(Ok(()));
+    assert_eq!((get(&mut driver, "a"), driver.effects.len()), (Some(value("2")), 2));
+}
+
+#[test]
+fn applied_records_that_the_log_does_not_take_cause_a_reload() {
+    let mut driver = holding();
+    driver.call(Request::Apply("a", "1"));
+    for _ in 0..=50 {
+        assert_eq!(driver.reloads, 0);
+        driver.finish_append(Err(ResponseError::KafkaStorageError));
+        driver.advance(100);
+    }
+    assert_eq!((driver.reloads, driver.effects.len()), (1, 0));
+    assert_eq!(get(&mut driver, "a"), Some(Ok(None)));
+}
+
+#[test]
+fn a_slow_commit_fails_the_calls_that_wait_and_keeps_the_state() {
+    let mut driver = holding();
+    let applied = driver.call(Request::Apply("a", "1"));
+    let queued = driver.call(Request::Write("b", None));
+    driver.stall_append();
+    assert_eq!(driver.responses[&applied], Err(ResponseError::NotCoordinator));
+    assert!(driver.responses[&queued].is_err());
+    let read = driver.call(Request::Get("a"));
+    driver.read_error = Some(ResponseError::NotCoordinator);
+    driver.advance(5_000);
+    assert_eq!(driver.responses[&read], Err(ResponseError::NotCoordinator));
+    assert!(driver.effects.is_empty());
+    (driver.high_watermark, driver.read_error) = (None, None);
+    driver.advance(100);
+    assert_eq!((driver.reloads, driver.effects.len()), (0, 1));
     assert_eq!(get(&mut driver, "a"), Some(value("1")));
+    assert_eq!(driver.reloaded().machine().values, driver.machine().values);
+}
+
+#[test]
+fn a_slow_round_is_replayed_once_it_is_committed_unless_the_log_has_lost_it() {
+    for is_lost in [false, true] {
+        let mut driver = holding();
+        driver.call(Request::Write("first", None));
+        driver.call(Request::Write("a", Some(1)));
+        driver.call(Request::Write("b", Some(2)));
+        driver.finish_append(Ok(()));
+        driver.stall_append();
+        driver.advance(1_000);
+        driver.stall_append();
+        driver.advance(1_000);
+        assert_eq!(driver.machine().values.len(), 1);
+        driver.log.truncate(if is_lost { 2 } else { 3 });
+        driver.high_watermark = None;
+        driver.advance(100);
+        assert_eq!(driver.reloads, usize::from(is_lost));
+        assert_eq!(driver.machine().values.len(), driver.log.len());
+    }
 }
 
 #[test]

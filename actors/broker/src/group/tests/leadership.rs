@@ -73,12 +73,9 @@ fn a_commit_that_timed_out_is_served_once_it_is_committed() {
         coordinated.follow_leadership(1);
         let code = ResponseError::CoordinatorNotAvailable.code();
         assert_eq!(coordinated.commit(GROUP, 2).await, code);
-        let shrink = async { coordinated.set_leadership(1, &[BROKER]) };
-        let served = async {
-            until(async || coordinated.fetch_error().await == 0).await;
-            coordinated.committed(GROUP).await
-        };
-        assert_eq!(futures_util::future::join(served, shrink).await.0, Some(2));
+        assert_eq!(coordinated.fetch_error().await, 0, "the coordinator goes on serving");
+        coordinated.set_leadership(1, &[BROKER]);
+        until(async || coordinated.committed(GROUP).await == Some(2)).await;
         assert!(coordinated.rig.close().await);
     });
 }

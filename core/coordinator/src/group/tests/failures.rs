@@ -132,3 +132,22 @@ fn a_commit_that_timed_out_but_is_in_the_log_is_not_forgotten() {
     assert_eq!(harness.fetch_all(false), harness.reloaded().fetch_all(false));
     assert_eq!(harness.heartbeat(&member, 1), 0);
 }
+
+#[test]
+fn no_stable_offset_is_read_past_a_slow_commit() {
+    let mut harness = Harness::new();
+    let member = harness.stable_one();
+    harness.hold = true;
+    harness.commit(&member, 1, "t", 1);
+    let group = OffsetFetchRequestGroup::default().with_group_id(text(GROUP).into());
+    let parked = harness.call("c", Request::Fetch { group, stable: true });
+    harness.stall_append();
+    let Response::Fetch(response) = &harness.responses[&parked] else { panic!("not a fetch") };
+    assert_eq!(response.error_code, ResponseError::CoordinatorNotAvailable.code());
+    assert_eq!(harness.heartbeat(&member, 1), 0);
+    assert_eq!(harness.fetch_all(false), Some(Vec::new()));
+    assert_eq!(harness.fetch_all(true), None);
+    harness.high_watermark = None;
+    harness.advance(100);
+    assert_eq!(harness.fetch_all(true), Some(vec![("t".to_owned(), 0, 1)]));
+}

@@ -17,6 +17,7 @@ enum Step {
     TxnCommit { producer: i64, topic: u8, at: i64 },
     End { producer: i64, commit: bool },
     TimeOut { written: bool },
+    Stall { ms: u64 },
     Delete,
     DeleteTopic { topic: u8 },
     Append { fails: bool },
@@ -37,6 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(producer, topic, at)| Step::TxnCommit { producer, topic, at }),
         3 => (0i64..3, any::<bool>()).prop_map(|(producer, commit)| Step::End { producer, commit }),
         1 => any::<bool>().prop_map(|written| Step::TimeOut { written }),
+        2 => (0u64..12_000).prop_map(|ms| Step::Stall { ms }),
         1 => Just(Step::Delete),
         1 => (0u8..3).prop_map(|topic| Step::DeleteTopic { topic }),
         12 => prop::bool::weighted(0.15).prop_map(|fails| Step::Append { fails }),
@@ -119,6 +121,15 @@ fn act(harness: &mut Harness, step: Step) {
             harness.end(producer, commit);
         }
         Step::TimeOut { written } => harness.time_out_append(written),
+        Step::Stall { ms } => {
+            // No other round starts before these appends are committed.
+            while !harness.in_flight.is_empty() {
+                harness.stall_append();
+            }
+            harness.advance(ms);
+            harness.high_watermark = None;
+            harness.advance(100);
+        }
         Step::Append { fails: true } => harness.finish_append(Err(ResponseError::RequestTimedOut)),
         Step::Append { fails: false } => harness.finish_append(Ok(())),
         Step::Pass { ms } => harness.advance(ms),

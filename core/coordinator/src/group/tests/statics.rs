@@ -128,3 +128,36 @@ fn an_administrator_removes_static_members_by_name() {
     assert_eq!(codes, [0, ResponseError::UnknownMemberId.code()]);
     assert_eq!(harness.state(), GroupState::PreparingRebalance);
 }
+
+#[test]
+fn a_slow_commit_does_not_fence_a_member_that_restarted_during_a_rebalance() {
+    let mut harness = Harness::new();
+    let (x, _) = stable(&mut harness);
+    harness.join(joining_as("x", &x));
+    harness.hold = true;
+    let commit = harness.call("c", Request::Commit(committing("other", "", -1, "t", 1)));
+    let waiter = harness.join(joining_as("y", ""));
+    let y = harness.joined(waiter).unwrap().member_id.to_string();
+    harness.stall_append();
+    assert_eq!(harness.commit_code(commit), Some(ResponseError::CoordinatorNotAvailable.code()));
+    harness.advance(30_000);
+    (harness.hold, harness.high_watermark) = (false, None);
+    harness.advance(1_000);
+    harness.sync(&x, 2, &[(&y, "Y")]);
+    let waiter = harness.sync(&y, 2, &[]);
+    assert_eq!(harness.synced(waiter).unwrap().assignment, Bytes::from("Y"));
+    assert_eq!(harness.reloads, 0);
+}
+
+#[test]
+fn a_replacement_waits_for_its_slow_commit() {
+    let mut harness = Harness::new();
+    stable(&mut harness);
+    harness.hold = true;
+    let waiter = harness.join(joining_as("y", ""));
+    harness.stall_append();
+    harness.high_watermark = None;
+    harness.advance(100);
+    let y = harness.joined(waiter).unwrap().member_id;
+    assert_eq!((harness.heartbeat(&y, 1), harness.reloaded().heartbeat(&y, 1)), (0, 0));
+}
