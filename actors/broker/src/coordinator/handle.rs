@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::runtime::{Coordinator, partition_for};
 use ottla_metadata::{ImageDelta, MetadataImage};
 use ottla_runtime::{Child, LastResort, OfferError, Registry, ReplyPort, offer, tell};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, TopicId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
 use super::log::CoordinatorLog;
@@ -18,11 +19,11 @@ use super::{CoordinatorActor, CoordinatorHost, Image, Request, Response, Service
 /// calls to coordinators at a time, so it takes hundreds of connections to fill the mailbox.
 const MAILBOX: usize = 16_384;
 
-/// The leadership that a coordinator was started for.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The leadership that a coordinator runs for.
 struct Term {
     topic_id: TopicId,
-    epoch: LeaderEpoch,
+    /// The leader epoch, shared with the coordinator's log.
+    epoch: Arc<AtomicI32>,
 }
 
 /// This broker's coordinators of one kind, by partition of their topic.
@@ -68,25 +69,35 @@ impl<S: Service> Coordinators<S> {
     pub(crate) fn follow_leadership(&self, host: &CoordinatorHost, partitions: i32) {
         // Go by the partitions' specs: the image may name a leadership that this process has not
         // taken up yet.
-        let term_of = |index: i32| {
+        let led_spec = |index: i32| {
             let spec = host.partitions.spec(&TopicPartition::new(S::TOPIC, index))?;
-            let term = Term { topic_id: spec.topic_id, epoch: spec.leadership.epoch };
-            (spec.leadership.leader == host.broker_id).then_some((index, term))
+            (spec.leadership.leader == host.broker_id).then_some((index, spec))
         };
-        let led: BTreeMap<i32, Term> = (0..partitions).filter_map(term_of).collect();
+        let led: BTreeMap<i32, _> = (0..partitions).filter_map(led_spec).collect();
         let mut terms = self.terms.lock();
-        for (index, _) in terms.iter().filter(|(index, term)| led.get(index) != Some(term)) {
-            if let Some(route) = self.routes.remove(index) {
+        terms.retain(|index, term| {
+            let old = term.epoch.load(Ordering::Acquire);
+            // If an epoch was skipped, another broker may have led in it.
+            let unbroken = old..=old.saturating_add(S::SPANS_EPOCHS.into());
+            let goes_on = led.get(index).is_some_and(|spec| {
+                spec.topic_id == term.topic_id && unbroken.contains(&spec.leadership.epoch.0)
+            });
+            if !goes_on && let Some(route) = self.routes.remove(index) {
                 tell(&route.addr, Resign);
             }
-        }
-        *terms = led;
-        for (index, term) in terms.iter().filter(|(index, _)| self.routes.get(*index).is_none()) {
-            self.start(host, *index, term.epoch);
+            goes_on
+        });
+        for (index, spec) in led {
+            let new = || Term { topic_id: spec.topic_id, epoch: Arc::default() };
+            let term = terms.entry(index).or_insert_with(new);
+            term.epoch.store(spec.leadership.epoch.0, Ordering::Release);
+            if self.routes.get(&index).is_none() {
+                self.start(host, index, Arc::clone(&term.epoch));
+            }
         }
     }
 
-    fn start(&self, host: &CoordinatorHost, index: i32, epoch: LeaderEpoch) {
+    fn start(&self, host: &CoordinatorHost, index: i32, epoch: Arc<AtomicI32>) {
         let log = CoordinatorLog {
             partitions: Arc::clone(&host.partitions),
             partition: TopicPartition::new(S::TOPIC, index),

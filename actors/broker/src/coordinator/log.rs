@@ -1,6 +1,7 @@
-//! A partition of an internal topic as a coordinator's log, in one leader epoch.
+//! A partition of an internal topic as a coordinator's log, in one unbroken leadership.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::runtime::{self, AppendResult, Chunk, Content};
@@ -24,14 +25,19 @@ const MAX_READ_BYTES: u32 = 4 << 20;
 pub(super) struct CoordinatorLog {
     pub(super) partitions: Arc<Partitions>,
     pub(super) partition: TopicPartition,
-    pub(super) epoch: LeaderEpoch,
+    /// The leader epoch, which the set of coordinators raises while the leadership goes on.
+    pub(super) epoch: Arc<AtomicI32>,
     pub(super) settings: LogSettings,
 }
 
 impl CoordinatorLog {
+    pub(super) fn epoch(&self) -> LeaderEpoch {
+        LeaderEpoch(self.epoch.load(Ordering::Acquire))
+    }
+
     /// Whether this broker still leads the partition in the epoch, and has not asked to stop.
     pub(super) fn is_led(&self) -> bool {
-        self.partitions.leads(&self.partition, self.epoch)
+        self.partitions.leads(&self.partition, self.epoch())
     }
 
     /// Appends one batch; calls `done` once the whole ISR has it, or the append has failed.
@@ -53,7 +59,7 @@ impl CoordinatorLog {
             });
         });
         let conditions = AppendConditions {
-            leader_epoch: Some(self.epoch),
+            leader_epoch: Some(self.epoch()),
             bumps_epoch: matches!(append.content, Content::Marker { bumps_epoch: true, .. }),
             ..AppendConditions::default()
         };
@@ -85,7 +91,7 @@ impl CoordinatorLog {
             Err(refusal) => reply.send(Err(refusal.code())),
         });
         let request = ReadRequest {
-            current_leader_epoch: self.epoch,
+            current_leader_epoch: self.epoch(),
             ..ReadRequest::at(from, Isolation::LogEnd)
         };
         let max_bytes = u32::try_from(self.settings.load_buffer_bytes).unwrap_or(0);

@@ -46,8 +46,8 @@ pub(super) struct Notify<S: Service> {
 #[rtype(result = "()")]
 pub(super) struct ImageChanged<S: Service>(pub(super) Image<S>);
 
-/// Sent by the set of coordinators to a coordinator: stop, because the partition has a new leader
-/// epoch or was deleted. There is no reply.
+/// Sent by the set of coordinators to a coordinator: stop, because its leadership has ended or
+/// the partition was deleted. There is no reply.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Resign;

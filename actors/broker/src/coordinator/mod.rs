@@ -3,7 +3,7 @@
 //! There is one actor per partition of the coordinator's internal topic, not one per group or
 //! transaction, because the partition is the log: every decision becomes a record there, one log
 //! gives one order, and loading it restores everything at once. An actor lasts for one leader
-//! epoch.
+//! epoch, or for several if its service [spans epochs](Service::SPANS_EPOCHS).
 //!
 //! A [`Service`] describes one kind of coordinator, and [`Coordinators`] starts its actors and
 //! routes calls to them. The actor carries out what `ottla_coordinator::runtime` decides.
@@ -49,6 +49,9 @@ pub trait Service: Clone + Send + Sync + 'static {
     const TOPIC: &'static str;
     /// The name of the actors, to which the partition index is added.
     const NAME: &'static str;
+    /// Whether a machine stays if its broker also leads in the next leader epoch, as after a
+    /// reassignment. Neither the machine nor its effects may then use the coordinator epoch.
+    const SPANS_EPOCHS: bool = false;
 
     /// How the topic is read and written.
     fn log_settings(&self, host: &CoordinatorHost) -> LogSettings;
@@ -123,7 +126,7 @@ impl<S: Service> Instance<S> {
         self.index
     }
 
-    /// The leader epoch of that partition, which is the coordinator epoch.
+    /// The leader epoch of that partition when the actor started, which is the coordinator epoch.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
@@ -152,7 +155,7 @@ impl<S: Service> Instance<S> {
     }
 }
 
-/// The coordinator of one partition of an internal topic, for one leader epoch.
+/// The coordinator of one partition of an internal topic, for one leadership.
 ///
 /// Runs on the core of that partition, owned by [`Coordinators`] through the supervisor. The
 /// mailbox holds 16,384 messages; further calls are rejected. Blocks only for reads of at most
@@ -189,7 +192,7 @@ impl<S: Service> CoordinatorActor<S> {
         let mut out = Vec::new();
         let instance = Instance {
             index: log.partition.partition,
-            epoch: log.epoch,
+            epoch: log.epoch(),
             actor: Arc::new(ctx.address()),
             is_current: Arc::new(AtomicBool::new(true)),
         };
@@ -236,7 +239,7 @@ fn start_runtime<S: Service>(
     let LogSettings { compression, commit_timeout_ms, append_max_bytes, .. } =
         service.log_settings(host);
     let settings = RuntimeSettings { compression, commit_timeout_ms, append_max_bytes };
-    let machine = service.machine(host, log.partition.partition, log.epoch);
+    let machine = service.machine(host, log.partition.partition, log.epoch());
     Runtime::start(machine, log.partition.clone(), settings, out)
 }
 

@@ -35,6 +35,8 @@ impl Service for GroupService {
     type Machine = GroupCoordinator;
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const NAME: &'static str = "groups";
+    // A load would return the classic groups to their last stored generation.
+    const SPANS_EPOCHS: bool = true;
 
     fn log_settings(&self, host: &CoordinatorHost) -> LogSettings {
         let settings = &host.settings;

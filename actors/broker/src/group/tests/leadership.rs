@@ -44,6 +44,20 @@ fn a_coordinator_ends_with_its_leader_epoch() {
 }
 
 #[test]
+fn a_group_outlasts_the_next_epoch_of_the_same_leader() {
+    run(async |path| {
+        let coordinated = Coordinated::on(path).await;
+        // The log does not have a member that has only been given its id.
+        let member = coordinated.join("").await.member_id;
+        coordinated.set_leadership(1, &[BROKER]);
+        coordinated.follow_leadership(1);
+        until(async || coordinated.commit("other", 1).await == 0).await;
+        assert_eq!(coordinated.join(&member).await.error_code, 0);
+        assert!(coordinated.rig.close().await);
+    });
+}
+
+#[test]
 fn a_coordinator_is_silent_while_its_broker_may_have_resigned() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
@@ -69,12 +83,12 @@ fn a_commit_that_timed_out_is_served_once_it_is_committed() {
         assert_eq!(coordinated.commit(GROUP, 1).await, 0);
         coordinated.settings.offsets_commit_timeout_ms = 20;
         // The follower never fetches, so nothing more is committed while it is in the ISR.
-        coordinated.set_leadership(1, &[BROKER, BrokerId(2)]);
+        coordinated.set_leadership(2, &[BROKER, BrokerId(2)]);
         coordinated.follow_leadership(1);
         let code = ResponseError::CoordinatorNotAvailable.code();
         assert_eq!(coordinated.commit(GROUP, 2).await, code);
         assert_eq!(coordinated.fetch_error().await, 0, "the coordinator goes on serving");
-        coordinated.set_leadership(1, &[BROKER]);
+        coordinated.set_leadership(2, &[BROKER]);
         until(async || coordinated.committed(GROUP).await == Some(2)).await;
         assert!(coordinated.rig.close().await);
     });
