@@ -1,5 +1,7 @@
 //! ConsumerGroupDescribe: a group's epochs, and each member's current and target assignment.
 
+use std::collections::BTreeSet;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
@@ -37,6 +39,8 @@ fn member(member: &Member<Consumer>, cluster: &dyn Cluster) -> DescribedMember {
     let Member { id, profile, current, target, .. } = member;
     let subscription = &profile.details.subscription;
     let topics = subscription.topics.iter().map(|name| wire_string(name).into());
+    // With the partitions that it has yet to release, which show who holds up a rebalance.
+    let held: BTreeSet<_> = current.held().collect();
     DescribedMember::default()
         .with_member_id(wire_string(id))
         .with_instance_id(profile.instance_id.as_deref().map(wire_string))
@@ -46,7 +50,7 @@ fn member(member: &Member<Consumer>, cluster: &dyn Cluster) -> DescribedMember {
         .with_client_host(wire_string(&profile.client_host))
         .with_subscribed_topic_names(topics.collect())
         .with_subscribed_topic_regex(subscription.pattern.as_deref().map(wire_string))
-        .with_assignment(assignment(by_topic(current.assigned.keys()), cluster))
+        .with_assignment(assignment(by_topic(held), cluster))
         .with_target_assignment(assignment(by_topic(target), cluster))
         .with_member_type(i8::from(!member.is_classic()))
 }

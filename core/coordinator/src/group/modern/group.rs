@@ -66,7 +66,7 @@ impl<U> Default for Current<U> {
 
 impl<U> Current<U> {
     /// The units that the member may be working on.
-    pub(super) fn held(&self) -> impl Iterator<Item = &U> {
+    pub(crate) fn held(&self) -> impl Iterator<Item = &U> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 }

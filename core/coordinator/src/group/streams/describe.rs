@@ -1,5 +1,7 @@
 //! StreamsGroupDescribe.
 
+use std::collections::BTreeSet;
+
 use ottla_wire::messages::streams_group_describe_response::{
     self as wire, DescribedGroup, Subtopology, TopicInfo, Topology,
 };
@@ -56,7 +58,7 @@ fn member(member: &Member<Streams>) -> wire::Member {
         process_id: profile.details.process_id.clone(),
         user_endpoint: profile.details.user_endpoint.clone(),
         client_tags: profile.details.client_tags.clone(),
-        assignment: to_lists(member.current.assigned.keys()),
+        assignment: to_lists(member.current.held().collect::<BTreeSet<_>>()),
         target_assignment: to_lists(&member.target),
         ..wire::Member::default()
     }

@@ -41,6 +41,23 @@ fn a_bad_join_changes_nothing() {
 }
 
 #[test]
+fn a_description_shows_the_partitions_that_a_member_has_yet_to_release() {
+    let held = |harness: &mut Harness| {
+        let Response::ConsumerDescribe(group) = described(harness) else {
+            panic!("no description")
+        };
+        group.members[0].assignment.topic_partitions[0].partitions.clone()
+    };
+    let mut harness = with_partitions(2);
+    step(&mut harness, entering("a"));
+    step(&mut harness, entering("b"));
+    assert_eq!(step(&mut harness, beat("a", 2)), (2, Some(vec![0])));
+    assert_eq!(held(&mut harness), [0, 1]);
+    step(&mut harness, owning("a", 2, &[0]));
+    assert_eq!(held(&mut harness), [0]);
+}
+
+#[test]
 fn strangers_and_wrong_epochs_are_rejected() {
     rejects(&mut Harness::new(), beat("a", 1), E::GroupIdNotFound);
     let mut harness = pair();
