@@ -6,12 +6,22 @@ use arc_swap::ArcSwap;
 use ottla_config::{Settings, group_number};
 use ottla_coordinator::group::{Cluster, Topic};
 use ottla_metadata::{ConfigResource, MetadataImage, TopicImage};
-use ottla_wire::base::{BrokerId, TopicId, TopicName};
+use ottla_wire::base::{BrokerId, Offset, TopicId, TopicName};
+use parking_lot::Mutex;
 
 pub(super) struct LiveCluster {
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     pub(super) broker: BrokerId,
     pub(super) settings: Arc<Settings>,
+    pub(super) topic_names: Arc<Mutex<TopicNames>>,
+}
+
+/// The sorted names of all topics, which the groups of a broker share.
+#[derive(Default)]
+pub(super) struct TopicNames {
+    /// The offset of the image that they were last compared with.
+    offset: Option<Offset>,
+    names: Arc<[TopicName]>,
 }
 
 impl Cluster for LiveCluster {
@@ -28,8 +38,18 @@ impl Cluster for LiveCluster {
         self.image.load().topic_by_id(id).map(summary)
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
-        self.image.load().topics().map(|topic| Arc::clone(&topic.name)).collect()
+    fn topic_names(&self) -> Arc<[TopicName]> {
+        let mut known = self.topic_names.lock();
+        let image = self.image.load();
+        let is_current = known.offset.replace(image.offset()) == Some(image.offset())
+            || known.names.len() == image.topic_count()
+                && known.names.iter().all(|name| image.topic(name).is_some());
+        if !is_current {
+            let mut names: Vec<_> = image.topics().map(|topic| Arc::clone(&topic.name)).collect();
+            names.sort_unstable();
+            known.names = names.into();
+        }
+        Arc::clone(&known.names)
     }
 
     fn setting(&self, group: &str, name: &str) -> Option<i64> {

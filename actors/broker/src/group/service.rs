@@ -10,8 +10,9 @@ use ottla_coordinator::group::{
 use ottla_coordinator::runtime::RuntimeSettings;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::Compression;
+use parking_lot::Mutex;
 
-use super::cluster::LiveCluster;
+use super::cluster::{LiveCluster, TopicNames};
 use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
 use crate::share_state::Persister;
 
@@ -22,12 +23,17 @@ pub(super) struct GroupService {
     pub(super) member_memory: MemberMemory,
     /// Absent only in tests without share groups.
     pub(super) persister: Option<Persister>,
+    pub(super) topic_names: Arc<Mutex<TopicNames>>,
 }
 
 impl Default for GroupService {
     fn default() -> Self {
         let bytes = ottla_runtime::fit_memory_limit(usize::MAX, 4);
-        Self { member_memory: MemberMemory::at_most(bytes), persister: None }
+        Self {
+            member_memory: MemberMemory::at_most(bytes),
+            persister: None,
+            topic_names: Arc::default(),
+        }
     }
 }
 
@@ -51,8 +57,9 @@ impl Service for GroupService {
 
     fn machine(&self, host: &CoordinatorHost, _: i32, _: LeaderEpoch) -> GroupCoordinator {
         let (image, settings) = (Arc::clone(&host.image), Arc::clone(&host.settings));
+        let (broker, topic_names) = (host.broker_id, Arc::clone(&self.topic_names));
         GroupCoordinator::new(group_settings(&host.settings))
-            .with_cluster(Arc::new(LiveCluster { image, broker: host.broker_id, settings }))
+            .with_cluster(Arc::new(LiveCluster { image, broker, settings, topic_names }))
             .with_member_memory(self.member_memory.clone())
     }
 

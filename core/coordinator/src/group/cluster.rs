@@ -1,6 +1,7 @@
 //! What the group coordinator reads of the cluster metadata.
 
 use std::fmt;
+use std::sync::Arc;
 
 use ottla_wire::base::{TopicId, TopicName};
 
@@ -26,8 +27,9 @@ pub trait Cluster: Send + Sync {
     /// The topic with this id, even if it is being recovered.
     fn topic_by_id(&self, id: TopicId) -> Option<Topic>;
 
-    /// The names of all topics.
-    fn topic_names(&self) -> Vec<TopicName>;
+    /// The sorted names of all topics. Groups keep the list, so it should be shared, and stay the
+    /// same allocation until a topic is created or deleted.
+    fn topic_names(&self) -> Arc<[TopicName]>;
 
     /// The group's setting `name`, or else the broker's `group.<name>` if that is set explicitly.
     fn setting(&self, group: &str, name: &str) -> Option<i64>;
@@ -55,8 +57,8 @@ impl Cluster for EmptyCluster {
         None
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
-        Vec::new()
+    fn topic_names(&self) -> Arc<[TopicName]> {
+        Arc::default()
     }
 
     fn setting(&self, _: &str, _: &str) -> Option<i64> {

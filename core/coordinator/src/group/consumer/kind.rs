@@ -30,12 +30,16 @@ pub(crate) struct Consumer {
 #[derive(Debug, Default)]
 pub(super) struct Matches {
     pub(super) topics: BTreeSet<TopicName>,
-    /// The metadata version in which their search began; `None` after a load.
+    /// The metadata version of the last search; `None` after a load.
     pub(super) version: Option<i64>,
     /// The monotonic time before which the pattern is not matched again.
     pub(super) valid_until: u64,
-    /// The name at which an unfinished search goes on.
-    pub(super) next: Option<TopicName>,
+    /// The sorted names of all topics at the last search.
+    pub(super) names: Arc<[TopicName]>,
+    /// Those that the pattern has yet to be matched against.
+    pub(super) untested: BTreeSet<TopicName>,
+    /// Those that it matches, whoever may describe them.
+    pub(super) matched: BTreeSet<TopicName>,
 }
 
 /// What a member subscribes to.
@@ -145,8 +149,9 @@ impl Kind for Consumer {
     ) -> Result<(), RecordError> {
         let Some(pattern) = name.filter(|_| key == PATTERN_KEY) else { return Ok(()) };
         if let Some(body) = value {
-            let topics = decode::<PatternValue>(body)?.topics.into_iter().collect();
-            self.patterns.insert(pattern.into(), Matches { topics, ..Matches::default() });
+            let topics: BTreeSet<_> = decode::<PatternValue>(body)?.topics.into_iter().collect();
+            let matches = Matches { matched: topics.clone(), topics, ..Matches::default() };
+            self.patterns.insert(pattern.into(), matches);
         } else {
             self.patterns.remove(pattern);
         }

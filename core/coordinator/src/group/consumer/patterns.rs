@@ -81,24 +81,42 @@ fn steps_per_byte(pattern: &str) -> usize {
     size.unwrap_or(MAX_COMPILED_BYTES) / STATE_BYTES
 }
 
-/// Matches the sorted `names` from `known.next` on, up to [`MAX_STEPS`]; the others keep their
-/// known result. Returns the topics, and the name at which to go on.
-fn search(
-    regex: &Regex,
-    mut names: BTreeSet<TopicName>,
-    known: &Matches,
-) -> (BTreeSet<TopicName>, Option<TopicName>) {
-    let (cost, mut steps, mut next) = (steps_per_byte(regex.as_str()), 0, None);
-    names.retain(|name| {
-        if steps >= MAX_STEPS {
-            next.get_or_insert_with(|| Arc::clone(name));
-        } else if known.next.as_ref().is_none_or(|first| name >= first) {
-            steps += cost * name.len();
-            return regex.is_match(name);
+impl Matches {
+    /// Takes the sorted `names` of all topics. Only the new ones need to be matched.
+    fn update_names(&mut self, names: Arc<[TopicName]>) {
+        if Arc::ptr_eq(&self.names, &names) {
+            return;
         }
-        known.topics.contains(name)
-    });
-    (names, next)
+        let mut old = self.names.iter().peekable();
+        for name in names.iter() {
+            while old.next_if(|it| *it < name).is_some() {}
+            if old.next_if_eq(&name).is_none() {
+                self.untested.insert(Arc::clone(name));
+            }
+        }
+        self.untested.retain(|name| names.binary_search(name).is_ok());
+        self.matched.retain(|name| names.binary_search(name).is_ok());
+        self.names = names;
+    }
+
+    /// Matches the untested names, up to [`MAX_STEPS`].
+    fn search(&mut self, pattern: &str) -> Result<(), Rejection> {
+        if self.untested.is_empty() {
+            return Ok(());
+        }
+        let regex = compile(pattern).inspect_err(|_| self.untested.clear())?;
+        let (cost, mut steps) = (steps_per_byte(regex.as_str()), 0);
+        while steps < MAX_STEPS
+            && let Some(name) = self.untested.pop_first()
+        {
+            steps += cost * name.len();
+            match regex.is_match(&name) {
+                true => self.matched.insert(name),
+                false => self.matched.remove(&name),
+            };
+        }
+        Ok(())
+    }
 }
 
 impl Group<Consumer> {
@@ -113,37 +131,34 @@ impl Group<Consumer> {
         let subscription = &self.members[member].profile.details.subscription;
         let Some(pattern) = subscription.pattern.clone() else { return };
         let (now, version) = (cx.now, cx.cluster.version());
-        let known = self.kind.patterns.get(&pattern);
-        let unknown = Matches::default();
-        let last = known.unwrap_or(&unknown);
-        if last.version == Some(version) && last.next.is_none()
-            || now.monotonic_ms < last.valid_until
+        let is_new = !self.kind.patterns.contains_key(&pattern);
+        let known = self.kind.patterns.entry(Arc::clone(&pattern)).or_default();
+        if known.version == Some(version) && known.untested.is_empty()
+            || now.monotonic_ms < known.valid_until
         {
             return;
         }
-        let version = last.version.filter(|_| last.next.is_some()).unwrap_or(version);
-        let names = cx.cluster.topic_names();
-        let pause = names.len().min(MAX_PAUSE_MS) as u64;
-        let is_visible = |name: &TopicName| filter.is_none_or(|filter| filter.0(name));
-        let (topics, next) = match compile(&pattern) {
-            Ok(regex) => search(&regex, names.into_iter().filter(is_visible).collect(), last),
-            // Kafka has stored a pattern with syntax that is not supported here.
-            Err(Rejection { message, .. }) => {
-                tracing::warn!(group = %self.id, reason = message, "cannot look for new topics");
-                (last.topics.clone(), None)
-            }
+        known.update_names(cx.cluster.topic_names());
+        // Kafka may have stored a pattern with syntax that is not supported here.
+        if let Err(Rejection { message, .. }) = known.search(&pattern) {
+            tracing::warn!(group = %self.id, reason = message, "cannot look for new topics");
+        }
+        let pause = match known.untested.is_empty() {
+            true => known.names.len().min(MAX_PAUSE_MS) as u64,
+            false => RESUME_MS,
         };
-        if known.is_none_or(|it| it.topics != topics) {
+        (known.version, known.valid_until) = (Some(version), now.monotonic_ms + pause);
+        let is_visible = |name: &&TopicName| filter.is_none_or(|filter| filter.0(name));
+        let topics: BTreeSet<_> = known.matched.iter().filter(is_visible).cloned().collect();
+        if is_new || known.topics != topics {
             let value = PatternValue {
                 topics: topics.iter().cloned().collect(),
                 version,
                 timestamp: now.wall_ms,
             };
+            known.topics = topics;
             self.store(cx, PATTERN_KEY, Some(&pattern), &value);
             self.rebalance_after(member, "matched other topics");
         }
-        let valid_until = now.monotonic_ms + if next.is_some() { RESUME_MS } else { pause };
-        let matches = Matches { topics, version: Some(version), valid_until, next };
-        self.kind.patterns.insert(pattern, matches);
     }
 }

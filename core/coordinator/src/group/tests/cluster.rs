@@ -1,7 +1,7 @@
 //! Cluster metadata that a test can change.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ottla_wire::base::{TopicId, TopicName};
 
@@ -56,7 +56,7 @@ impl Cluster for FakeCluster {
         self.0.lock().unwrap().topics.values().find(|topic| topic.id == id).cloned()
     }
 
-    fn topic_names(&self) -> Vec<TopicName> {
+    fn topic_names(&self) -> Arc<[TopicName]> {
         self.0.lock().unwrap().topics.keys().cloned().collect()
     }
 

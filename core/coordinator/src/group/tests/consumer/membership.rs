@@ -279,6 +279,27 @@ fn a_costly_pattern_is_matched_over_several_heartbeats() {
         epoch = send(&mut harness, beat("a", epoch)).member_epoch;
     }
     assert_eq!(found(&harness), 5);
+    // A search of all names would take several heartbeats to reach the last.
+    harness.cluster.remove_topic(&format!("t{:0>240}", 4));
+    harness.cluster.set_topic("tx", 1);
+    harness.cluster.set_topic("ty", 1);
+    harness.advance(500);
+    send(&mut harness, beat("a", epoch));
+    assert_eq!(found(&harness), 6);
+}
+
+#[test]
+fn a_pattern_follows_the_rights_to_topics_that_it_has_matched() {
+    let mut harness = with_partitions(1);
+    let mut request = matching("a", "t.*");
+    for is_allowed in [false, true, false] {
+        let filter = TopicFilter(Arc::new(move |_| is_allowed));
+        let waiter = harness.call("c", Request::ConsumerHeartbeat(Box::new(request), Some(filter)));
+        assert_eq!(harness.machine().scan_groups(None, 1)[0].topics.len(), usize::from(is_allowed));
+        request = beat("a", reply(&harness, waiter).unwrap().member_epoch);
+        harness.cluster.set("unrelated", 1);
+        harness.advance(500);
+    }
 }
 
 #[test]
