@@ -152,9 +152,9 @@ fn a_fetch_without_room_fixes_the_start_of_a_new_group() {
 }
 
 #[test]
-fn a_few_records_of_a_large_batch_travel_without_the_rest() {
+fn a_few_records_of_a_batch_travel_without_the_rest() {
     let broker = start(OttlaOptions::default());
-    produce(&broker, 100);
+    produce(&broker, 8);
     let mut member = Member { max_records: 2, ..Member::join(&broker, "one") };
     assert_eq!(member.acquire(), [(0, 1, 1)]);
     let mut bytes = wait_for("records", PATIENCE, || {

@@ -17,7 +17,7 @@ use ottla_wire::record::{
     deliver_at, verify_crc,
 };
 
-use super::excerpt::{Excerpts, MIN_BATCH_BYTES, RESPONSE_BYTES};
+use super::excerpt::{Excerpts, MIN_BATCH_BYTES, QUOTA_BATCH_BYTES, RESPONSE_BYTES};
 use super::source::{Selection, Source};
 use crate::protocol::Segment;
 
@@ -82,7 +82,7 @@ impl Chunk {
     pub(super) fn records_within(&mut self, offset: i64, bytes: usize) -> Option<i64> {
         let at = self.batches.partition_point(|it| it.offsets.end <= offset);
         let batch =
-            self.batches.get(at).filter(|it| it.bytes.len() > bytes.max(MIN_BATCH_BYTES))?;
+            self.batches.get(at).filter(|it| it.bytes.len() > bytes.max(QUOTA_BATCH_BYTES))?;
         let slice = self.part(batch.bytes.clone());
         self.excerpts.capacity(batch, &slice, bytes.min(RESPONSE_BYTES))
     }

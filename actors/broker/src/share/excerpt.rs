@@ -1,4 +1,4 @@
-//! Cuts a few records out of a large batch, which a member that takes one job at a time would
+//! Cuts a few records out of a batch, which a member that takes one job at a time would
 //! otherwise get whole for each. An excerpt looks like an uncompressed batch after compaction.
 
 use std::collections::BTreeMap;
@@ -13,8 +13,10 @@ use ottla_wire::record::{
     BatchHeader, BatchIter, RecordCursor, RecordIter, batch_crc, decompress, verify_crc,
 };
 
-/// The size below which a batch is always sent whole.
-pub(super) const MIN_BATCH_BYTES: usize = 32 << 10;
+/// The size below which a batch is always sent whole, because an excerpt repeats its header.
+pub(super) const MIN_BATCH_BYTES: usize = 256;
+/// The size up to which a batch may exceed a member's quota without being cut for that.
+pub(super) const QUOTA_BATCH_BYTES: usize = 32 << 10;
 /// The most bytes of excerpts in one response.
 pub(super) const RESPONSE_BYTES: usize = 256 << 10;
 /// An excerpt has at most one in this many of its batch's records.
