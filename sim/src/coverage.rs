@@ -39,7 +39,7 @@ const BRANCHES: [&str; 27] = [
     "completed a segment swap",
     "controlled shutdown failed",
     "controller quorum lost",
-    "coordinator write failed",
+    "coordinator write timed out",
     "deleted the logs of deleted topics",
     "deleting a log replaced by its future replica",
     "deleting bad snapshot",

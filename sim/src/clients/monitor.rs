@@ -8,16 +8,18 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeGroupsRequest,
-    DescribeShareGroupOffsetsRequest, GroupId, ShareGroupDescribeRequest,
+    DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, ShareGroupDescribeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{ResourceKind, TransactionFilter};
-use ottla_client::{Admin, ClientConfig, Route};
+use ottla_client::{Admin, BrokerId, ClientConfig, Route};
+use ottla_coordinator::runtime::partition_for;
+use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_runtime::random;
 
 use super::{Clients, groups, members, one_of, pause, queue, text};
 use crate::swarm::Dimension;
-use crate::topics::{TOPIC, partitions};
+use crate::topics::{OFFSETS_PARTITIONS, TOPIC, partitions};
 
 /// The name of a client, a group and a topic that nobody uses.
 const UNUSED: &str = "unused";
@@ -61,16 +63,32 @@ impl Clients {
         drop(admin.describe_transaction(UNUSED).await);
     }
 
-    async fn describe_groups(&self, admin: &Admin) {
+    /// A broker that coordinates a group with offsets must list it, or respond with an error.
+    async fn check_listing(&self, admin: &Admin) {
+        let broker = one_of(&(1..=self.env.topology.brokers).collect::<Vec<_>>());
+        let led_epoch = || {
+            let image = self.env.observer.borrow().running.get(&broker)?.image.load_full();
+            let index = partition_for(groups::GROUP, OFFSETS_PARTITIONS);
+            let partition = image.partition(CONSUMER_OFFSETS, index)?;
+            (partition.leader.0 == i32::from(broker)).then_some(partition.leader_epoch)
+        };
+        let Some(epoch) = led_epoch() else { return };
         let has_offsets = !self.env.history.borrow().committed().is_empty();
-        if let Ok(listed) = admin.list_groups().await
-            && Dimension::CompleteGroupListings.is_on()
+        let route = Route::Broker(BrokerId(broker.into()));
+        if let Ok(listed) = admin.ask(route, ListGroupsRequest::default()).await
+            && listed.error_code == 0
             && has_offsets
+            && led_epoch() == Some(epoch)
             && self.env.observer.borrow().disk_losses.is_empty()
-            && listed.iter().all(|group| group.group_id.as_str() != groups::GROUP)
+            && listed.groups.iter().all(|group| group.group_id.as_str() != groups::GROUP)
         {
-            self.env.add_violation(format!("ListGroups omits the group {}", groups::GROUP));
+            self.env.add_violation(format!("broker {broker} does not list {}", groups::GROUP));
         }
+    }
+
+    async fn describe_groups(&self, admin: &Admin) {
+        drop(admin.list_groups().await);
+        self.check_listing(admin).await;
         let group = one_of(&[groups::GROUP, members::GROUP, queue::GROUP, UNUSED]);
         let id = GroupId(StrBytes::from(group));
         let route = Route::Coordinator(group.to_owned());

@@ -30,7 +30,7 @@ const KINDS: [(&str, usize); 13] = [
 const SEGMENT_KINDS: usize = 4;
 
 impl Machine {
-    /// Damages about half of the files of a few kinds. The broker must be down.
+    /// Damages most files of a few kinds. The broker must be down.
     pub(super) fn damage_derived_files(&mut self) -> io::Result<()> {
         let mut rng = Rng::with_seed(random());
         self.env.observer.borrow_mut().has_damaged_files = true;
@@ -39,7 +39,7 @@ impl Machine {
             let kinds = if rng.bool() { &KINDS[..SEGMENT_KINDS] } else { &KINDS[..] };
             let (suffix, entry_size) = kinds[rng.usize(..kinds.len())];
             for path in files_ending_in(&self.disk, suffix) {
-                if rng.bool() {
+                if rng.u8(..4) > 0 {
                     let what = damage(&self.disk, &path, entry_size, &mut rng)?;
                     self.env.log(format!("{what} {} on node {}", path.display(), self.host_id));
                 }

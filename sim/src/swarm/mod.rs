@@ -23,8 +23,6 @@ use crate::workload::Workload;
 /// A part of the swarm that can be switched off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dimension {
-    /// A listing of groups that succeeds has every group with a committed offset.
-    CompleteGroupListings,
     /// A group of the consumer protocol is described with an old request, under an authorizer.
     OldGroupDescriptions,
     /// A leader whose disk hangs is replaced within the deadline of a failover.
@@ -32,11 +30,8 @@ pub(crate) enum Dimension {
 }
 
 /// The dimensions that find a known fault, and wait for its fix. A release has none.
-const SWITCHED_OFF: &[Dimension] = &[
-    Dimension::CompleteGroupListings,
-    Dimension::OldGroupDescriptions,
-    Dimension::FailoverOfHungBrokers,
-];
+const SWITCHED_OFF: &[Dimension] =
+    &[Dimension::OldGroupDescriptions, Dimension::FailoverOfHungBrokers];
 
 impl Dimension {
     pub(crate) fn is_on(self) -> bool {
@@ -56,6 +51,11 @@ const WORKLOADS: [(Workload, u8); 6] = [
     (Workload::Queues, 12),
     (Workload::Administration, 30),
 ];
+
+/// The faults that get an extra chance, in percent. Much that is wrong on disk shows only after a
+/// kill, and the other two seldom hit the file or the moment that matters.
+const FAVOURED_FAULTS: [(Fault, u8); 3] =
+    [(Fault::Kill, 25), (Fault::DamageIndexes, 12), (Fault::Elect, 12)];
 
 fn chance(rng: &mut Rng, percent: u8) -> bool {
     rng.u8(..100) < percent
@@ -111,9 +111,10 @@ fn draw_faults(rng: &mut Rng, options: &Options) -> Vec<Fault> {
         .filter(|fault| applies(*fault, options))
         .partition(|fault| fault.scope() == Scope::Topology);
     rng.shuffle(&mut kinds);
-    // Much that is wrong on disk shows only after a restart.
-    if chance(rng, 25) {
-        kinds.sort_by_key(|fault| *fault != Fault::Kill);
+    for (favoured, percent) in FAVOURED_FAULTS {
+        if chance(rng, percent) {
+            kinds.sort_by_key(|fault| *fault != favoured);
+        }
     }
     kinds.truncate(rng.usize(2..=4));
     kinds.extend(topologies.into_iter().filter(|fault| match fault {

@@ -67,7 +67,12 @@ impl Clients {
         let mut tenant = Tenant {
             admin: Admin::start(config).map_err(text)?,
             name,
-            policy: one_of(&[Policy::Delete, Policy::Compact, Policy::CompactAndDelete]),
+            policy: one_of(&[
+                Policy::Delete,
+                Policy::Delete,
+                Policy::Compact,
+                Policy::CompactAndDelete,
+            ]),
             replicas: if one_in(3) { 1 } else { self.env.topology.brokers.min(3) },
             keeps_oldest_records: one_in(2),
             deletion_in_doubt: 0,

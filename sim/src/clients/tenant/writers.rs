@@ -53,14 +53,16 @@ pub(super) struct Writers {
     quiet: VecDeque<Writer>,
     /// The number of broker starts when all of them last wrote.
     seen_starts: usize,
+    /// The number of requests so far, each of which writes at most one record.
+    attempts: i64,
     connection: Option<(HostId, Connection)>,
 }
 
 impl Writers {
-    /// Writes a few records that retention may delete at once, but not their neighbours.
+    /// Writes some records that retention may delete at once, but not their neighbours.
     pub(super) async fn write_expired_records(&mut self, tenant: &Tenant, topic: &TenantTopic) {
         let Some(mut writer) = new_writer(tenant).await else { return };
-        for _ in 0..random() % 8 {
+        for _ in 0..random() % 24 {
             let value = new_value();
             let timestamp = now().wall_ms - 2 * RETENTION_MS;
             if self.send(tenant, topic, &mut writer, timestamp, &value, &value).await.is_none() {
@@ -136,8 +138,14 @@ impl Writers {
         let request = request.with_timeout_ms(1_500);
         let deadline = Instant::now() + RETRY_TIMEOUT;
         while !tenant.is_done() && Instant::now() < deadline {
+            self.attempts += 1;
             match self.attempt(tenant, topic, &request).await {
                 Attempt::Acknowledged(offset) => {
+                    if offset >= self.attempts && topic.losses(tenant.env()).is_empty() {
+                        let (partition, attempts) = (&topic.partition, self.attempts);
+                        let what = format!("{partition}: offset {offset} after {attempts} writes");
+                        tenant.env().add_violation(what);
+                    }
                     writer.next_sequence += 1;
                     return Some(offset);
                 }
