@@ -42,8 +42,8 @@ pub(crate) struct RunConfig {
     pub(crate) expires_ids: bool,
     /// Whether a fault skews a wall clock.
     pub(crate) has_clock_skew: bool,
-    /// Whether the scrubber passes every few seconds, which makes a run slower.
-    scrubs: bool,
+    /// Whether a fault changes bytes inside files. The scrubber then passes every few seconds.
+    pub(crate) corrupts_files: bool,
     /// Whether the brokers back up and offload to a bucket.
     pub(crate) has_bucket: bool,
     /// When the disks are copied for [`Fault::StaleCopy`], after the clients have started.
@@ -108,7 +108,7 @@ impl RunConfig {
             has_compaction_lag: rng.u8(..4) == 0 && !has_clock_skew,
             expires_ids: rng.u8(..4) == 0,
             has_clock_skew,
-            scrubs: [
+            corrupts_files: [
                 Fault::FlipBits,
                 Fault::Rot,
                 Fault::FlipHeaders,
@@ -223,7 +223,7 @@ impl RunConfig {
         if let Some(bytes) = self.retention {
             settings.push(("log.retention.bytes", bytes.to_string()));
         }
-        if self.scrubs {
+        if self.corrupts_files {
             settings.push(("ottla.scrub.interval.ms", "4000".to_owned()));
             settings.push(("ottla.scrub.bytes.per.second", "100000000".to_owned()));
         }

@@ -355,10 +355,13 @@ impl Cluster {
         let cached = || Vec::from_iter(topics.iter().map(|it| self.metadata().topic(it).cloned()));
         let before = cached();
         let failed = self.refresh(Some(topics), create).await?;
-        if cached() == before {
-            self.note_stale_answer();
-        } else {
+        if cached() != before {
             self.stale_answers.set(0);
+        } else if failed.is_empty() {
+            // The same leaders again, although a request has just failed. It may have few retries.
+            self.prefer_next_broker();
+        } else {
+            self.note_stale_answer();
         }
         Ok(failed)
     }

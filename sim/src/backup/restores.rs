@@ -16,6 +16,7 @@ use crate::check::history::Logs;
 use crate::clients::{Clients, one_in, one_of, text};
 use crate::machine::{Machine, Shutdown};
 use crate::names::address;
+use crate::run_config::RunConfig;
 use crate::topology::{CLIENT_PORT, DRILL};
 
 /// The number of producer ids that a broker is given at a time.
@@ -103,7 +104,7 @@ impl Backups<'_> {
             check_transfers(&bank, confirmed).await?;
             if let Some(logs) = logs {
                 let restored = step("read the logs", bank.clients.read_all()).await?;
-                compare(logs, &restored, env.config.retention.is_some())?;
+                compare(logs, &restored, &env.config)?;
             }
             // this is most of the cost of a drill
             if one_in(4) {
@@ -199,11 +200,16 @@ async fn check_transfers(bank: &Bank, confirmed: &Confirmed) -> Result<(), Strin
     }
 }
 
-/// Checks that the restored logs equal the lost ones. Retention may have moved their starts.
-fn compare(lost: &Logs, restored: &Logs, has_retention: bool) -> Result<(), String> {
+/// Checks that the restored logs equal the lost ones. Retention may have moved their starts, and
+/// the bucket may still have records that a power loss took from the only replica.
+fn compare(lost: &Logs, restored: &Logs, config: &RunConfig) -> Result<(), String> {
     for ((partition, lost), restored) in lost.iter().zip(restored.values()) {
-        let is_trimmed = has_retention && !restored.is_empty() && lost.ends_with(restored);
-        if lost != restored && !is_trimmed {
+        let mut kept = restored.clone();
+        if config.may_lose_records {
+            kept.retain(|record| lost.iter().any(|it| it.0 == record.0));
+        }
+        let is_trimmed = config.retention.is_some() && !kept.is_empty() && lost.ends_with(&kept);
+        if *lost != kept && !is_trimmed {
             let [lost, restored] =
                 [lost, restored].map(|log| (log.first().map(|record| record.0), log.len()));
             return Err(format!(

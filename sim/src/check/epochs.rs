@@ -13,8 +13,9 @@ const CHECKPOINT: &str = "leader-epoch-checkpoint";
 
 /// Checks the replicas of a broker that has closed its logs cleanly.
 pub(crate) fn check(env: &Environment, node: HostId, disk: &SimDisk) {
-    // a table that was damaged from outside is corrected only when it is about to decide something
-    if env.observer.borrow().has_damaged_files {
+    // A damaged table is corrected only when it is about to decide something, and no checksum
+    // covers the epoch of a batch.
+    if env.config.corrupts_files {
         return;
     }
     for (partition, dir) in disk.replicas() {

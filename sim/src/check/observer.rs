@@ -56,8 +56,6 @@ pub(crate) struct Observer {
     pub(crate) damaged: BTreeSet<HostId>,
     /// The node of each fault so far that may have removed records from a disk.
     pub(crate) disk_losses: Vec<HostId>,
-    /// Whether a fault has damaged indexes or checkpoints.
-    pub(crate) has_damaged_files: bool,
     /// How often a node has completed its startup.
     pub(crate) starts: usize,
     /// The newest metadata that any node has had.

@@ -8,7 +8,7 @@ use ottla_wire::base::{TopicId, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::observer::machine_of;
-use crate::disk::SimDisk;
+use crate::disk::{SegmentFile, SimDisk};
 use crate::environment::Environment;
 use crate::net::HostId;
 
@@ -61,7 +61,10 @@ impl TenantTopic {
                 return Err(format!("the record at {offset} is lost on ISR member {node}"));
             }
             let set_aside = disk.log_files(&self.partition, |it| it.starts_with(".aside"));
-            if let Some(file) = set_aside.first()
+            // a replica without a checkpointed high watermark also keeps an uncommitted tail
+            let has_record =
+                |file: &&SegmentFile| self.required.values().any(|it| holds(&file.content, it));
+            if let Some(file) = set_aside.iter().find(has_record)
                 && !env.config.damages_files
             {
                 return Err(format!("node {node} has set {} aside", file.path.display()));
@@ -72,11 +75,14 @@ impl TenantTopic {
 
     fn first_missing(&self, disk: &SimDisk) -> Option<i64> {
         let batches = disk.batches(&self.partition);
-        let holds = |batch: &Bytes, value: &Bytes| batch.windows(value.len()).any(|it| it == value);
         // the retry of an expired producer may repeat a record, and compaction keeps the later one
         let mut required = self.required.iter();
         let missing = required
             .find(|(offset, value)| !batches.range(*offset..).any(|(_, it)| holds(it, value)));
         missing.map(|(offset, _)| *offset)
     }
+}
+
+fn holds(bytes: &[u8], value: &[u8]) -> bool {
+    bytes.windows(value.len()).any(|it| it == value)
 }

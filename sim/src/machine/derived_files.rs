@@ -33,7 +33,6 @@ impl Machine {
     /// Damages most files of a few kinds. The broker must be down.
     pub(super) fn damage_derived_files(&mut self) -> io::Result<()> {
         let mut rng = Rng::with_seed(random());
-        self.env.observer.borrow_mut().has_damaged_files = true;
         for _ in 0..rng.u8(1..=4) {
             // there are far more indexes than checkpoints on a real disk
             let kinds = if rng.bool() { &KINDS[..SEGMENT_KINDS] } else { &KINDS[..] };

@@ -146,9 +146,12 @@ async fn acknowledge(
 async fn refresh_metadata(shared: &Shared, cluster: &Cluster) {
     let config = cluster.config();
     loop {
-        _ = timeout(config.metadata_max_age, shared.wake_metadata.notified()).await;
+        let asked = timeout(config.metadata_max_age, shared.wake_metadata.notified()).await;
         let topics: Vec<_> = shared.state.lock().topics.iter().cloned().collect();
-        let refreshed = cluster.correct(&topics, config.auto_create_topics).await;
+        let refreshed = match asked {
+            Ok(()) => cluster.correct(&topics, config.auto_create_topics).await,
+            Err(_) => cluster.refresh(Some(&topics), config.auto_create_topics).await,
+        };
         for (topic, code) in refreshed.unwrap_or_default() {
             if let Err(ClientError::Refused(error)) = ClientError::check(code)
                 && !error.is_retriable()

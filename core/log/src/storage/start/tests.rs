@@ -9,7 +9,7 @@ use ottla_metadata::{
     MetadataImage, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use ottla_wire::base::{BrokerId, LeaderEpoch};
-use ottla_wire::record::{BatchBuilder, Compression};
+use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 use proptest::prelude::*;
 
 use super::*;
@@ -619,10 +619,10 @@ fn a_log_without_its_epoch_checkpoint_is_imported_at_the_epoch_of_its_last_batch
     let batches = [(0, 2), (1, 5)].map(|(offset, epoch)| {
         let mut builder = BatchBuilder::new();
         builder.push(0, None, Some(b"value"), &[]);
-        let mut batch = builder.finish(Compression::None);
-        batch.header.base_offset = Offset(offset);
-        batch.header.partition_leader_epoch = LeaderEpoch(epoch);
-        batch.to_bytes()
+        let batch = builder.finish(Compression::None).to_bytes();
+        let mut header = BatchHeader::parse(&batch).unwrap();
+        (header.base_offset, header.partition_leader_epoch) = (Offset(offset), LeaderEpoch(epoch));
+        [&header.encode(), &batch[BatchHeader::SIZE..]].concat()
     });
     for (base, bytes) in [(0, batches.concat()), (2, Vec::new())] {
         let file = disk.open(&dir.join(format!("{base:020}.log")), OpenMode::Create).unwrap();
