@@ -37,6 +37,8 @@ use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, checkpoin
 
 /// The entries that are kept behind a snapshot, for followers that lag a little.
 const KEEP_ENTRIES: u64 = 64;
+/// The most entries in one AppendEntries request.
+const MAX_APPEND_ENTRIES: u64 = 300;
 
 /// How long a single voter may take to elect itself and apply its log.
 const SINGLE_VOTER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,6 +92,8 @@ impl RaftSettings {
             // A follower comes back with less when its disk was replaced.
             allow_log_reversion: Some(true),
             max_in_snapshot_log_to_keep: KEEP_ENTRIES,
+            // Scaled, so that the short log of a simulation also takes several requests to copy.
+            max_payload_entries: (self.entries_per_snapshot / 4).clamp(1, MAX_APPEND_ENTRIES),
             ..Config::default()
         }
     }

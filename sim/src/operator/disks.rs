@@ -2,10 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
 use crate::check::losses::Loss;
+use crate::check::observer::machine_of;
 use crate::cluster::Held;
 use crate::disk::{ROOT, SimDisk};
 use crate::machine::Shutdown;
@@ -147,7 +149,14 @@ impl<'a> Operator<'a> {
     /// Removes only the metadata log of a node, which then copies it from the quorum again.
     pub(super) async fn lose_metadata(&mut self) -> Done {
         let _turn = self.cluster.quorum_change.lock().await;
-        let node = self.one_of(&self.cluster.members());
+        // a mistake shows best where no other replica can make up for it
+        let image = Arc::clone(&self.env.observer.borrow().image);
+        let partitions = image.topics().flat_map(|topic| topic.partitions.iter());
+        let alone = partitions.filter(|it| it.replicas.len() == 1);
+        let mut nodes: Vec<_> = alone.filter_map(|it| machine_of(it.leader)).collect();
+        nodes.sort_unstable();
+        nodes.push(self.one_of(&self.cluster.members()));
+        let node = self.one_of(&nodes);
         let mut machine = self.cluster.hold(node).await;
         shut_down(self.env, &mut machine, self.stop_or_kill()).await;
         if self.cluster.can_lose_metadata(node).await? {
