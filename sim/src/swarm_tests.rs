@@ -7,7 +7,7 @@ use ottla_wire::base::Bug;
 use super::*;
 use crate::scenarios::first_seed;
 
-/// The bugs that the swarm must find.
+/// The bugs that only the swarm looks for.
 pub(crate) const BUGS: [Bug; 9] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
@@ -80,6 +80,39 @@ fn slow_consumers_get_and_commit_only_their_own_records() {
 #[ignore = "full"]
 fn the_first_seeds_hold() {
     for seed in (first_seed()..).take(30) {
+        assert_holds(seed);
+    }
+}
+
+/// A fault without which the swarm seldom finds `bug`, and the seed that last found it. It has yet
+/// to find the others, which need equal batch sizes or a few particular bits.
+#[cfg(debug_assertions)]
+fn lead(bug: Bug) -> Option<(Fault, u64)> {
+    Some(match bug {
+        Bug::UnusedEpochKept => (Fault::Elect, 110),
+        Bug::LogStartInherited => (Fault::Kill, 344),
+        Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 21),
+        Bug::ExpiredProducerRevived => (Fault::Kill, 399),
+        Bug::MoveOutlivesTopic => (Fault::Restart, 11),
+        Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
+        Bug::TimeIndexTrusted => (Fault::DamageIndexes, 731),
+        _ => return None,
+    })
+}
+
+/// The leads only save time: each run is what the swarm draws for its seed.
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "full"]
+fn planted_bugs_are_found_within_a_thousand_seeds() {
+    for (bug, (fault, last_seed)) in BUGS.into_iter().filter_map(|bug| Some((bug, lead(bug)?))) {
+        let likely = (0..1_000).filter(|seed| Options::swarm(*seed).faults.contains(&fault));
+        let found = [last_seed].into_iter().chain(likely).find_map(|seed| {
+            let plant = move || ottla_wire::base::plant(Some(bug));
+            Some((seed, run_after(plant, seed, &Options::swarm(seed)).violations.pop()?))
+        });
+        let (seed, violation) = found.unwrap_or_else(|| panic!("{bug:?} is not found"));
+        println!("{bug:?}: seed {seed}, {violation:.100}");
         assert_holds(seed);
     }
 }
