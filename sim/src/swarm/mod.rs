@@ -116,6 +116,12 @@ fn draw_faults(rng: &mut Rng, options: &Options) -> Vec<Fault> {
             kinds.sort_by_key(|fault| *fault != favoured);
         }
     }
+    // A run with ZooKeeper or a bucket has at least one of their faults.
+    if let Some(own) =
+        kinds.iter().position(|fault| matches!(fault.scope(), Scope::ZooKeeper | Scope::Bucket))
+    {
+        kinds.swap(own.min(1), own);
+    }
     kinds.truncate(rng.usize(2..=4));
     kinds.extend(topologies.into_iter().filter(|fault| match fault {
         Fault::ControllerOnly => chance(rng, 30),
