@@ -27,7 +27,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns the event that gives a run a topology. Impaired links are those of one broker or all.
+    /// Returns the event that gives a run a topology. It impairs the links of one broker or of all.
     pub(crate) fn of_topology(fault: Fault, rng: &mut Rng, options: &Options) -> Self {
         let is_link = matches!(fault, Fault::SlowLink | Fault::DistantLink);
         let machine = if is_link { rng.u8(ALL_MACHINES..=options.machines) } else { ALL_MACHINES };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::describe_share_group_offsets_request as share_offsets;
 use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeGroupsRequest,
     DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, ShareGroupDescribeRequest,
@@ -100,7 +100,8 @@ impl Clients {
         }
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
         drop(admin.ask(route.clone(), request).await);
-        let offsets = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(id);
+        let offsets =
+            share_offsets::DescribeShareGroupOffsetsRequestGroup::default().with_group_id(id);
         let offsets = vec![offsets.with_topics(None)];
         drop(
             admin

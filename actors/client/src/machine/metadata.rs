@@ -204,8 +204,8 @@ impl Metadata {
         self.topics.get(&partition.topic)?.partitions.get(index).copied()
     }
 
-    /// Whether a partition continues the log that had the leader epoch `earlier` under another topic
-    /// id, as it does after a recovery. The epochs of a topic that is created anew start at 0.
+    /// Whether a partition continues the log that had the leader epoch `earlier` under another
+    /// topic id, as it does after a recovery. The epochs of a new topic start at 0.
     pub(crate) fn continues(&self, partition: &TopicPartition, earlier: LeaderEpoch) -> bool {
         self.partition(partition)
             .is_some_and(|it| it.epoch.0 > earlier.0.saturating_add(EPOCH_JUMP))

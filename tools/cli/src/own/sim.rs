@@ -32,7 +32,8 @@ pub(crate) struct Arguments {
     #[arg(long)]
     keep_going: bool,
     /// Let each seed draw its own nodes, roles, workloads, settings and a few kinds of fault
-    #[arg(long, conflicts_with_all = ["minutes", "brokers", "faults", "workloads", "zookeeper", "backup"])]
+    #[arg(long, conflicts_with_all = ["minutes", "brokers", "faults", "workloads"])]
+    #[arg(conflicts_with_all = ["zookeeper", "backup"])]
     swarm: bool,
     /// How long faults are injected, in simulated minutes
     #[arg(long, value_name = "M", default_value = "1", value_parser = minutes)]
