@@ -3,14 +3,13 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
-use ottla_broker::node::Node;
 use ottla_runtime::random;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -39,8 +38,6 @@ impl Delay {
 /// Collects violations in a broker's handling of connections.
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
-    /// The broker, which disconnects its clients while it is without its lease.
-    pub(crate) node: Mutex<Weak<Node>>,
     /// Whether the broker is shutting down or down, and so need not respond.
     pub(crate) is_down: AtomicBool,
     pub(crate) violations: Mutex<Vec<String>>,
@@ -96,8 +93,7 @@ impl Connection {
             self.directions[0].ends.is_none() && !self.directions[1].reader_closed;
         let is_down = self.broken || self.monitor.is_down.load(Ordering::Relaxed);
         let open = self.wire.as_ref().map_or(0, Wire::pending);
-        let has_lease = || self.monitor.node.lock().upgrade().is_none_or(|it| it.may_coordinate());
-        if open > 0 && client_is_there && !is_down && has_lease() {
+        if open > 0 && client_is_there && !is_down {
             let [from, to] = self.hosts;
             let violation = format!(
                 "{}: node {to} closed a connection with {open} pending requests from host {from}",

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use ottla_broker::broker::VirtualNetwork;
-use ottla_broker::node::Node;
 use ottla_broker::protocol::{Listener, Server};
 use ottla_client::{ByteStream, Transport};
 use ottla_remote::Store;
@@ -150,11 +149,6 @@ impl Socket {
     /// Marks this host's broker as going down, so that it may leave requests without a response.
     pub(crate) fn mark_down(&self) {
         self.monitor().is_down.store(true, Ordering::Relaxed);
-    }
-
-    /// Names the broker that has started on this host.
-    pub(crate) fn set_node(&self, node: &Arc<Node>) {
-        *self.monitor().node.lock() = Arc::downgrade(node);
     }
 
     /// Demands a response to each request again.

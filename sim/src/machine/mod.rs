@@ -183,7 +183,6 @@ impl Machine {
         self.overrides.clear();
         let node = self.broker.insert(broker).node();
         self.fatal_error.send_replace(Some(node.supervisor.fatal_error().clone()));
-        self.net.set_node(node);
         let mut observer = self.env.observer.borrow_mut();
         observer.on_started(self.host_id, node)?;
         if self.env.topology.is_cluster() {
