@@ -101,13 +101,16 @@ pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, Cl
     };
     let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
     health.down.extend(unreachable);
-    let groups = if can_list { groups(admin).await? } else { Vec::new() };
+    let listed = if can_list { Some(groups(admin).await) } else { None };
+    // A coordinator does not answer while its partition lacks replicas.
+    let listed = listed.filter(|it| !matches!(it, Err(ClientError::TimedOut))).transpose()?;
+    let (has_groups, groups) = (listed.is_some(), listed.unwrap_or_default());
     let at = tokio::time::Instant::now().into_std();
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
     let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
     let queues = queues::measure(admin, &groups, &topics, &|_, _| true).await;
-    Ok(Sample { at, ends, stable_ends, health, groups, queues, has_groups: can_list })
+    Ok(Sample { at, ends, stable_ends, health, groups, queues, has_groups })
 }
 
 fn health(

@@ -27,7 +27,15 @@ pub(super) async fn check(
     transport: &dyn Transport,
 ) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
-    let all = admin.list_groups().await?;
+    let all = match admin.list_groups().await {
+        Err(ClientError::TimedOut) => {
+            section.summary = "cannot be listed".to_owned();
+            let advice = "check the replicas of __consumer_offsets";
+            section.add(Severity::Warning, "cluster", "a coordinator does not answer", advice);
+            return Ok(section);
+        }
+        listed => listed?,
+    };
     section.summary = counted(all.len(), "group");
     if !all.is_empty() {
         let first = sample::take(admin, transport).await?;
