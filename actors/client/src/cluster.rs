@@ -225,8 +225,13 @@ impl Cluster {
         if !known {
             self.refresh(Some(&[]), false).await?;
         }
-        let peer = self.metadata().endpoint(broker).map(Peer::from);
-        self.connect(lane, peer.ok_or(ClientError::NotKnown)?).await
+        let endpoint = self.metadata().endpoint(broker).cloned().ok_or(ClientError::NotKnown)?;
+        let connection = self.connect(lane, Peer::from(&endpoint)).await?;
+        if *route == Route::Controller {
+            // Reads follow a write to its broker, because the others may not have it yet.
+            self.preferred.replace(Some(endpoint));
+        }
+        Ok(connection)
     }
 
     /// Connects to any reachable broker: known brokers first, then the bootstrap servers.

@@ -37,6 +37,9 @@ const CORRUPTION_BACKOFF: Duration = Duration::from_millis(100);
 /// their thread, and must send its heartbeats while the application works through a backlog.
 const YIELD_INTERVAL_MS: u64 = 10;
 
+/// An actor that is this late for its group was blocked, and the member may have been replaced.
+const OVERDUE_MS: u64 = 1_000;
+
 /// A handle to a consumer. Tasks may share it through an `Arc`; each record goes to one of them.
 pub struct Consumer {
     pub(super) actor: Arc<Addr<ConsumerActor>>,
@@ -172,7 +175,7 @@ impl Consumer {
         mut on_taken: impl FnMut(&State),
     ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let until = limit.and_then(|limit| Instant::now().checked_add(limit));
-        let inside = PollGuard::enter(self);
+        let mut inside = PollGuard::enter(self);
         if inside.must_yield {
             tokio::task::yield_now().await;
         }
@@ -180,12 +183,15 @@ impl Consumer {
         loop {
             let mut changed = pin!(self.shared.changed.notified());
             changed.as_mut().enable();
-            let mut result = Ok(Vec::new());
+            let (mut result, mut is_handing_over) = (Ok(Vec::new()), false);
             self.change_if(|state| {
                 result = take(state, max_records);
                 if result.as_ref().is_ok_and(|records| !records.is_empty()) {
                     on_taken(state);
+                    // Under this lock, or the actor could revoke the partitions of these records.
+                    inside.leave(state);
                 }
+                is_handing_over = state.is_handing_over;
                 state.fetcher.has_freed_space()
             });
             match result {
@@ -200,7 +206,8 @@ impl Consumer {
                 }
                 other => return other,
             }
-            let Some(until) = until else {
+            // The actor takes its step at once, so even a poll without a wait awaits it.
+            let Some(until) = until.filter(|_| !is_handing_over) else {
                 changed.await;
                 continue;
             };
@@ -464,7 +471,8 @@ impl Drop for Consumer {
 
 /// A guard that marks the application as being inside a poll.
 struct PollGuard<'a> {
-    consumer: &'a Consumer,
+    /// `None` once the poll has ended.
+    consumer: Option<&'a Consumer>,
     must_yield: bool,
 }
 
@@ -475,21 +483,30 @@ impl<'a> PollGuard<'a> {
             state.fetcher.on_application_poll();
             state.active_polls += 1;
             must_yield = state.last_poll_at >= state.last_yield_at + YIELD_INTERVAL_MS;
-            if must_yield {
-                state.last_yield_at = state.last_poll_at;
-            }
-            state.is_handing_over |= state.awaited;
-            state.awaited
+            let is_overdue = |at: u64| monotonic_ms() >= at.saturating_add(OVERDUE_MS);
+            let must_hand_over = state.awaited || state.group_deadline.is_some_and(is_overdue);
+            state.is_handing_over |= must_hand_over;
+            must_hand_over
         });
-        Self { consumer, must_yield }
+        Self { consumer: Some(consumer), must_yield }
+    }
+
+    fn leave(&mut self, state: &mut State) {
+        self.consumer = None;
+        state.active_polls = state.active_polls.saturating_sub(1);
+        state.last_poll_at = monotonic_ms();
+        // So the next poll does not yield, and gets records even if it is dropped when it waits.
+        if self.must_yield {
+            state.last_yield_at = state.last_poll_at;
+        }
     }
 }
 
 impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.consumer.shared.lock();
-        state.active_polls = state.active_polls.saturating_sub(1);
-        state.last_poll_at = monotonic_ms();
+        if let Some(consumer) = self.consumer {
+            self.leave(&mut consumer.shared.lock());
+        }
     }
 }
 

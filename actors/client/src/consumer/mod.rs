@@ -79,15 +79,16 @@ impl ConsumerActor {
         self.poll_group(group_outputs, ctx);
         self.look_up_assigned_topics();
         self.commit_if_due(ctx);
-        let tick = now();
+        let (tick, group_deadline) = (now(), self.group_deadline());
         let next = {
             let mut state = self.hold.0.lock();
+            state.group_deadline = group_deadline;
             state.fetcher.poll(tick, &self.cluster.metadata(), &mut outputs);
             state.fetcher.next_deadline(tick)
         };
         self.apply_outputs(outputs, ctx);
         self.refresh_if_due(ctx);
-        let next = [next, self.metadata.next_deadline(), self.group_deadline()];
+        let next = [next, self.metadata.next_deadline(), group_deadline];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }

@@ -39,6 +39,8 @@ pub(super) struct State {
     /// Whether a poll has met the membership waiting, and the actor has yet to take its next step.
     /// Polls return no records meanwhile, so the step is safe even if that poll has ended.
     pub(super) is_handing_over: bool,
+    /// When the actor must next run for its group, in monotonic milliseconds.
+    pub(super) group_deadline: Option<u64>,
     /// When a poll last let the other tasks of its thread run, in monotonic milliseconds.
     pub(super) last_yield_at: u64,
     /// Whether partitions are being revoked or assigned. Polls return no records meanwhile.
@@ -101,6 +103,7 @@ impl Shared {
             last_poll_at: monotonic_ms(),
             awaited: false,
             is_handing_over: false,
+            group_deadline: None,
             last_yield_at: monotonic_ms(),
             changing_assignment: false,
             manual: true,

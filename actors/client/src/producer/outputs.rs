@@ -112,20 +112,12 @@ impl ProducerActor {
     }
 
     pub(super) fn refresh_if_due(&mut self, ctx: &mut Context<Self>) {
-        let Some(Refresh { mut topics, is_full }) = self.metadata.start(monotonic_ms()) else {
+        let Some(Refresh { topics, is_full }) = self.metadata.start(monotonic_ms()) else {
             return;
         };
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());
-        if is_full {
-            topics.extend(cluster.metadata().topics().map(|(name, _)| name.clone()));
-        }
         self.tasks.spawn_local(async move {
-            let topics = Vec::from_iter(topics);
-            // Only a record creates its topic, or an idle producer would bring back deleted ones.
-            let failed = match is_full {
-                true => cluster.refresh(Some(&topics), false).await,
-                false => cluster.correct(&topics, cluster.config().auto_create_topics).await,
-            };
+            let failed = refresh(&cluster, &Vec::from_iter(topics), is_full).await;
             tell(&actor, Finished(Completion::Described(failed)));
         });
     }
@@ -149,6 +141,22 @@ impl ProducerActor {
             }
         }
     }
+}
+
+/// Refreshes `needed`, and with `is_full` all cached topics. Only the former are created, or an
+/// idle producer would bring back deleted topics.
+async fn refresh(
+    cluster: &Cluster,
+    needed: &[TopicName],
+    is_full: bool,
+) -> Result<Vec<(TopicName, i16)>, ClientError> {
+    let create = cluster.config().auto_create_topics;
+    if !is_full {
+        return cluster.correct(needed, create).await;
+    }
+    let cached = Vec::from_iter(cluster.metadata().topics().map(|(name, _)| name.clone()));
+    let failed = cluster.refresh(Some(&cached), false).await?;
+    if needed.is_empty() { Ok(failed) } else { cluster.refresh(Some(needed), create).await }
 }
 
 fn request(

@@ -359,13 +359,19 @@ impl Membership {
         out: &mut Outputs,
     ) {
         if in_poll {
-            // The session of a static member has run on without heartbeats.
-            let session_end = self.heartbeat_at.saturating_add(self.config.session_timeout_ms);
-            if std::mem::take(&mut self.poll_expired)
-                && !self.announces_leave()
-                && now.monotonic_ms + self.config.heartbeat_interval_ms >= session_end
+            // No heartbeats are sent after a static member's poll interval has expired, or while
+            // the actor's thread is blocked.
+            self.poll_expired = false;
+            let MembershipConfig { session_timeout_ms, heartbeat_interval_ms, .. } = self.config;
+            let grace_ms = session_timeout_ms.saturating_sub(heartbeat_interval_ms);
+            let has_lapsed = now.monotonic_ms
+                >= self.heartbeat_at.saturating_add(grace_ms.max(heartbeat_interval_ms));
+            if has_lapsed
+                && self.is_classic()
+                && self.should_heartbeat()
+                && !self.heartbeat_in_flight
             {
-                self.reset_member();
+                self.reset_generation();
             }
         } else if !self.poll_expired
             && self.is_member()

@@ -258,6 +258,17 @@ fn exceeding_the_poll_interval_leaves_the_group() {
 }
 
 #[test]
+fn a_member_that_was_silent_for_a_session_loses_its_partitions() {
+    let mut world = World::settled(&[Assignor::CooperativeSticky], None, &[0]);
+    world.now = 44_999;
+    assert_eq!(world.poll(), [Output::Heartbeat]);
+    let mut world = World::settled(&[Assignor::CooperativeSticky], None, &[0]);
+    world.now = 45_000;
+    assert_eq!(world.poll(), [Output::Revoke { partitions: set(&[0]), lost: true }]);
+    assert!(world.member.is_former_member());
+}
+
+#[test]
 fn a_lost_coordinator_is_rediscovered() {
     let mut world = World::new(&[Assignor::Range], None);
     let id = world.joins();
