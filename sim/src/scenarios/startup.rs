@@ -38,7 +38,8 @@ async fn reassign(driver: &Driver<'_>, target: Option<&[HostId]>) -> Step {
 }
 
 /// A replica is added, removed and added again while its broker receives metadata but cannot
-/// register, because the names of the other nodes do not resolve.
+/// register, because the names of the other nodes do not resolve. Nor can it learn whether that
+/// metadata is current, so it must not act on it.
 pub(crate) fn reassignments_before_registration() -> Scenario {
     Scenario::new(3, async |driver| {
         driver.write().await?;
@@ -51,15 +52,17 @@ pub(crate) fn reassignments_before_registration() -> Scenario {
         publish(None);
         let reassignments = async {
             reassign(driver, Some(&all)).await?;
-            until("the replica has a log", || !logs().is_empty()).await?;
-            let first = logs();
+            sleep(MOMENT * 3).await;
+            assert!(logs().is_empty(), "a log is created before the metadata is current");
             reassign(driver, None).await?;
             reassign(driver, Some(&all)).await?;
             require("the broker has not registered", !driver.is_alive(starting))?;
             publish(Some(Instant::now()));
-            Ok(first)
+            until("the replica has a log", || !logs().is_empty()).await?;
+            Ok(logs())
         };
         let ((), first) = try_join(driver.boot(&[starting]), reassignments).await?;
+        sleep(MOMENT * 3).await;
         assert_eq!(logs(), first);
         Ok(())
     })
