@@ -17,7 +17,7 @@ use ottla_metadata::{
     read_incremental,
 };
 use ottla_runtime::{Child, LastResort, ReplyPort, tell};
-use ottla_wire::base::{LeaderEpoch, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use tempfile::TempDir;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -26,6 +26,7 @@ use super::ReplicaManager;
 use crate::broker::{Broker, StartError};
 use crate::controller::{ApplyImage, BrokerRequest};
 use crate::node::Node;
+use crate::replica::plan::Planner;
 
 async fn start(dirs: &str) -> Broker {
     let pairs =
@@ -367,6 +368,22 @@ async fn a_restarted_manager_keeps_running_partitions() {
     delete(&node, "t").await;
     assert_eq!(node.partitions.list(), [TopicPartition::new("u", 0)]);
     assert_eq!(dirs_of(dir.path(), "u"), ["u-0"]);
+    broker.stop().await;
+}
+
+/// One delta may move a partition off a broker and then delete its topic. A partition that kept
+/// running would serve a new topic of that name.
+#[actix::test]
+async fn a_deleted_topic_is_also_stopped_on_brokers_outside_its_last_replicas() {
+    let dir = TempDir::new().unwrap();
+    let broker = start(dir.path().to_str().unwrap()).await;
+    create(broker.node(), "t", 1).await;
+    let before = broker.node().image.load_full();
+    let topic_id = before.topic("t").unwrap().id;
+    let (image, delta) = before.apply(&[MetadataRecord::RemoveTopic { topic_id }]).unwrap();
+    let settings = &broker.node().settings;
+    let plan = Planner { broker: BrokerId(99), image: &image, settings }.changes(&delta);
+    assert_eq!(plan.delete, [TopicPartition::new("t", 0)]);
     broker.stop().await;
 }
 

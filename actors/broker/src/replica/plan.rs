@@ -89,9 +89,9 @@ impl Planner<'_> {
     pub(super) fn changes(&self, delta: &ImageDelta) -> Plan {
         let mut plan = Plan::default();
         for topic in &delta.deleted_topics {
-            let partitions = topic.partitions.iter().zip(0..);
-            let ours = partitions.filter(|(p, _)| p.replicas.contains(&self.broker));
-            plan.delete.extend(ours.map(|(_, index)| partition(topic, index)));
+            // Its last replicas do not tell: the same delta may have moved a partition away first.
+            let indexes = (0..).take(topic.partitions.len());
+            plan.delete.extend(indexes.map(|index| partition(topic, index)));
         }
         let reconfigured = self.reconfigured(delta);
         for (name, partitions) in &delta.changed_partitions {
