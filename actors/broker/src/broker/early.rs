@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, LocalBoxStream};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsResponse, EnvelopeRequest};
 use ottla_client::{STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
 use ottla_wire::codec::{ApiKey, decode, decode_header};
@@ -148,7 +149,11 @@ impl Responder {
                 encode(key, version, id, &response).ok()
             }
             (Self::Controllers { .. }, ApiKey::ApiVersions) => {
-                encode(key, version, id, &versions).ok()
+                // An admin client gives up at a controller without this API, but tries another
+                // one when the connection closes.
+                let describe = ApiVersion::default().with_api_key(ApiKey::DescribeCluster as i16);
+                let response = versions.with_api_keys(vec![describe.with_max_version(1)]);
+                encode(key, version, id, &response).ok()
             }
             (Self::Controllers { announcement, .. }, ApiKey::Envelope) => {
                 let request: EnvelopeRequest = decode(&mut frame, version).ok()?;

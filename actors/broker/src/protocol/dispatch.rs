@@ -57,6 +57,9 @@ pub(crate) enum RequestError {
     /// The API exists in Kafka but is not supported here.
     #[error("api {0:?} is not supported")]
     NotServed(ApiKey),
+    /// The API is served only once the node has started.
+    #[error("api {0:?} is not served while the node starts")]
+    Starting(ApiKey),
     /// The API version is not supported.
     #[error("version {1} of api {0:?} is not supported")]
     UnsupportedVersion(ApiKey, i16),

@@ -41,6 +41,7 @@ macro_rules! top_level {
 top_level! {
     add_raft_voter: AddRaftVoterResponse.with_error_message;
     describe_acls: DescribeAclsResponse.with_error_message;
+    describe_cluster: DescribeClusterResponse.with_error_message;
     describe_quorum: DescribeQuorumResponse;
     describe_scram_credentials: DescribeUserScramCredentialsResponse.with_error_message;
     envelope: EnvelopeResponse;

@@ -1,19 +1,24 @@
 //! AlterConfigs (key 33), versions 0–2: replaces all dynamic settings of resources. Deprecated
 //! since KIP-339, but older clients still send it. Version 2 is flexible.
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::DEAD_LETTER_TOPIC;
 use ottla_metadata::acl::{Operation, Resource, ResourceKind};
 use ottla_metadata::{
-    ApiError, ConfigAlteration, ConfigOperation, ResourceAlteration, ResourceType, read_replace,
+    ApiError, CORDONED_LOG_DIRS, ConfigAlteration, ConfigOperation, ResourceAlteration,
+    ResourceType, read_replace,
 };
 
-use super::tls_changes::alter_configs;
+use super::tls_changes::{alter_configs, is_tls};
 use super::{Request, denied};
 use crate::access::record_dead_letter_owner;
 use crate::changes::setting;
+
+/// The settings, besides those of TLS, whose values depend on a node's static settings.
+const LOCAL_KEYS: [&str; 3] = ["listeners", "listener.security.protocol.map", CORDONED_LOG_DIRS];
 
 /// Forwards the request to the controller.
 pub(crate) fn handle(mut request: Request) {
@@ -64,8 +69,12 @@ pub(super) async fn alter(
     mut resources: Vec<ResourceAlteration>,
     validate_only: bool,
 ) -> Vec<Result<(), ApiError>> {
-    // The broker writes dead letters with its own rights, on behalf of whoever named their topic.
     for resource in &mut resources {
+        if let Some(reason) = needs_other_node(request, resource) {
+            resource.alteration = Err(ApiError::new(ResponseError::InvalidRequest, reason));
+        }
+        // The broker writes dead letters with its own rights, on behalf of whoever named their
+        // topic.
         if let Some(topic) = dead_letter_topic(resource)
             && let Err(code) = request.check(Operation::Write, Resource::topic(topic))
         {
@@ -89,6 +98,28 @@ pub(super) async fn alter(
     outcome.unwrap_or_else(|error| {
         vec![Err(ApiError::new(error.code(), error.to_string())); known.len()]
     })
+}
+
+/// Why a change of another node's settings must be sent to that node, if it must. A controller
+/// listener accepts it, unless it sets a value that can be checked only there.
+fn needs_other_node(request: &Request, resource: &ResourceAlteration) -> Option<String> {
+    let (own, alteration) = (request.node.broker_id, resource.alteration.as_ref().ok()?);
+    let id: i32 = resource.name.parse().ok()?;
+    if resource.kind != ResourceType::Broker.code() || id == own.0 {
+        return None;
+    }
+    if !request.is_at_controller_listener() {
+        return Some(format!("this is broker {own}, not {id}"));
+    }
+    let is_local = |key: &str| is_tls(key) || LOCAL_KEYS.contains(&key);
+    let key = match alteration {
+        ConfigAlteration::Replace(settings) => settings.keys().find(|key| is_local(key)),
+        ConfigAlteration::Incremental(changes) => {
+            let set = changes.iter().filter(|(_, it)| *it != ConfigOperation::Delete);
+            set.map(|(key, _)| key).find(|key| is_local(key))
+        }
+    }?;
+    Some(format!("only node {id} can check a value of {key}: send the change to that node"))
 }
 
 /// The dead-letter topic that the change sets, if any.

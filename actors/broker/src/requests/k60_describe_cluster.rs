@@ -7,8 +7,9 @@
 //!
 //! Ottla's tagged fields add the [`NodeDirectory`], the [`ActorReport`] and the [`ClientReport`],
 //! if the client may describe the cluster. Any client gets the [`HttpReport`]. Other fields carry
-//! the requests of [`operations`].
+//! the requests of [`operations`]. The controller listener serves none of these.
 
+use std::collections::BTreeSet;
 use std::sync::Weak;
 
 use kafka_protocol::error::ResponseError;
@@ -22,6 +23,7 @@ use ottla_metadata::reports::{ActorReport, ClientReport, HttpReport};
 use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
 use super::{Request, actor_report, advertise, http_report, operations};
+use crate::controller::Cluster;
 use crate::node::Node;
 
 const BROKERS: i8 = 1;
@@ -41,10 +43,7 @@ pub(crate) fn handle(mut request: Request) {
             ResponseError::MismatchedEndpointType,
             "this is a broker endpoint, not a controller endpoint".to_owned(),
         ),
-        other => error_response(
-            ResponseError::UnsupportedEndpointType,
-            format!("unknown endpoint type {other}"),
-        ),
+        other => unknown_endpoint_type(other),
     };
     if body.unknown_tagged_fields.contains_key(&HttpReport::TAG) {
         let json = serde_json::to_vec(&http_report::of(&request));
@@ -74,6 +73,52 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
+/// Responds on the controller listener.
+pub(crate) fn handle_at_controller(mut request: Request) {
+    let Ok(body) = request.decode::<DescribeClusterRequest>() else { return };
+    let Some(cluster) = request.node.controller.cluster() else { return };
+    let response = match body.endpoint_type {
+        CONTROLLERS => describe_controllers(&request, cluster, &body),
+        BROKERS => error_response(
+            // Version 0 predates endpoint types and their errors.
+            match request.header.version {
+                0 => ResponseError::InvalidRequest,
+                _ => ResponseError::MismatchedEndpointType,
+            },
+            "this is a controller endpoint, not a broker endpoint".to_owned(),
+        ),
+        other => unknown_endpoint_type(other),
+    };
+    request.respond(&response);
+}
+
+/// Lists the voters and the other nodes that have a controller listener, and names the quorum
+/// leader, to which clients then send their requests.
+fn describe_controllers(
+    request: &Request,
+    cluster: &Cluster,
+    body: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let (image, listener) = (request.node.image.load(), cluster.controller_listener_name());
+    let registered = image.brokers().filter(|it| it.endpoint(listener).is_some());
+    let ids: BTreeSet<_> = registered.map(|it| it.id).chain(cluster.voters()).collect();
+    let controllers = ids.into_iter().filter_map(|id| {
+        let address = cluster.address_of(id)?;
+        let described = DescribeClusterBroker::default()
+            .with_broker_id(WireBroker(id.0))
+            .with_host(StrBytes::from_string(address.host))
+            .with_port(i32::from(address.port));
+        Some(described)
+    });
+    let controllers: Vec<_> = controllers.collect();
+    let leader = cluster.leader().map(|id| WireBroker(id.0));
+    let leader = leader.filter(|id| controllers.iter().any(|it| it.broker_id == *id));
+    common_response(request, body)
+        .with_endpoint_type(CONTROLLERS)
+        .with_controller_id(leader.unwrap_or(WireBroker(-1)))
+        .with_brokers(controllers)
+}
+
 async fn client_report(node: &Node) -> ClientReport {
     let Some(server) = node.server.get().and_then(Weak::upgrade) else {
         return ClientReport::default();
@@ -88,6 +133,21 @@ fn error_response(code: ResponseError, text: String) -> DescribeClusterResponse 
         .with_error_message(Some(StrBytes::from_string(text)))
         .with_controller_id(WireBroker(-1))
         .with_cluster_authorized_operations(OPERATIONS_OMITTED)
+}
+
+fn unknown_endpoint_type(code: i8) -> DescribeClusterResponse {
+    error_response(ResponseError::UnsupportedEndpointType, format!("unknown endpoint type {code}"))
+}
+
+/// A response with the fields that both endpoint types share.
+fn common_response(request: &Request, body: &DescribeClusterRequest) -> DescribeClusterResponse {
+    let operations = match body.include_cluster_authorized_operations {
+        true => request.authorized_operations(Resource::CLUSTER),
+        false => OPERATIONS_OMITTED,
+    };
+    DescribeClusterResponse::default()
+        .with_cluster_id(StrBytes::from_string(request.node.cluster_id.to_string()))
+        .with_cluster_authorized_operations(operations)
 }
 
 fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeClusterResponse {
@@ -107,11 +167,7 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
         })
         .collect();
     let controller = request.node.controller.reported_id(&image).0;
-    let operations = match body.include_cluster_authorized_operations {
-        true => request.authorized_operations(Resource::CLUSTER),
-        false => OPERATIONS_OMITTED,
-    };
-    let mut response = DescribeClusterResponse::default();
+    let mut response = common_response(request, body);
     if body.unknown_tagged_fields.contains_key(&NodeDirectory::TAG)
         && request.check(Operation::Describe, Resource::CLUSTER).is_ok()
     {
@@ -120,9 +176,5 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
         let directory = NodeDirectory::encode(&image, &voters);
         response.unknown_tagged_fields.insert(NodeDirectory::TAG, directory.into());
     }
-    response
-        .with_cluster_id(StrBytes::from_string(request.node.cluster_id.to_string()))
-        .with_controller_id(WireBroker(controller))
-        .with_brokers(brokers)
-        .with_cluster_authorized_operations(operations)
+    response.with_controller_id(WireBroker(controller)).with_brokers(brokers)
 }

@@ -47,6 +47,7 @@ use crate::protocol::{
 };
 
 /// One row of the table.
+#[derive(Clone, Copy)]
 pub(crate) struct Entry {
     key: ApiKey,
     /// What the client must be allowed to do.
@@ -434,20 +435,59 @@ static TABLE: &[Entry] = &[
     ),
 ];
 
-/// The APIs served on the controller listener.
+/// The row of [`TABLE`] for `key`.
+const fn as_for_clients(key: ApiKey) -> Entry {
+    let mut at = 0;
+    while TABLE[at].key as i16 != key as i16 {
+        at += 1;
+    }
+    TABLE[at]
+}
+
+/// The APIs served on the controller listener: those between nodes, then those that an admin
+/// client sends to controllers (KIP-919).
 static CONTROLLERS: &[Entry] = &[
-    row(ApiKey::SaslHandshake, Rights::None, Cost::Flat, k17_sasl_handshake::handle),
-    row(ApiKey::ApiVersions, Rights::None, Cost::Flat, k18_api_versions::handle),
-    row(ApiKey::SaslAuthenticate, Rights::None, Cost::Flat, k36_sasl_authenticate::handle),
     pipelined(ApiKey::Envelope, admin(ClusterAction, denied::envelope), k58_envelope::handle),
+    as_for_clients(ApiKey::SaslHandshake),
+    as_for_clients(ApiKey::ApiVersions),
+    as_for_clients(ApiKey::SaslAuthenticate),
+    as_for_clients(ApiKey::DescribeAcls),
+    as_for_clients(ApiKey::CreateAcls),
+    as_for_clients(ApiKey::DeleteAcls),
+    as_for_clients(ApiKey::DescribeConfigs),
+    as_for_clients(ApiKey::AlterConfigs),
+    as_for_clients(ApiKey::IncrementalAlterConfigs),
+    as_for_clients(ApiKey::AlterPartitionReassignments),
+    as_for_clients(ApiKey::ListPartitionReassignments),
+    as_for_clients(ApiKey::DescribeQuorum),
+    as_for_clients(ApiKey::UpdateFeatures),
+    row(
+        ApiKey::DescribeCluster,
+        admin(Alter, denied::describe_cluster),
+        Cost::Flat,
+        k60_describe_cluster::handle_at_controller,
+    ),
+    as_for_clients(ApiKey::UnregisterBroker),
+    as_for_clients(ApiKey::AddRaftVoter),
+    as_for_clients(ApiKey::RemoveRaftVoter),
 ];
+
+/// Whether `key` is served on the controller listener while the node starts. Other nodes may need
+/// it for their quorum, but its metadata, and so its ACLs, may still be incomplete.
+fn is_served_during_start(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::Envelope | ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate
+    )
+}
 
 /// Returns the APIs served on a listener.
 pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
-    match node.controller.cluster() {
-        Some(cluster) if cluster.is_controller_listener(&listener.name) => CONTROLLERS,
-        _ => TABLE,
-    }
+    if is_controller_listener(node, listener) { CONTROLLERS } else { TABLE }
+}
+
+fn is_controller_listener(node: &Node, listener: &Listener) -> bool {
+    node.controller.cluster().is_some_and(|it| it.is_controller_listener(&listener.name))
 }
 
 /// The APIs in `served`, with their versions.
@@ -462,6 +502,7 @@ pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
     Arc::new(move |listener| {
         Box::new(TableDispatcher {
             served: served_at(&node, listener),
+            is_at_controller_listener: is_controller_listener(&node, listener),
             node: Arc::new(NodeRef(Arc::clone(&node))),
             quotas: QuotaCache::default(),
             headers: HeaderDecoder::default(),
@@ -471,6 +512,7 @@ pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
 
 struct TableDispatcher {
     served: &'static [Entry],
+    is_at_controller_listener: bool,
     node: Arc<NodeRef>,
     quotas: QuotaCache,
     headers: HeaderDecoder,
@@ -485,6 +527,12 @@ impl Dispatcher for TableDispatcher {
         // A linear search, because the frequent requests have the lowest keys.
         let found = self.served.iter().position(|row| row.key == key);
         let handler = found.ok_or(RequestError::NotServed(key))?;
+        if self.is_at_controller_listener
+            && !is_served_during_start(key)
+            && self.node.server.get().is_none()
+        {
+            return Err(RequestError::Starting(key));
+        }
         // APIs that only controllers use have a single version.
         let serves = Api::find(key).map_or(version == 0, |api| api.serves(version));
         if !serves && key != ApiKey::ApiVersions {

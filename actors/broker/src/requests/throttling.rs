@@ -37,8 +37,7 @@ impl QuotaCache {
     /// anybody can send its client id.
     pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
         let (node, image) = (&request.node, request.node.image.load());
-        if request.header.api_key == ApiKey::ApiVersions
-            || request.is_at_controller_listener()
+        if matches!(request.header.api_key, ApiKey::ApiVersions | ApiKey::Envelope)
             || request.is_from_node()
         {
             return None;

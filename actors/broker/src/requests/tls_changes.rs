@@ -67,14 +67,18 @@ fn new_overrides(alteration: &ConfigAlteration) -> Option<Settings> {
     Settings::with([(OVERRIDES, text?.as_str())]).ok()
 }
 
+/// Whether `key` is a TLS setting, of all listeners or of one.
+pub(super) fn is_tls(key: &str) -> bool {
+    key.starts_with("ssl.") || key.contains(".ssl.")
+}
+
 async fn check(node: &Node, alteration: &ConfigAlteration) -> Result<(), ApiError> {
     let image = node.image.load_full();
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let before = of(ConfigResource::broker(node.broker_id));
-    let is_tls = |key: &String| key.starts_with("ssl.") || key.contains(".ssl.");
     let (after, concerns_tls) = match alteration {
         ConfigAlteration::Replace(all) => {
-            (all.clone(), all.keys().chain(before.keys()).any(is_tls))
+            (all.clone(), all.keys().chain(before.keys()).any(|key| is_tls(key)))
         }
         ConfigAlteration::Incremental(changes) => {
             let mut after = BTreeMap::clone(&before);
