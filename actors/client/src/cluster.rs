@@ -6,7 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
+use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
+use kafka_protocol::messages::{
+    DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+};
 use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_wire::base::{BrokerId, HashMap, TopicName, TopicPartition};
 use tokio::sync::Mutex;
@@ -22,6 +25,13 @@ use crate::staggered::first_success;
 /// responds for ever, with what it knew. A change at every request would instead let the metadata
 /// go back and forth while the brokers are a moment apart.
 const MAX_STALE_ANSWERS: u8 = 3;
+
+/// The kind of listener that a client connects to, with its code in DescribeCluster (KIP-919).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EndpointType {
+    Broker = 1,
+    Controller = 2,
+}
 
 /// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +97,7 @@ type Slots = HashMap<(Peer, Lane), Rc<Mutex<Slot>>>;
 /// One client's view of the cluster. Lives on one thread, shared by the tasks of one actor.
 pub(crate) struct Cluster {
     config: ClientConfig,
+    endpoint_type: EndpointType,
     metadata: RefCell<Metadata>,
     slots: RefCell<Slots>,
     coordinators: RefCell<HashMap<(KeyType, String), BrokerId>>,
@@ -98,8 +109,14 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(config: ClientConfig) -> Rc<Self> {
+        Self::with_endpoints(config, EndpointType::Broker)
+    }
+
+    /// With [`EndpointType::Controller`], the controllers take the place of the brokers.
+    pub(crate) fn with_endpoints(config: ClientConfig, endpoint_type: EndpointType) -> Rc<Self> {
         Rc::new(Self {
             config,
+            endpoint_type,
             metadata: RefCell::default(),
             slots: RefCell::default(),
             coordinators: RefCell::default(),
@@ -131,8 +148,11 @@ impl Cluster {
     fn prefer_next_broker(&self) {
         self.stale_answers.set(0);
         let (metadata, mut preferred) = (self.metadata(), self.preferred.borrow_mut());
-        let known: Vec<_> = metadata.brokers().map(|(_, endpoint)| endpoint).collect();
-        let current = known.iter().position(|it| Some(*it) == preferred.as_ref()).unwrap_or(0);
+        let mut known: Vec<_> = metadata.brokers().map(|(_, endpoint)| endpoint.clone()).collect();
+        if known.is_empty() {
+            known.extend(self.config.endpoints());
+        }
+        let current = known.iter().position(|it| Some(it) == preferred.as_ref()).unwrap_or(0);
         if let Some(next) = known.get(current + 1).or(known.first()) {
             *preferred = Some(Endpoint::clone(next));
         }
@@ -211,6 +231,10 @@ impl Cluster {
         lane: Lane,
         route: &Route,
     ) -> Result<Rc<Connection>, ClientError> {
+        if self.endpoint_type == EndpointType::Controller && self.metadata().controller().is_none()
+        {
+            self.refresh_controllers().await?;
+        }
         let broker = match route {
             Route::Any => return self.any().await,
             Route::Broker(broker) => *broker,
@@ -325,6 +349,9 @@ impl Cluster {
         topics: Option<&[TopicName]>,
         create: bool,
     ) -> Result<Vec<(TopicName, i16)>, ClientError> {
+        if self.endpoint_type == EndpointType::Controller && topics.is_some_and(<[_]>::is_empty) {
+            return self.refresh_controllers().await.map(|()| Vec::new());
+        }
         let wanted = topics.map(|topics| {
             let named = topics.iter().map(|topic| {
                 let name = StrBytes::from_string(topic.to_string()).into();
@@ -349,6 +376,34 @@ impl Cluster {
             (response, _) => response?,
         };
         Ok(self.metadata.borrow_mut().update(&response, topics.is_none()))
+    }
+
+    /// Learns the controllers, which serve no Metadata request. Requests for any of them then go
+    /// to the active one first, because Kafka's others refuse some.
+    async fn refresh_controllers(&self) -> Result<(), ClientError> {
+        let build =
+            |_| DescribeClusterRequest::default().with_endpoint_type(self.endpoint_type as i8);
+        let response = self.call_any(i16::MAX, build).await;
+        // A controller that is still starting closes the connection.
+        if matches!(response, Err(ClientError::Disconnected)) {
+            self.prefer_next_broker();
+        }
+        let response = response?;
+        ClientError::check(response.error_code)?;
+        let controllers = response.brokers.into_iter().map(|it| {
+            let node = MetadataResponseBroker::default().with_node_id(it.broker_id);
+            node.with_host(it.host).with_port(it.port)
+        });
+        let described = MetadataResponse::default()
+            .with_cluster_id(Some(response.cluster_id))
+            .with_controller_id(response.controller_id)
+            .with_brokers(controllers.collect());
+        let mut metadata = self.metadata.borrow_mut();
+        metadata.update(&described, false);
+        if let Some(active) = metadata.controller().and_then(|id| metadata.endpoint(id)) {
+            self.preferred.replace(Some(active.clone()));
+        }
+        Ok(())
     }
 
     /// Like [`refresh`](Self::refresh), for topics whose metadata is missing or has proved wrong.

@@ -30,6 +30,9 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
     };
     let upgrade = "features upgrade --feature ottla.metadata.level=8";
     expect("features describe", "FinalizedVersionLevel: 4.3-IV0", "1");
+    let always_on = "--feature kraft.version=1 --feature eligible.leader.replicas.version=1";
+    expect(&format!("features upgrade {always_on}"), "kraft.version was upgraded to 1.", "1");
+    expect("features disable --feature eligible.leader.replicas.version", "is always 1", "1");
     expect("cluster status", &format!("`ottla {upgrade}`"), "1");
     let release = "features upgrade --release-version 4.3 --dry-run";
     expect(release, "ottla.metadata.level can be upgraded to 8.", "1");

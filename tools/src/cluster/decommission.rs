@@ -339,8 +339,13 @@ pub(super) async fn unregister(
     out: &mut Out,
 ) -> Result<(), Stop> {
     let id = given.number("id")?.unwrap_or_default();
-    if given.is_native() {
+    if given.is_native() && !given.uses_controllers() {
         check_replicas(admin, id, given.has("force")).await?;
+    } else if given.is_native() && !given.has("force") {
+        return Err(Stop::error(format!(
+            "the controllers do not tell whether broker {id} still has replicas: use \
+             --bootstrap-server, or add --force"
+        )));
     }
     match admin.unregister_broker(id).await {
         Err(ClientError::Unsupported { .. }) => {

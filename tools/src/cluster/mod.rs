@@ -39,20 +39,20 @@ pub const TOOL: Tool = Tool {
 };
 
 fn spec() -> Spec {
-    let unregister = connection()
+    let unregister = any_connection()
         .example("--id 3")
         .value("id", Kind::Integer, "id", "The id of the broker to unregister.")
         .short("i")
         .required()
         .flag("force", "Unregister the broker even if it still has replicas.")
         .ottla_only();
-    let endpoints = connection().flag("include-fenced-brokers", "Include fenced brokers.");
+    let endpoints = any_connection().flag("include-fenced-brokers", "Include fenced brokers.");
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
         .examples(&["dev 3", "balance", "decommission 4", "start --hosts hosts.txt"])
-        .command("cluster-id", "Print the cluster id", connection())
+        .command("cluster-id", "Print the cluster id", any_connection())
         .command("unregister", "Unregister a permanently removed broker", unregister)
-        .command("list-endpoints", "List the broker endpoints", endpoints)
+        .command("list-endpoints", "List the broker or controller endpoints", endpoints)
         .command(
             "balance",
             "Balance replicas and leaders across the brokers",
@@ -71,13 +71,15 @@ fn spec() -> Spec {
         .command("dev", "Run a local development cluster (3 brokers by default)", dev::spec())
 }
 
+/// The options of a command that works with the brokers or with the controllers.
+fn any_connection() -> Spec {
+    connection().bootstrap_controller().short("C").group(1)
+}
+
 fn connection() -> Spec {
     Spec::argparse4j()
         .bootstrap()
         .short("b")
-        .group(1)
-        .bootstrap_controller()
-        .short("C")
         .group(1)
         .command_config()
         .short("c")
@@ -97,9 +99,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         return hosts::run(command, given, out);
     }
     let config = client(given, out)?;
-    given.reject_bootstrap_controller()?;
+    given.exclude("include-fenced-brokers", &["bootstrap-controller"])?;
     block_on(async {
-        let admin = Admin::start(config)?;
+        let admin = given.start_admin(config)?;
         match command {
             "cluster-id" => {
                 let id = admin.describe_cluster().await?.cluster_id;
@@ -123,6 +125,7 @@ async fn list_endpoints(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let output = given.output()?;
     let cluster = admin.describe_cluster_with(given.has("include-fenced-brokers")).await?;
     crate::kit::warn_if_stale(admin, out).await;
+    let are_controllers = given.uses_controllers();
     let shown: Vec<Value> = cluster
         .brokers
         .iter()
@@ -132,24 +135,28 @@ async fn list_endpoints(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
                 "host": broker.host.as_str(),
                 "port": broker.port,
                 "rack": broker.rack.as_ref().map(|rack| rack.as_str()),
-                "state": state(broker),
-                "endpointType": "broker",
+                "state": (!are_controllers).then_some(state(broker)),
+                "endpointType": endpoint_type(are_controllers),
             })
         })
         .collect();
     if output.print(&Value::from(shown), out)? {
         return Ok(());
     }
-    rows(&cluster.brokers).into_iter().try_for_each(|row| out.line(row))
+    rows(&cluster.brokers, are_controllers).into_iter().try_for_each(|row| out.line(row))
 }
 
 fn state(broker: &DescribeClusterBroker) -> &'static str {
     if broker.is_fenced { "fenced" } else { "unfenced" }
 }
 
+fn endpoint_type(are_controllers: bool) -> &'static str {
+    if are_controllers { "controller" } else { "broker" }
+}
+
 /// Formats Kafka's table: the host and rack columns fit their content, the others have fixed
-/// widths.
-fn rows(brokers: &[DescribeClusterBroker]) -> Vec<String> {
+/// widths. Controllers have no state.
+fn rows(brokers: &[DescribeClusterBroker], are_controllers: bool) -> Vec<String> {
     let racks: Vec<&str> = brokers
         .iter()
         .filter_map(|broker| broker.rack.as_ref().map(|rack| rack.as_str()))
@@ -157,16 +164,21 @@ fn rows(brokers: &[DescribeClusterBroker]) -> Vec<String> {
     let host = widest(brokers.iter().map(|broker| broker.host.as_str()), 0);
     let rack = if racks.is_empty() { 10 } else { widest(racks, 0) };
     let row = |cells: [&str; 6]| {
+        const STATE: usize = 4;
         let widths = [10, host, 10, rack, 10, 15];
-        let cells: Vec<String> =
+        let mut cells: Vec<String> =
             cells.iter().zip(widths).map(|(cell, width)| left(cell, width)).collect();
+        if are_controllers {
+            cells.remove(STATE);
+        }
         cells.join(" ")
     };
     let mut rows = vec![row(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"])];
     for broker in brokers {
         let (id, port) = (broker.broker_id.0.to_string(), broker.port.to_string());
         let rack = broker.rack.as_ref().map_or("null", |rack| rack.as_str());
-        rows.push(row([&id, broker.host.as_str(), &port, rack, state(broker), "broker"]));
+        let kind = endpoint_type(are_controllers);
+        rows.push(row([&id, broker.host.as_str(), &port, rack, state(broker), kind]));
     }
     rows
 }
@@ -181,7 +193,7 @@ mod tests {
             .with_broker_id(1.into())
             .with_host("broker-one.example".into())
             .with_port(9092);
-        let rows = rows(&[broker]);
+        let rows = rows(&[broker], false);
         assert_eq!(
             rows,
             [

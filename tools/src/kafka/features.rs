@@ -78,7 +78,6 @@ fn spec() -> Spec {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some((command, options)) = given.command() else { return Ok(()) };
-    given.reject_bootstrap_controller()?;
     if command == "describe" {
         return block_on(async { describe(&given.admin()?, options, out).await });
     }

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ottla_client::Admin;
 use ottla_client::messages::DescribeQuorumResponse;
 use ottla_client::messages::describe_quorum_response::{PartitionData, ReplicaState};
-use ottla_client::{Admin, ClientConfig};
 use ottla_log::storage::base64_uuid;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -60,7 +60,6 @@ fn spec() -> Spec {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some((command, subcommand)) = given.command() else { return Ok(()) };
-    given.reject_bootstrap_controller()?;
     let config = match command {
         // Here `--command-config` is the new controller's own properties file. Most of its keys are
         // not client settings, so build the client without warning about unused ones.
@@ -68,23 +67,19 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         _ => given.client()?,
     };
     block_on(async {
+        let admin = given.start_admin(config)?;
         match command {
-            "add-controller" => add(given, subcommand, config, out).await,
-            "remove-controller" => remove(subcommand, config, out).await,
-            _ => describe(subcommand, config, out).await,
+            "add-controller" => add(given, subcommand, &admin, out).await,
+            "remove-controller" => remove(subcommand, &admin, out).await,
+            _ => describe(subcommand, &admin, out).await,
         }
     })
 }
 
-async fn describe(
-    subcommand: &ParsedArgs,
-    config: ClientConfig,
-    out: &mut Out,
-) -> Result<(), Stop> {
+async fn describe(subcommand: &ParsedArgs, admin: &Admin, out: &mut Out) -> Result<(), Stop> {
     if subcommand.has("status") == subcommand.has("replication") {
         return Err(Stop::error("describe needs exactly one of --status and --replication"));
     }
-    let admin = Admin::start(config)?;
     let quorum =
         admin.describe_quorum().await.map_err(|error| match is_without_quorum(&error) {
             true => Stop::error(NO_QUORUM),
@@ -223,7 +218,7 @@ fn wall_ms() -> i64 {
 async fn add(
     given: &ParsedArgs,
     subcommand: &ParsedArgs,
-    config: ClientConfig,
+    admin: &Admin,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let Some(path) = given.value("command-config")? else {
@@ -243,7 +238,7 @@ async fn add(
     let dir = dirs.iter().find_map(|key| settings.get(key)).ok_or_else(|| missing("log.dirs"))?;
     let directory = directory_id(dir.split(',').next().unwrap_or_default().trim())?;
     if !subcommand.has("dry-run") {
-        Admin::start(config)?.add_voter(id, directory).await??;
+        admin.add_voter(id, directory).await??;
     }
     let name = settings.get("controller.listener.names").unwrap_or("CONTROLLER").to_owned() + "://";
     let listeners = settings.get("listeners").unwrap_or_default().split(',').map(str::trim);
@@ -270,7 +265,7 @@ fn read_uuid(text: &str) -> Option<Uuid> {
     ottla_log::storage::parse_base64_uuid(text)
 }
 
-async fn remove(subcommand: &ParsedArgs, config: ClientConfig, out: &mut Out) -> Result<(), Stop> {
+async fn remove(subcommand: &ParsedArgs, admin: &Admin, out: &mut Out) -> Result<(), Stop> {
     let id: i32 = subcommand.number("controller-id")?.unwrap_or_default();
     let text = subcommand.value("controller-directory-id")?.unwrap_or_default();
     let directory = match text {
@@ -280,7 +275,7 @@ async fn remove(subcommand: &ParsedArgs, config: ClientConfig, out: &mut Out) ->
         })?,
     };
     if !subcommand.has("dry-run") {
-        Admin::start(config)?.remove_voter(id, directory).await??;
+        admin.remove_voter(id, directory).await??;
     }
     let verb = if subcommand.has("dry-run") { "DRY RUN of removing " } else { "Removed " };
     let done = format!("{verb} KRaft controller {id} with directory id {}", base64_uuid(directory));

@@ -96,8 +96,11 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let all = ACTIONS.map(|name| format!("--{name}")).join(", ");
         return Err(given.usage(&format!("specify exactly one action: {all}")));
     };
-    given.reject_bootstrap_controller()?;
-    given.require(&["bootstrap-server"])?;
+    given
+        .exclude("bootstrap-controller", &["bootstrap-server", "execute", "verify", "generate"])?;
+    if !given.uses_controllers() {
+        given.require(&["bootstrap-server"])?;
+    }
     match *action {
         "generate" => given.require(&["topics-to-move-json-file", "broker-list"])?,
         "list" => {}
@@ -324,9 +327,12 @@ fn listed(ids: &[i32]) -> String {
 
 async fn cancel(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let PlacementFile { brokers: targets, dirs } = PlacementFile::read(given)?;
-    let moving = admin.all_reassignments().await?.into_iter().map(|it| it.partition);
-    let ends: BTreeMap<_, _> =
-        moving.filter(|at| targets.contains_key(at)).map(|at| (at, None)).collect();
+    if given.uses_controllers() && !dirs.is_empty() {
+        return Err(Stop::error("moves between log directories need --bootstrap-server"));
+    }
+    let mut moving = admin.all_reassignments().await?;
+    moving.retain(|it| targets.contains_key(&it.partition));
+    let ends: BTreeMap<_, _> = moving.iter().map(|it| (it.partition.clone(), None)).collect();
     for (at, result) in admin.reassign(&ends, false).await? {
         result.map_err(|it| Stop::error(format!("{at}: {}", exception::refused(&it))))?;
     }
@@ -344,6 +350,12 @@ async fn cancel(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), 
     }
     match given.has("preserve-throttles") {
         true => Ok(()),
+        // Controllers do not list the brokers, so take those that the moves involve.
+        false if given.uses_controllers() => {
+            let replicas = targets.values().chain(moving.iter().map(|it| &it.replicas));
+            let brokers = replicas.flatten().copied().collect();
+            throttles::clear_on(admin, &brokers, &topics_of(&targets), out).await
+        }
         false => throttles::clear(admin, &topics_of(&targets), out).await,
     }
 }

@@ -1,6 +1,7 @@
 //! Chooses the cluster that a command connects to. The first of these that has an address wins:
 //!
-//! 1. `--bootstrap-server`, the positional argument that stands for it, or `--zookeeper`
+//! 1. `--bootstrap-server`, the positional argument that stands for it, `--bootstrap-controller`
+//!    or `--zookeeper`
 //! 2. `bootstrap.servers` in a `key=value` argument
 //! 3. `--context`
 //! 4. `bootstrap.servers` in a file on the command line
@@ -127,10 +128,8 @@ fn fill_with(
     }
     let named = given.value("context")?.map(str::to_owned);
     let is_positional = given.spec.positional_address && !given.positional.is_empty();
-    let is_addressed = is_positional
-        || given.has(OPTION)
-        || given.has("bootstrap-controller")
-        || given.has("zookeeper");
+    let is_addressed =
+        is_positional || given.has(OPTION) || given.uses_controllers() || given.has("zookeeper");
     if named.is_none() && is_addressed {
         return Ok(());
     }

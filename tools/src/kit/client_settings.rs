@@ -4,7 +4,7 @@
 //! connection can overlook `security.protocol`. In rising precedence: the properties file of the
 //! context (a saved cluster connection), files on the command line, `key=value` arguments.
 
-use ottla_client::{Admin, ClientConfig};
+use ottla_client::{Admin, ClientConfig, ClientError};
 
 use super::spec::{ClientSettings, Opt};
 use super::{ParsedArgs, Properties, Stop, reach};
@@ -77,7 +77,7 @@ impl ParsedArgs {
     /// Fails as `client` does.
     pub(crate) fn client_with(&self, properties: &Properties) -> Result<ClientConfig, Stop> {
         let from_settings = properties.get("bootstrap.servers");
-        let bootstrap = self.value("bootstrap-server")?.or(from_settings).unwrap_or_default();
+        let bootstrap = self.value(self.address_option())?.or(from_settings).unwrap_or_default();
         let mut config = ClientConfig::new(bootstrap);
         properties.client(&mut config)?;
         reach::remember_cluster(&mut config);
@@ -96,6 +96,17 @@ impl ParsedArgs {
     /// # Errors
     /// Fails as `client` does.
     pub(crate) fn admin(&self) -> Result<Admin, Stop> {
-        Ok(Admin::start(self.client()?)?)
+        Ok(self.start_admin(self.client()?)?)
+    }
+
+    /// Starts an admin client for the brokers or, with `--bootstrap-controller`, the controllers.
+    ///
+    /// # Errors
+    /// Fails if no address is valid.
+    pub(crate) fn start_admin(&self, config: ClientConfig) -> Result<Admin, ClientError> {
+        match self.uses_controllers() {
+            true => Admin::start_with_controllers(config),
+            false => Admin::start(config),
+        }
     }
 }

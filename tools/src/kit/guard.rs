@@ -243,8 +243,13 @@ impl ParsedArgs {
     }
 
     pub(crate) fn brokers_target(&self) -> Result<Target, Stop> {
-        self.reject_bootstrap_controller()?;
-        Ok(Target::Brokers(Box::new(self.client_with(&self.properties()?)?)))
+        let config = self.client_with(&self.properties()?)?;
+        if !self.uses_controllers() {
+            return Ok(Target::Brokers(Box::new(config)));
+        }
+        // Contexts name brokers, so the addresses of controllers cannot be compared with them.
+        let cluster = block_on(async { self.start_admin(config)?.describe_cluster().await })?;
+        Ok(Target::ClusterId(cluster.cluster_id.to_string()))
     }
 
     /// Asks the question of an [`Action::deletes_matches`], if the guard requires one.

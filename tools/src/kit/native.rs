@@ -43,7 +43,7 @@ impl ParsedArgs {
 
     /// Names the cluster for messages about changes: `prod (a:9092)`.
     pub(crate) fn cluster_label(&self) -> String {
-        let address = self.values("bootstrap-server").first().copied().unwrap_or_default();
+        let address = self.values(self.address_option()).first().copied().unwrap_or_default();
         match &self.origin {
             Origin::Context(name) => format!("{name} ({address})"),
             Origin::CommandLine | Origin::Fallback => address.to_owned(),

@@ -146,14 +146,14 @@ impl ParsedArgs {
         }
     }
 
-    /// Rejects `--bootstrap-controller`: Ottla's controller listeners do not serve clients.
-    pub(crate) fn reject_bootstrap_controller(&self) -> Result<(), Stop> {
-        if !self.has("bootstrap-controller") {
-            return Ok(());
-        }
-        Err(Stop::error(
-            "Ottla's controllers are reached through its brokers: use --bootstrap-server",
-        ))
+    /// Whether the command connects to the controllers instead of the brokers.
+    pub(crate) fn uses_controllers(&self) -> bool {
+        self.has("bootstrap-controller")
+    }
+
+    /// The option that holds the address of the cluster.
+    pub(super) fn address_option(&self) -> &'static str {
+        if self.uses_controllers() { "bootstrap-controller" } else { "bootstrap-server" }
     }
 
     /// Warns about deprecated option names, given as (old, new) pairs. Rejects the use of both

@@ -338,11 +338,10 @@ impl Spec {
         self.value(name, kind, "", "No effect; accepted for old scripts.").ottla_only()
     }
 
-    /// Adds `--bootstrap-controller`, which the command must pass to
-    /// [`reject_bootstrap_controller`](super::ParsedArgs::reject_bootstrap_controller).
+    /// Adds `--bootstrap-controller`. The command must get its client from
+    /// [`start_admin`](super::ParsedArgs::start_admin).
     pub(crate) fn bootstrap_controller(self) -> Self {
-        let about = "Not supported: Ottla's controllers are reached through brokers. Use \
-             --bootstrap-server.";
+        let about = "Controller listeners, such as localhost:9093, instead of --bootstrap-server.";
         self.value("bootstrap-controller", Kind::Text, "host:port,...", about)
     }
 

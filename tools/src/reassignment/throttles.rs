@@ -100,7 +100,16 @@ pub(crate) async fn clear(
     out: &mut Out,
 ) -> Result<(), Stop> {
     let brokers = admin.describe_cluster().await?.brokers;
-    let brokers: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
+    clear_on(admin, &brokers.iter().map(|broker| broker.broker_id.0).collect(), topics, out).await
+}
+
+/// Removes all throttles from these brokers and topics.
+pub(crate) async fn clear_on(
+    admin: &Admin,
+    brokers: &BTreeSet<i32>,
+    topics: &BTreeSet<String>,
+    out: &mut Out,
+) -> Result<(), Stop> {
     let names = brokers.iter().map(ToString::to_string).collect::<Vec<_>>();
     let (count, listed) = (brokers.len(), names.join(","));
     out.line(format!("Clearing broker-level throttles on broker{} {listed}", s(count)))?;

@@ -20,9 +20,10 @@ impl Admin {
         &self,
         fenced: bool,
     ) -> Result<DescribeClusterResponse, ClientError> {
+        let endpoint_type = self.endpoint_type as i8;
         // Fenced brokers can be requested from version 2.
         let build = move |version: i16| {
-            let request = DescribeClusterRequest::default();
+            let request = DescribeClusterRequest::default().with_endpoint_type(endpoint_type);
             if version >= 2 { request.with_include_fenced_brokers(fenced) } else { request }
         };
         let response =

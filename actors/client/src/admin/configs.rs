@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 use ottla_wire::base::BrokerId;
 
 use super::{Admin, Refusal, owned, text};
+use crate::cluster::EndpointType;
 use crate::{ClientError, Route};
 
 /// The type of a configurable resource (`ConfigResource.Type`).
@@ -189,6 +190,9 @@ impl Admin {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let to = match route(kind, Some(&name.to_owned())) {
             Route::Any => Route::Controller,
+            _ if kind == ResourceKind::Broker && self.endpoint_type == EndpointType::Controller => {
+                Route::Controller
+            }
             broker => broker,
         };
         let response = self.ask(to, request).await?;

@@ -51,7 +51,7 @@ pub use transactions::{
 };
 
 use self::calls::{AnyCall, AnyResponse};
-use super::cluster::{Cluster, Route};
+use super::cluster::{Cluster, EndpointType, Route};
 use super::{ClientConfig, ClientError};
 
 /// The maximum number of in-flight calls per admin client. Further callers wait.
@@ -119,6 +119,7 @@ impl Handler<Call> for AdminActor {
 pub struct Admin {
     actor: Arc<Addr<AdminActor>>,
     calls: Arc<Semaphore>,
+    endpoint_type: EndpointType,
 }
 
 impl Admin {
@@ -126,16 +127,36 @@ impl Admin {
     ///
     /// # Errors
     /// No bootstrap address is valid.
-    pub fn start(mut config: ClientConfig) -> Result<Self, ClientError> {
+    pub fn start(config: ClientConfig) -> Result<Self, ClientError> {
+        Self::start_for(config, EndpointType::Broker)
+    }
+
+    /// Like [`start`](Self::start), where the bootstrap addresses are those of controller listeners
+    /// (`bootstrap.controllers`, KIP-919).
+    ///
+    /// Controllers serve the calls for the quorum, features, settings, ACLs and reassignments, and
+    /// [`describe_cluster`](Self::describe_cluster) lists them in place of the brokers. Other calls
+    /// fail with [`ClientError::Unsupported`].
+    ///
+    /// # Errors
+    /// No bootstrap address is valid.
+    pub fn start_with_controllers(config: ClientConfig) -> Result<Self, ClientError> {
+        Self::start_for(config, EndpointType::Controller)
+    }
+
+    fn start_for(
+        mut config: ClientConfig,
+        endpoint_type: EndpointType,
+    ) -> Result<Self, ClientError> {
         if config.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
         }
         // Describing a topic must not create it.
         config.auto_create_topics = false;
         let name = format!("admin {}", config.client_id);
-        let actor = AdminActor { cluster: Cluster::new(config) };
+        let actor = AdminActor { cluster: Cluster::with_endpoints(config, endpoint_type) };
         let actor = Arc::new(start_here(name, actor));
-        Ok(Self { actor, calls: Arc::new(Semaphore::new(MAX_CALLS)) })
+        Ok(Self { actor, calls: Arc::new(Semaphore::new(MAX_CALLS)), endpoint_type })
     }
 
     /// Sends a request along `route` and waits for the response. Error codes inside the response

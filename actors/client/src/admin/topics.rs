@@ -173,7 +173,9 @@ impl Admin {
     /// # Errors
     /// No response was received, or the response carries an error.
     pub async fn describe_cluster(&self) -> Result<DescribeClusterResponse, ClientError> {
-        let response = self.ask(Route::Any, DescribeClusterRequest::default()).await?;
+        let request =
+            DescribeClusterRequest::default().with_endpoint_type(self.endpoint_type as i8);
+        let response = self.ask(Route::Any, request).await?;
         ClientError::check(response.error_code)?;
         Ok(response)
     }

@@ -3,6 +3,8 @@
 mod clients;
 mod cluster;
 #[cfg(test)]
+mod controllers;
+#[cfg(test)]
 mod http;
 mod oauth;
 mod protocol;

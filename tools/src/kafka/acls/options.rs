@@ -72,7 +72,6 @@ pub(super) fn spec() -> Spec {
 /// Rejects options that contradict each other or would be ignored.
 pub(super) fn check(given: &ParsedArgs) -> Result<(), Stop> {
     given.require_one(&["bootstrap-server", "bootstrap-controller"])?;
-    given.reject_bootstrap_controller()?;
     given.require_one(&ACTIONS)?;
     for action in ["list", "explain"] {
         given.exclude(action, &ALLOWING)?;

@@ -20,9 +20,12 @@ pub(super) async fn describe(
     let all = call.given.has("all");
     // With `--all`, skip the existence check: defaults are shown even for an entity that does not
     // exist. As `ottla configs`, a broker is checked anyway, because only that broker can answer
-    // the request.
+    // the request. Controllers can list only themselves.
     let is_broker = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
-    let checks_existence = !all || is_broker && call.given.is_native();
+    let checks_existence = match is_broker {
+        true => !all || call.given.is_native(),
+        false => !all && !call.given.uses_controllers(),
+    };
     let names = match call.entities.names.first() {
         Some(name) if checks_existence && !exists(call, admin, kind, name).await? => {
             let one = singular(call.entities.kind());

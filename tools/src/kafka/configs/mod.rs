@@ -26,14 +26,13 @@ pub const TOOL: Tool = Tool {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let entities = options::check(given)?;
-    given.reject_bootstrap_controller()?;
     let call = ConfigsCommand { given, entities };
     let config = given.client().map_err(|stop| call.unexpected(&stop))?;
     if given.has("alter") && call.entities.types.len() != call.entities.names.len() {
         return Err(given.usage("--alter needs an entity name for each entity type"));
     }
     block_on(async {
-        let admin = Admin::start(config).map_err(|error| call.failed(&error))?;
+        let admin = given.start_admin(config).map_err(|error| call.failed(&error))?;
         match given.has("alter") {
             true => call.alter(&admin, out).await,
             false => describe::describe(&call, &admin, out).await,
@@ -59,7 +58,12 @@ impl ConfigsCommand<'_> {
     }
 
     fn failed(&self, error: &ClientError) -> Stop {
-        self.error(&error.to_string())
+        match error {
+            ClientError::Unsupported { offered: None, .. } if self.given.uses_controllers() => {
+                self.error("the controllers do not serve this request: use --bootstrap-server")
+            }
+            _ => self.error(&error.to_string()),
+        }
     }
 
     fn name(&self) -> &str {
