@@ -119,6 +119,11 @@ fn a_log_that_lost_a_page_before_its_start_offset_is_merged() {
 }
 
 #[test]
+fn a_wrong_leader_epoch_is_repaired_when_the_other_replicas_return() {
+    losses::wrong_epoch_without_other_replicas().assert_holds();
+}
+
+#[test]
 fn a_single_broker_keeps_what_follows_a_lost_page_and_moves_a_log_with_a_lost_tail() {
     losses::lost_pages(1).assert_holds();
     single::move_of_log_with_lost_tail().assert_holds();

@@ -1,10 +1,13 @@
 //! Replicas that lose data.
 
+use std::time::Duration;
+
 use ottla_wire::base::Offset;
 use tokio::time::sleep;
 
-use super::driver::{Driver, MOMENT, until};
+use super::driver::{Driver, MOMENT, text, until};
 use super::{Scenario, Step, require};
+use crate::Fault;
 use crate::check::losses::Loss;
 use crate::machine::Shutdown;
 use crate::net::HostId;
@@ -71,6 +74,30 @@ async fn inflict(driver: &Driver<'_>, node: HostId, damage: Damage, offset: i64)
                 .change_files(Loss::Files, |disk| disk.remove_dir(&dir))?)
         }
     }
+}
+
+/// The leader epoch of a batch changes, and the scrubber finds that while the other replicas are
+/// down.
+pub(crate) fn wrong_epoch_without_other_replicas() -> Scenario {
+    /// The position of the last byte of the leader epoch in a batch.
+    const EPOCH_BYTE: usize = 15;
+    /// Longer than two scrubs take, and than a repair waits for records that no replica has.
+    const OUTAGE: Duration = Duration::from_secs(15);
+    Scenario::new(3, async |driver| {
+        driver.write_batches(3).await?;
+        let [leader, others @ ..] = driver.replicas(&driver.partition);
+        for node in others {
+            driver.fence(node, Shutdown::Clean).await?;
+        }
+        let disk = driver.disk(leader);
+        let file = disk.segment_files(&driver.partition).remove(0);
+        let second_batch = file.batches()[0].1.len();
+        disk.flip(&file.path, (second_batch + EPOCH_BYTE) as u64 * 8 + 7).map_err(text)?;
+        sleep(OUTAGE).await;
+        driver.boot(&others).await
+    })
+    .with_separate_quorum()
+    .configured_for(Fault::FlipHeaders)
 }
 
 /// All brokers lose power, and each a different batch from the middle of its log.

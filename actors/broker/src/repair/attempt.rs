@@ -6,9 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_log::storage::{
-    Damage, DamageCause, RepairPlan, ReplaceError, Rewrite, RewriteStep, Rewritten,
-};
+use ottla_log::storage::{Damage, RepairPlan, ReplaceError, Rewrite, RewriteStep, Rewritten};
 use ottla_runtime::{ReplyPort, blocking, monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
@@ -93,7 +91,6 @@ pub(super) async fn attempt(
         if Some(damage.offsets.start) < repair.misfit_end {
             continue;
         }
-        let is_corrupt = matches!(damage.cause, DamageCause::Corrupt(_));
         match repair.sources.fetch(&plan.wanted(damage)).await {
             // A follower that has passed the lost range must not make it look repaired.
             Answer::Supplied(supply) if !damage.awaits_repair && !supply.has_records() => {}
@@ -105,9 +102,9 @@ pub(super) async fn attempt(
                     return outcome;
                 }
             }
-            Answer::Unknown(broker) if is_corrupt => wait = Wait::Replica(broker),
+            Answer::Unknown(broker) => wait = Wait::Replica(broker),
             _ if !is_overdue || !damage.awaits_repair || !damaged.damage.contains(damage) => {}
-            Answer::Lacking | Answer::Unknown(_) => {
+            Answer::Lacking => {
                 let Damage { offsets, cause, .. } = damage;
                 tracing::error!(
                     %partition, from_offset = %offsets.start, next_offset = %offsets.end, %cause,
