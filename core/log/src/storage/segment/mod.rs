@@ -33,11 +33,10 @@ pub(crate) use recover::{KeepRest, Scan, read_marker};
 pub(crate) use rescan::ScanState;
 pub(crate) use scanner::{Corruption, PLACEHOLDER, Part, ScanStart, SegmentScanner, ValidBatch};
 pub(crate) use truncate::unused_quarantine_path;
-pub(crate) use walk::Step;
+pub(crate) use walk::{Step, Walk};
 
 use self::handles::Handles;
 use self::recent::Recent;
-use self::walk::Walk;
 use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry, TxnIndex};
 use super::unsynced::Unsynced;
 use super::{DiskFile, OpenMode, Problem, StorageError, names};

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
-use ottla_wire::record::BatchHeader;
 
 use super::{
     DirInventory, FoundLog, ImportHints, Inventory, StartupConflict, StartupSettings,
@@ -18,6 +17,7 @@ use crate::storage::dir::{
 use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
+use crate::storage::segment::Walk;
 use crate::storage::{
     Checkpoint, DirEntry, DirOrigin, Disk, LogDir, MetadataScan, OpenMode, StorageError,
     read_leader_epochs, read_partition_metadata,
@@ -287,13 +287,7 @@ impl FoundLog {
 /// batches of an epoch above their leader's.
 fn last_batch_epoch(disk: &dyn Disk, segment: &Path) -> Option<LeaderEpoch> {
     let file = disk.open(segment, OpenMode::Read).ok()?;
-    let (mut position, mut epoch) = (0, None);
-    let mut bytes = [0; BatchHeader::SIZE];
-    while file.read_at(&mut bytes, position).is_ok_and(|read| read == bytes.len())
-        && let Ok(header) = BatchHeader::parse(&bytes)
-    {
-        epoch = Some(header.partition_leader_epoch);
-        position += header.size_in_bytes() as u64;
-    }
-    epoch.filter(|epoch| epoch.0 >= 0)
+    let mut walk = Walk::new(&*file, 0, u32::try_from(file.len().ok()?).unwrap_or(u32::MAX));
+    let last = std::iter::from_fn(|| walk.next().ok()?).last()?;
+    Some(last.leader_epoch).filter(|epoch| epoch.0 >= 0)
 }
