@@ -23,8 +23,6 @@ use crate::trace::Trace;
 /// The errno of a failed disk.
 const EIO: i32 = 5;
 
-const SECTOR_SIZE: u64 = 512;
-
 /// The disk size in bytes.
 const TOTAL: u64 = 4 << 20;
 
@@ -59,6 +57,15 @@ impl SegmentFile {
         batches
     }
 
+    /// The offset after the last batch, also if a damaged header precedes it.
+    fn end(&self) -> i64 {
+        let end_of = |bytes: &[u8]| {
+            let mut batches = BatchIter::new(bytes);
+            batches.try_fold(self.base, |_, batch| Some(batch.ok()?.header.next_offset().0))
+        };
+        end_of(&self.content).or_else(|| end_of(&self.batches().last()?.1)).unwrap_or(self.base)
+    }
+
     /// Whether every byte belongs to an intact batch.
     pub(crate) fn is_intact(&self) -> bool {
         self.batches().iter().map(|(_, batch)| batch.len()).sum::<usize>() == self.content.len()
@@ -74,8 +81,6 @@ pub(crate) struct SimDisk {
     is_nearly_full: Arc<Mutex<bool>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
-    /// The sector that cannot be read, if any: its file and its position there.
-    bad_sector: Arc<Mutex<Option<(PathBuf, u64)>>>,
     trace: Trace,
 }
 
@@ -94,24 +99,18 @@ impl SimDisk {
             full: Arc::default(),
             is_nearly_full: Arc::default(),
             broken: Arc::default(),
-            bad_sector: Arc::default(),
             trace,
         }
     }
 
     /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
     pub(crate) fn restart(&self, survival: Survival) -> Self {
-        self.same_device(self.disk.restart(survival))
+        Self { disk: self.disk.restart(survival), ..Self::new(self.trace.clone()) }
     }
 
     /// Like [`Self::restart`], but the machine keeps its boot id.
     pub(crate) fn remount(&self, survival: Survival) -> Self {
-        self.same_device(self.disk.remount(survival))
-    }
-
-    fn same_device(&self, disk: CrashDisk) -> Self {
-        let bad_sector = Arc::new(Mutex::new(self.bad_sector.lock().clone()));
-        Self { disk, bad_sector, ..Self::new(self.trace.clone()) }
+        Self { disk: self.disk.remount(survival), ..Self::new(self.trace.clone()) }
     }
 
     /// Returns an atomic snapshot of all files, including data that was not fsynced.
@@ -210,9 +209,8 @@ impl SimDisk {
         let end_of = |dir: PathBuf| {
             let names = self.disk.list(&dir).ok()?.into_iter().map(|file| file.name);
             let last = names.filter(|name| name.ends_with(".log")).max()?;
-            let content = self.content(&dir.join(&last)).ok()?;
-            let batch = BatchIter::new(&content).map_while(Result::ok).last();
-            batch.map(|it| it.header.next_offset().0).or(last.strip_suffix(".log")?.parse().ok())
+            let (base, path) = (last.strip_suffix(".log")?.parse().ok()?, dir.join(&last));
+            Some(SegmentFile { base, content: self.content(&path).ok()?.into(), path }.end())
         };
         let dirs = self.log_dirs(partition);
         dirs.filter_map(end_of).max()
@@ -275,13 +273,13 @@ impl SimDisk {
         *self.broken.lock() = dir.map(|name| Path::new(ROOT).join(name));
     }
 
-    /// Makes the sector at `position` of a file unreadable, until the file is replaced or removed.
-    pub(crate) fn set_bad_sector(&self, path: &Path, position: u64) {
-        *self.bad_sector.lock() = Some((path.to_owned(), position - position % SECTOR_SIZE));
+    /// See [`CrashDisk::spoil_sector`].
+    pub(crate) fn spoil_sector(&self, path: &Path, position: u64) -> io::Result<()> {
+        self.disk.spoil_sector(path, position)
     }
 
-    pub(crate) fn has_bad_sector(&self) -> bool {
-        self.bad_sector.lock().as_ref().is_some_and(|(path, _)| self.content(path).is_ok())
+    pub(crate) fn has_bad_sector(&self, path: &Path) -> bool {
+        self.disk.has_bad_sector(path)
     }
 
     /// Returns the segment files of each partition of a topic, oldest first.
@@ -319,9 +317,9 @@ impl SimDisk {
             .all(|dir| self.content(&Path::new(ROOT).join(dir.name).join(".boot")).ok() == now)
     }
 
-    /// Picks a bit to corrupt near position `bit` of a segment file. Avoids each batch's base
-    /// offset and leader epoch, because no checksum covers them and the broker could not detect the
-    /// corruption.
+    /// Picks a bit to corrupt near position `bit` of a segment file. A bit that no checksum covers
+    /// moves eight bytes on. So no base offset changes, which the broker cannot always detect. A
+    /// leader epoch may, and the broker must notice that it contradicts the checkpoint.
     pub(crate) fn detectable_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
         let content = self.content(path)?;
         let (mut start, wanted) = (0, usize::try_from(bit).unwrap_or(0) / 8 % content.len().max(1));
@@ -337,8 +335,7 @@ impl SimDisk {
 
     /// Returns the content of a file.
     pub(crate) fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let content = self.disk.read_small(path, usize::MAX)?;
-        content.ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.disk.content(path)
     }
 
     /// Flips one bit of a file.
@@ -411,14 +408,8 @@ impl DiskLayer for SimDisk {
                     self.allocate(0)?;
                 }
             }
-            DiskCall::Rename(from, to) => {
-                self.note("rename", to);
-                self.bad_sector.lock().take_if(|(bad, _)| bad.starts_with(from) || bad == to);
-            }
-            DiskCall::RemoveFile(path) => {
-                self.note("remove", path);
-                self.bad_sector.lock().take_if(|(bad, _)| bad == path);
-            }
+            DiskCall::Rename(_, to) => self.note("rename", to),
+            DiskCall::RemoveFile(path) => self.note("remove", path),
             DiskCall::RemoveDir(dir) => self.note("rmdir", dir),
             _ => {}
         }
@@ -439,15 +430,6 @@ impl DiskLayer for SimDisk {
                 let freed = file.len()?.saturating_sub(len);
                 if let Some(rest) = self.full.lock().as_mut().filter(|rest| !rest.consumes_freed) {
                     rest.free += freed;
-                }
-            }
-            FileCall::Read(position, length) => {
-                if let Some((bad, start)) = &*self.bad_sector.lock()
-                    && bad == path
-                    && position < start + SECTOR_SIZE
-                    && *start < file.len()?.min(position + length as u64)
-                {
-                    return Err(io::Error::from_raw_os_error(EIO));
                 }
             }
             FileCall::Sync => self.trace.note("sync", 0, &[]),

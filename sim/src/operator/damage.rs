@@ -101,7 +101,7 @@ impl Operator<'_> {
             "byte {position} of {} is unreadable on node {broker}",
             file.path.display()
         ));
-        machine.disk().set_bad_sector(&file.path, position);
+        machine.disk().spoil_sector(&file.path, position).map_err(|error| error.to_string())?;
         self.env.disturb();
         if self.rng.bool() {
             shut_down(self.env, &mut machine, Shutdown::Kill).await;
@@ -109,7 +109,7 @@ impl Operator<'_> {
         }
         drop(machine);
         let deadline = Instant::now() + REPAIR_TIMEOUT;
-        while self.env.observer.borrow().disks[&broker].has_bad_sector() {
+        while self.env.observer.borrow().disks[&broker].has_bad_sector(&file.path) {
             if Instant::now() > deadline {
                 return Err(format!("{} stays unreadable on node {broker}", file.path.display()));
             }

@@ -89,6 +89,25 @@ impl CrashDisk {
         Ok(())
     }
 
+    /// Whether there is a file at `path` that has a bad sector.
+    #[must_use]
+    pub fn has_bad_sector(&self, path: &Path) -> bool {
+        let state = self.state.lock();
+        let inode = state.tree.file(path);
+        state.bad_sectors.iter().any(|(file, _)| Some(*file) == inode)
+    }
+
+    /// Reads a whole file into the page cache and returns it, with the bytes of its bad sectors.
+    ///
+    /// # Errors
+    /// Fails if there is no such file, or the power is off.
+    pub fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let inode = self.inspect(|tree| Ok(tree.file(path)))?.ok_or(io::ErrorKind::NotFound)?;
+        let mut state = self.state.lock();
+        state.uncached.remove(&inode);
+        Ok(state.tree.content(inode).to_vec())
+    }
+
     /// Truncates or extends a file, which frees the bad sectors beyond its end.
     fn set_len(&self, inode: u64, len: u64) -> io::Result<()> {
         self.call(|tree| tree.set_len(inode, len))?;
