@@ -47,6 +47,8 @@ pub(crate) struct Environment {
     pub(crate) losses: RefCell<Losses>,
     /// The steps of the faults and of the operator so far.
     pub(crate) actions: RefCell<Vec<String>>,
+    /// When the last disk call that a fault has made hang is certain to have returned.
+    pub(crate) hangs_until: Cell<Option<Instant>>,
     /// When a fault last hit a node or the network.
     disturbed_at: Cell<Option<Instant>>,
 }
@@ -77,6 +79,7 @@ impl Environment {
             config,
             topology,
             actions: RefCell::default(),
+            hangs_until: Cell::default(),
             disturbed_at: Cell::default(),
         }
     }

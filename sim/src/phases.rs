@@ -168,6 +168,10 @@ async fn wait_for_memory(cluster: &Cluster) -> Result<(), String> {
 /// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
 pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     let env = &cluster.env;
+    // a request that waits for a hung disk outlives its client: it holds memory, and appends late
+    if let Some(until) = env.hangs_until.get() {
+        sleep_until(until).await;
+    }
     let logs = read_logs(cluster, "after the faults").await?;
     if env.is_undisturbed() {
         env.history.borrow_mut().check_deletions(&logs);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::random;
+use tokio::time::Instant;
 
 use super::{MAX_START_ATTEMPTS, Machine, Shutdown};
 use crate::check::losses::Loss;
@@ -20,7 +21,9 @@ use crate::workload::Workload;
 const FAULT_DURATION: Duration = Duration::from_secs(3);
 /// The slowdown factor of a slow disk.
 const SLOWDOWN: u32 = 100;
-/// The slowdown factor of a disk that hangs: a call takes up to 20 seconds.
+/// The longest time that a disk call hangs.
+const MAX_HANG: Duration = Duration::from_secs(20);
+/// The slowdown factor of a disk that hangs, with which a call takes up to [`MAX_HANG`].
 const HANG_SLOWDOWN: u32 = 4_000;
 /// How long an actor that is to panic may wait for a message.
 const PANIC_DELAY: Duration = Duration::from_millis(200);
@@ -151,6 +154,8 @@ impl Machine {
         // the watchdog closes the connections of a broker that hangs
         self.net.mark_down();
         self.slow_down(HANG_SLOWDOWN, duration);
+        let until = &self.env.hangs_until;
+        until.set(until.get().max(Some(Instant::now() + duration + MAX_HANG)));
     }
 
     /// Makes one running actor each of a few kinds panic, at its next message or a moment later.
