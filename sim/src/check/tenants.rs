@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_wire::base::{TopicId, TopicPartition};
+use ottla_wire::record::BatchHeader;
 use tokio::time::{Instant, sleep};
 
 use super::observer::machine_of;
@@ -61,16 +62,24 @@ impl TenantTopic {
                 return Err(format!("the record at {offset} is lost on ISR member {node}"));
             }
             let set_aside = disk.log_files(&self.partition, |it| it.starts_with(".aside"));
-            // a replica without a checkpointed high watermark also keeps an uncommitted tail
-            let has_record =
-                |file: &&SegmentFile| self.required.values().any(|it| holds(&file.content, it));
-            if let Some(file) = set_aside.iter().find(has_record)
+            if let Some(file) = set_aside.iter().find(|file| self.has_acknowledged(file, disk))
                 && !env.config.damages_files
             {
                 return Err(format!("node {node} has set {} aside", file.path.display()));
             }
         }
         Ok(())
+    }
+
+    /// Whether `file` has a batch that was acknowledged. A replica whose high watermark may lag
+    /// also sets an uncommitted tail aside, and a later leader may have acknowledged its retry.
+    fn has_acknowledged(&self, file: &SegmentFile, disk: &SimDisk) -> bool {
+        let log = disk.batches(&self.partition);
+        let epoch = |batch: &[u8]| Some(BatchHeader::parse(batch).ok()?.partition_leader_epoch);
+        file.batches().iter().any(|(offset, batch)| {
+            self.required.get(offset).is_some_and(|value| holds(batch, value))
+                && log.get(offset).is_none_or(|it| epoch(it) == epoch(batch))
+        })
     }
 
     fn first_missing(&self, disk: &SimDisk) -> Option<i64> {
