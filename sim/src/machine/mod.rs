@@ -61,8 +61,9 @@ pub(crate) struct Machine {
     broker: Option<Broker>,
     /// The fatal error slot of the running process.
     fatal_error: watch::Sender<Option<FatalError>>,
-    /// Whether the operator has changed files since the last start, which may therefore be refused.
-    has_changed_files: bool,
+    /// Whether the operator has changed files since the last start, or has run the node on other
+    /// disks. A refusal to start is then followed as advice.
+    pub(crate) may_be_refused: bool,
     /// The settings that apply to the next start only.
     overrides: Vec<(&'static str, String)>,
 }
@@ -91,7 +92,7 @@ impl Machine {
             dirs: vec!["a", "b"],
             broker: None,
             fatal_error: watch::Sender::new(None),
-            has_changed_files: false,
+            may_be_refused: false,
             overrides: Vec::new(),
         }
     }
@@ -135,7 +136,7 @@ impl Machine {
             let Err(refusal) = attempt.map_err(hangs)?? else { return Ok(()) };
             error = refusal.to_string();
             tracing::info!(error, "broker failed to start");
-            if self.has_changed_files {
+            if self.may_be_refused {
                 self.follow_advice(&refusal)?;
             }
             sleep(Duration::from_secs(1)).await;
@@ -179,7 +180,7 @@ impl Machine {
             }
         };
         self.env.trace.note("started", self.host_id.into(), &[]);
-        self.has_changed_files = false;
+        self.may_be_refused = false;
         self.overrides.clear();
         let node = self.broker.insert(broker).node();
         self.fatal_error.send_replace(Some(node.supervisor.fatal_error().clone()));
@@ -289,7 +290,7 @@ impl Machine {
             result = change(&it.disk);
             it.disk.clone()
         });
-        self.has_changed_files = true;
+        self.may_be_refused = true;
         result.map_err(|error| format!("cannot change the files of node {}: {error}", self.host_id))
     }
 
@@ -303,7 +304,7 @@ impl Machine {
                 self.disk.remove_dir(&dir.join(METADATA_LOG_DIR))?;
             }
         }
-        self.has_changed_files = true;
+        self.may_be_refused = true;
         self.overrides.push(("ottla.unknown.logs", "import".to_owned()));
         Ok(())
     }

@@ -195,7 +195,7 @@ impl Operator<'_> {
     pub(super) async fn start_duplicate(&mut self) -> Done {
         let _turn = self.cluster.quorum_change.lock().await;
         let node = self.one_of(&self.cluster.members());
-        let original = self.cluster.hold(node).await;
+        let mut original = self.cluster.hold(node).await;
         if !self.cluster.can_lose_metadata(node).await? {
             return Ok(());
         }
@@ -217,6 +217,8 @@ impl Operator<'_> {
             return Err(format!("a duplicate of the running node {node} is not refused"));
         } else {
             self.attribute_disk(node, duplicate.disk());
+            // a partition that is created meanwhile has its log only on the duplicate's disks
+            original.may_be_refused = true;
             self.wait(1_000..8_000).await;
             self.env.log("kill the duplicate".to_owned());
             self.env.disturb();
