@@ -58,6 +58,8 @@ pub(crate) enum CloseReason {
     TooSlow,
     /// Nothing was read or written for `connections.max.idle.ms`.
     Idle,
+    /// The broker may have been replaced, and wants the client to ask another.
+    NoLease,
     /// The broker is stopping.
     Stopping,
     /// The connection continues on another core.
@@ -71,6 +73,7 @@ impl CloseReason {
             self,
             Self::PeerClosed
                 | Self::Idle
+                | Self::NoLease
                 | Self::Stopping
                 | Self::Failed(_)
                 | Self::Moved
@@ -91,6 +94,7 @@ impl fmt::Display for CloseReason {
             Self::Unanswered(key) => write!(f, "handler of {key:?} sent no response"),
             Self::TooSlow => f.write_str("too slow while other connections wait for memory"),
             Self::Idle => f.write_str("idle"),
+            Self::NoLease => f.write_str("broker is without its lease"),
             Self::Stopping => f.write_str("broker is stopping"),
             Self::Moved => f.write_str("moved to another core"),
         }
@@ -227,6 +231,9 @@ impl Connection {
                         return Err(CloseReason::PeerClosed);
                     }
                 }
+                if self.info.is_dismissed() && self.has_answered_all() {
+                    return Err(CloseReason::NoLease);
+                }
                 self.end_poll(cx, false);
                 return Ok(());
             }
@@ -234,6 +241,11 @@ impl Connection {
         // Yield to the other tasks on this core.
         self.end_poll(cx, true);
         Ok(())
+    }
+
+    /// Whether no request is in flight or waits to start, after a read that found nothing.
+    fn has_answered_all(&mut self) -> bool {
+        self.in_flight() == 0 && self.intake.is_between_frames() && self.may_start()
     }
 
     /// Makes the socket close gracefully once the client has had its first response.
@@ -255,8 +267,8 @@ impl Connection {
     /// Ends a poll, after which a thread that completes a response may write to the socket itself
     /// again. Schedules another poll if there is `more` to do or new responses have arrived.
     fn end_poll(&mut self, cx: &mut TaskContext<'_>, more: bool) {
-        let awaits =
-            self.draining || self.read_closed || self.intake.awaits_memory() || !self.may_start();
+        let is_ending = self.draining || self.read_closed || self.info.is_dismissed();
+        let awaits = is_ending || self.intake.awaits_memory() || !self.may_start();
         let unsent = !self.writer.is_empty();
         if unsent || self.unsent.bytes() > 0 {
             self.unsent.hold(self.writer.uncharged_bytes());
@@ -483,8 +495,10 @@ impl Actor for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let is_interrupted =
-            matches!(self.close, None | Some(CloseReason::Stopping | CloseReason::Unanswered(_)));
+        let is_interrupted = matches!(
+            self.close,
+            None | Some(CloseReason::Stopping | CloseReason::NoLease | CloseReason::Unanswered(_))
+        );
         let on_close = self.info.on_close.lock().take_if(|_| is_interrupted);
         if let Some(port) = on_close {
             port.send(Some(()));

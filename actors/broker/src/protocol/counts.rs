@@ -73,6 +73,7 @@ impl RequestCounts {
             Some(CloseReason::Unanswered(_)) => "unanswered",
             Some(CloseReason::TooSlow) => "too slow",
             Some(CloseReason::Idle) => "idle",
+            Some(CloseReason::NoLease) => "no lease",
             Some(CloseReason::Stopping) | None => "stop",
         };
         *self.closed.entry(reason).or_default() += 1;

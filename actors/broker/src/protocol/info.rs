@@ -76,6 +76,8 @@ pub(crate) struct ConnectionInfo {
     pub(super) tls_socket: OnceLock<Weak<tokio::net::TcpStream>>,
     /// Whether the next request must wait for the response to the one just started.
     holds: AtomicBool,
+    /// Whether the connection closes as soon as all its requests are answered.
+    is_dismissed: AtomicBool,
     /// When the client's throttle time ends, in monotonic milliseconds; 0 if it has none.
     throttled_until_ms: AtomicU64,
     /// The time before which no fetch that may wait is read, in monotonic milliseconds; 0 if none.
@@ -120,6 +122,7 @@ impl ConnectionInfo {
             node_token: OnceLock::new(),
             tls_socket: OnceLock::new(),
             holds: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),
             next_fetch_ms: AtomicU64::new(0),
             was_fetch_empty: AtomicBool::new(false),
@@ -195,6 +198,17 @@ impl ConnectionInfo {
     /// next request cannot overtake it.
     pub(crate) fn hold_next(&self) {
         self.holds.store(true, Ordering::Relaxed);
+    }
+
+    /// Closes the connection once all its requests are answered, if it is older than `age_ms`.
+    pub(crate) fn dismiss_if_older(&self, age_ms: u64) {
+        if monotonic_ms() > self.usage.opened_ms.saturating_add(age_ms) {
+            self.is_dismissed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Relaxed)
     }
 
     /// Keeps the connection from starting a request for `time_ms`, because a quota is exceeded.

@@ -17,7 +17,7 @@ const MAX_NAME_CHARS: usize = 200;
 /// What a connection has been used for.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    opened_ms: u64,
+    pub(super) opened_ms: u64,
     client_id: OnceLock<String>,
     requests: AtomicU64,
     request_bytes: AtomicU64,

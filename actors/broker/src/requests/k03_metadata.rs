@@ -39,6 +39,7 @@ use crate::node::Node;
 
 /// Responds from the metadata image, after auto-creating topics if that is requested and allowed.
 pub(crate) fn handle(request: Request) {
+    request.dismiss_if_outdated();
     request.after_failover(describe);
 }
 

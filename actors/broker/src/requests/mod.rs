@@ -244,6 +244,21 @@ impl Request {
         });
     }
 
+    /// Closes the connection after its responses if another broker may have replaced this one.
+    ///
+    /// Clients stay with a broker that responds, and ask another only after a disconnect. But the
+    /// whole quorum may be silent instead, so each connection is served for one session timeout.
+    fn dismiss_if_outdated(&self) {
+        let own_id = self.node.broker_id;
+        if let Some(cluster) = self.node.controller.cluster().filter(|it| !it.has_lease())
+            && cluster.may_have_successor()
+            && self.session.embedded().is_none()
+            && self.node.image.load().brokers().any(|it| it.id != own_id && !it.fenced)
+        {
+            self.session.dismiss_if_older(cluster.session_ms());
+        }
+    }
+
     /// The client that sent this request, for log lines that say who changed what.
     pub(crate) fn requester(&self) -> Requester {
         let client_id = self.header.client_id.as_deref().unwrap_or_default();

@@ -100,6 +100,9 @@ pub(crate) fn handle(mut request: Request) {
     let decoded = request.decode_with(|body, version| decode(&body, version));
     let Ok((parameters, requested)) = decoded else { return };
     let (version, limits) = (request.header.version, limits(&request, &parameters));
+    if limits.replica.is_none() && !limits.is_repair() {
+        request.dismiss_if_outdated();
+    }
     let rack = parameters.rack;
     if version < BATCHES {
         let bytes = PARTITION_BYTES * requested.partitions.len();
