@@ -23,8 +23,12 @@ use crate::staggered::first_success;
 
 /// After this many stale answers, another broker is asked. One that is cut off from its cluster
 /// responds for ever, with what it knew. A change at every request would instead let the metadata
-/// go back and forth while the brokers are a moment apart.
+/// go back and forth while the brokers are a moment apart. Only a timeout, or a leader that is
+/// named again after it has failed, makes the client change at once.
 const MAX_STALE_ANSWERS: u8 = 3;
+
+/// For this long after a correction, failures may stem from requests that were sent before it.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The kind of listener that a client connects to, with its code in DescribeCluster (KIP-919).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +109,8 @@ pub(crate) struct Cluster {
     preferred: RefCell<Option<Endpoint>>,
     /// How often the answers from that address have proved wrong, or have not come.
     stale_answers: Cell<u8>,
+    /// When a correction or a leader hint last changed the metadata.
+    corrected_at: Cell<Option<Instant>>,
 }
 
 impl Cluster {
@@ -122,6 +128,7 @@ impl Cluster {
             coordinators: RefCell::default(),
             preferred: RefCell::default(),
             stale_answers: Cell::new(0),
+            corrected_at: Cell::new(None),
         })
     }
 
@@ -145,6 +152,11 @@ impl Cluster {
         }
     }
 
+    fn note_correction(&self) {
+        self.stale_answers.set(0);
+        self.corrected_at.set(Some(Instant::now()));
+    }
+
     fn prefer_next_broker(&self) {
         self.stale_answers.set(0);
         let (metadata, mut preferred) = (self.metadata(), self.preferred.borrow_mut());
@@ -161,7 +173,11 @@ impl Cluster {
     /// Applies a leader hint, the partition's current leader as a broker named it in a response, to
     /// the cached metadata. Returns whether the metadata changed.
     pub(crate) fn apply_leader_hint(&self, hint: &LeaderHint) -> bool {
-        self.metadata.borrow_mut().apply_hint(hint)
+        let has_changed = self.metadata.borrow_mut().apply_hint(hint);
+        if has_changed {
+            self.note_correction();
+        }
+        has_changed
     }
 
     /// Sends a request in the highest version up to `max` that both sides support. `build` creates
@@ -415,9 +431,10 @@ impl Cluster {
         let cached = || Vec::from_iter(topics.iter().map(|it| self.metadata().topic(it).cloned()));
         let before = cached();
         let failed = self.refresh(Some(topics), create).await?;
+        let has_settled = self.corrected_at.get().is_none_or(|at| at.elapsed() >= SETTLING_TIME);
         if cached() != before {
-            self.stale_answers.set(0);
-        } else if failed.is_empty() {
+            self.note_correction();
+        } else if failed.is_empty() && has_settled {
             // The same leaders again, although a request has just failed. It may have few retries.
             self.prefer_next_broker();
         } else {

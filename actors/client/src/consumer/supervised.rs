@@ -60,7 +60,7 @@ impl Consumer {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
         let (shared, topic_ids) = (self.shared.clone(), self.shared.lock().fetcher.topic_ids());
         self.run_lookup(async move |cluster| {
-            let (identity, is_former_member) = (member, false);
+            let (is_former_member, identity) = (member.generation < 0, member);
             let committer =
                 Committer { shared, cluster, group, identity, is_former_member, topic_ids };
             Ok(committer.commit(&offsets).await)
