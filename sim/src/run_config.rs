@@ -58,6 +58,9 @@ pub(crate) struct RunConfig {
     pub(crate) demands_progress: bool,
     /// Whether slow consumers work through a backlog.
     pub(crate) has_backlog: bool,
+    /// Whether the swarm's faults leave all disks, actors and host names working, so that nothing
+    /// explains a coordinator's reload or a lasting outage.
+    pub(crate) has_mild_faults: bool,
     pub(crate) variation: Variation,
 }
 
@@ -71,6 +74,11 @@ fn two_replicas_fail(plan: &[Event]) -> bool {
         all(Fault::BrokenDisk)
             .any(|disk| disk.machine != power.machine && disk.at.abs_diff(power.at) < NEAR)
     })
+}
+
+fn is_mild(fault: Fault) -> bool {
+    let stops_work = matches!(fault, Fault::FullDisk | Fault::Dirs | Fault::Hang | Fault::Panic);
+    !(fault.damages_files() || stops_work || fault == Fault::SwappedNames)
 }
 
 impl RunConfig {
@@ -124,6 +132,7 @@ impl RunConfig {
             damages_files: plan.iter().any(|event| event.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
             has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
+            has_mild_faults: options.is_swarm && plan.iter().all(|event| is_mild(event.fault)),
             variation: Variation::draw(seed, options),
         }
     }

@@ -8,7 +8,7 @@ use super::*;
 use crate::scenarios::first_seed;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 9] = [
+pub(crate) const BUGS: [Bug; 13] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -18,6 +18,10 @@ pub(crate) const BUGS: [Bug; 9] = [
     Bug::OldMetadataApplied,
     Bug::TimeIndexTrusted,
     Bug::UnverifiedHeaderReplayed,
+    Bug::BusyMemberNeverRejoins,
+    Bug::AsyncCommitRunsAhead,
+    Bug::EvictedMemberCommits,
+    Bug::SlowWriteReloadsCoordinator,
 ];
 
 #[test]
@@ -57,16 +61,16 @@ fn a_run_with_tenants_holds_and_is_reproducible() {
     assert_eq!((first.trace, first.actions), (second.trace, second.actions));
 }
 
-/// Only without faults must each member know what it owns.
+/// Only without faults must each member know what it owns, and find new partitions in time.
 #[test]
 #[ignore = "gate"]
-fn slow_consumers_get_and_commit_only_their_own_records() {
-    for seed in 0..4 {
+fn consumers_keep_to_their_own_records_and_find_new_partitions() {
+    for seed in 0..5 {
         let options = Options {
             length: Duration::from_secs(40),
             faults: Vec::new(),
             machines: 1,
-            workloads: vec![Workload::Groups],
+            workloads: vec![if seed < 4 { Workload::Groups } else { Workload::Administration }],
             zookeeper: false,
             backup: false,
             is_swarm: true,

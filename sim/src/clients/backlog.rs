@@ -1,13 +1,16 @@
 //! The swarm's part of the `groups` workload: members that are slower than their topic, each with
-//! habits of its own. Only owners may get records, and no commit may pass an unprocessed one.
+//! habits of its own. Only owners may get records, none may be skipped, and no commit may pass an
+//! unprocessed one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
+use std::future::{poll_fn, ready};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, try_join_all, try_join3};
-use ottla_client::consumer::{Rebalance, RebalanceListener};
+use ottla_client::consumer::{OffsetAndMetadata, Rebalance, RebalanceListener};
 use ottla_client::{
     Acks, Admin, Assignor, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol,
     MembershipConfig, NewRecord, Offset, Partitions, Producer, ProducerConfig, ResetPolicy,
@@ -69,6 +72,20 @@ impl RebalanceListener for Member {
     }
 }
 
+/// Runs `future`, or drops it at one of the first points where it waits.
+async fn interrupt<T>(future: impl Future<Output = T>) -> Option<T> {
+    let mut waits_left = one_of(&[0, 0, 1, 2, 3, u32::MAX, u32::MAX, u32::MAX]);
+    let mut future = pin!(future);
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Pending if waits_left == 0 => Poll::Ready(None),
+        polled => {
+            waits_left = waits_left.saturating_sub(1);
+            polled.map(Some)
+        }
+    })
+    .await
+}
+
 impl Clients {
     /// Writes the backlog, replaces members at random and audits their commits until the run ends.
     ///
@@ -99,7 +116,7 @@ impl Clients {
                 let record = NewRecord::new(BACKLOG, "job");
                 let record = NewRecord { partition: Some(index % PARTITIONS), ..record };
                 // the checks count only what is polled
-                drop(producer.send(record).await);
+                drop(interrupt(producer.send(record)).await);
             }
             pause(2_000).await;
         }
@@ -141,22 +158,26 @@ impl Clients {
         }
         .map_err(text)?;
         while !self.done.get() && !one_in(40) {
-            let patience = Duration::from_millis(one_of(&[0, 1, 500, 500]));
-            let Ok(Ok(records)) = timeout(patience, consumer.poll(Duration::MAX)).await else {
+            let patience = Duration::from_millis(one_of(&[1, 500, 500, 500]));
+            let polled = timeout(patience, interrupt(consumer.poll(Duration::MAX))).await;
+            let Ok(Some(Ok(records))) = polled else {
                 pause(100).await;
                 continue;
             };
+            if consumer.group_metadata().is_none() {
+                self.env.add_violation("a member got records after it left its group".to_owned());
+            }
             self.process_backlog(&member, &records).await;
             if one_in(50) {
                 sleep(Duration::from_millis(one_of(&[3_000, 9_000]))).await;
-                if !is_static && consumer.commit().await.is_ok() {
-                    self.forbid_while_calm("a member has committed after it left its group");
+                if let Some(last) = records.last().filter(|_| !is_static) {
+                    self.commit_after_eviction(&consumer, last).await;
                 }
             }
             match commit {
                 Commit::Automatic => {}
                 Commit::Awaited => drop(consumer.commit().await),
-                Commit::Dropped => drop(timeout(Duration::ZERO, consumer.commit()).await),
+                Commit::Dropped => drop(interrupt(consumer.commit()).await),
                 Commit::Asynchronous => consumer.commit_async(None, drop),
             }
         }
@@ -167,12 +188,26 @@ impl Clients {
         Ok(())
     }
 
+    /// A member leaves by its own timer, so no fault excuses this commit. It may also have dropped
+    /// its subscription, if a broker did not list the topic.
+    async fn commit_after_eviction(&self, consumer: &Consumer, last: &ConsumerRecord) {
+        let offsets = [(last.topic_partition(), OffsetAndMetadata::at(last.offset))];
+        if !consumer.assignment().is_empty()
+            && consumer.commit_offsets(offsets.into()).await.is_ok()
+        {
+            self.env.add_violation("a member has committed after it left its group".to_owned());
+        }
+    }
+
     async fn process_backlog(&self, member: &Member, records: &[ConsumerRecord]) {
         let names = records.iter().map(|it| (it.topic_partition(), it.offset));
         for name in names.clone() {
             let mut progress = member.progress.lock();
-            if progress.owners.get(&name.0) != Some(&member.id) {
-                self.forbid_while_calm("a member got records of another's partition");
+            // a member that a fault keeps from its coordinator cannot know that it was replaced
+            if progress.owners.get(&name.0) != Some(&member.id)
+                && self.env.is_calm_since(Instant::now())
+            {
+                self.env.add_violation("a member got records of another's partition".to_owned());
             }
             if !progress.processed.contains(&name) {
                 progress.unprocessed.insert(name);
@@ -181,15 +216,15 @@ impl Clients {
         for name in names {
             pause(100).await;
             let mut progress = member.progress.lock();
+            let previous = (name.0.clone(), name.1.plus(-1));
+            if name.1 > Offset(0)
+                && !progress.processed.contains(&previous)
+                && !self.env.config.damages_files
+            {
+                self.env.add_violation(format!("{}: offset {} is skipped", previous.0, previous.1));
+            }
             progress.unprocessed.remove(&name);
             progress.processed.insert(name);
-        }
-    }
-
-    /// A member that a fault keeps from its coordinator cannot know that it was replaced.
-    fn forbid_while_calm(&self, what: &str) {
-        if self.env.is_calm_since(Instant::now()) {
-            self.env.add_violation(what.to_owned());
         }
     }
 

@@ -9,6 +9,7 @@
 //! | `backlog` | the slow members of a group, with every way to commit |
 //! | `queue` | the producer and the workers of a share group |
 //! | `tenant`, `monitor` | the owners of short-lived topics, and a client that describes them |
+//! | `watchers` | a consumer that must find new partitions, and members that must be kept |
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
 mod backlog;
@@ -21,6 +22,7 @@ pub(crate) mod queue;
 mod records;
 mod tenant;
 mod transactions;
+mod watchers;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,7 +38,7 @@ use ottla_runtime::spawn;
 
 use crate::environment::Environment;
 use crate::net::Socket;
-use crate::topics::{TRANSACTIONAL_IDS, ledger_partitions, new_topics};
+use crate::topics::{OFFSETS_PARTITIONS, TRANSACTIONAL_IDS, ledger_partitions, new_topics};
 use crate::workload::Workload;
 
 /// The state shared by all clients of a run.
@@ -137,6 +139,13 @@ impl Clients {
         if config.runs(Workload::Administration) {
             tasks.extend((0..tenant::TENANTS).map(|number| spawn(self.clone().run_tenant(number))));
             tasks.push(spawn(self.clone().run_monitor()));
+            if config.has_mild_faults && !self.env.topology.has_late_names {
+                tasks.push(spawn(self.clone().watch_tenants()));
+            }
+        }
+        if config.has_mild_faults && config.demands_progress && !config.has_bucket {
+            let indexes = 0..OFFSETS_PARTITIONS;
+            tasks.extend(indexes.map(|index| spawn(self.clone().watch_coordinator(index))));
         }
         tasks
     }

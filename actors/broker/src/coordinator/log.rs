@@ -8,7 +8,7 @@ use ottla_coordinator::runtime::{self, AppendResult, Chunk, Content};
 use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
 use ottla_log::storage::AppendOrigin;
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicPartition};
 
 use super::LogSettings;
 use crate::partition::Partitions;
@@ -51,6 +51,9 @@ impl CoordinatorLog {
                 Ok(info) => AppendResult::Committed(info.first_offset),
                 Err(rejected) => match rejected.write {
                     WriteStatus::NotWritten => AppendResult::Rejected(rejected.code),
+                    _ if Bug::SlowWriteReloadsCoordinator.is_planted() => {
+                        AppendResult::Unknown(rejected.code)
+                    }
                     WriteStatus::Written { info, .. } => {
                         AppendResult::Uncommitted(info.first_offset)
                     }

@@ -14,7 +14,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
-use ottla_wire::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicName, TopicPartition};
 
 use super::ConsumerError;
 use super::by_id::{self, CommitById, FetchById, TopicIds};
@@ -132,7 +132,7 @@ impl Committer {
         if offsets.is_empty() {
             return Ok(());
         }
-        if self.is_former_member {
+        if self.is_former_member && !Bug::EvictedMemberCommits.is_planted() {
             return Err(ClientError::Refused(ResponseError::UnknownMemberId));
         }
         let route = Route::Coordinator(self.group.clone());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use ottla_runtime::{monotonic_ms, start_here, tell};
-use ottla_wire::base::{Offset, TopicName, TopicPartition};
+use ottla_wire::base::{Bug, Offset, TopicName, TopicPartition};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -482,6 +482,9 @@ impl<'a> PollGuard<'a> {
         consumer.change_if(|state| {
             state.fetcher.on_application_poll();
             state.active_polls += 1;
+            if Bug::BusyMemberNeverRejoins.is_planted() {
+                return state.awaited;
+            }
             must_yield = state.last_poll_at >= state.last_yield_at + YIELD_INTERVAL_MS;
             let is_overdue = |at: u64| monotonic_ms() >= at.saturating_add(OVERDUE_MS);
             let must_hand_over = state.awaited || state.group_deadline.is_some_and(is_overdue);
@@ -518,6 +521,7 @@ fn take(state: &mut State, max_records: usize) -> Result<Vec<ConsumerRecord>, Co
     }
     // Other members may already own the partitions of one that has no generation.
     let is_outside = !state.manual && state.identity.as_ref().is_some_and(|it| it.generation < 0);
+    let is_outside = is_outside && !Bug::BusyMemberNeverRejoins.is_planted();
     if is_outside || state.is_handing_over || state.changing_assignment {
         return Ok(Vec::new());
     }

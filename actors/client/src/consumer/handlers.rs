@@ -8,7 +8,7 @@ use actix::{ActorContext, Context, Handler};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
 use ottla_runtime::now;
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicName, TopicPartition};
 
 use super::commit::{Committer, Offsets};
 use super::group::{self, Group};
@@ -46,7 +46,10 @@ impl Handler<Commit> for ConsumerActor {
         let Some(committer) = self.committer() else {
             return (commit.done)(Err(ConsumerError::NoGroup));
         };
-        let Commit { offsets, topic_ids, retry, done } = commit;
+        let Commit { mut offsets, topic_ids, retry, done } = commit;
+        if Bug::AsyncCommitRunsAhead.is_planted() && !retry {
+            offsets = group::offsets(self.hold.0.lock().fetcher.positions());
+        }
         let committer = Committer { topic_ids, ..committer };
         self.spawn_request(ctx, async move |_| {
             let result = if retry {
