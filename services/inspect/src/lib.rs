@@ -13,6 +13,7 @@ pub mod internal;
 pub mod lag;
 pub mod mirrors;
 pub mod new_queue;
+mod nodes;
 pub mod planning;
 pub mod probe;
 pub mod queues;

@@ -14,10 +14,12 @@ use ottla_client::{Admin, ClientError, Route, Transport};
 use ottla_config::Settings;
 use ottla_log::storage::check::Severity;
 use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
+use ottla_metadata::NodeDirectory;
 use ottla_wire::base::{BrokerId, host_and_port};
 
 use super::offline::start_or_replace;
 use super::report::{Report, Section};
+use crate::nodes::{self, NO_CONTROLLER_ROLE, voters_without_controller_role};
 use crate::probe::{UNRESPONSIVE_MS, is_quorum_lost, reach_broker};
 
 /// The advice for an advertised address that cannot be reached.
@@ -101,7 +103,9 @@ pub async fn check_cluster(
             "topics cannot be changed without an active controller: check the controllers' logs";
         section.add(Severity::Error, "cluster", what, advice);
     }
-    let has_quorum = quorum(admin, &mut section).await;
+    // Kafka has no directory, and other checks report a broker that does not respond.
+    let directory = nodes::directory(admin, Route::Any).await.ok().flatten().unwrap_or_default();
+    let has_quorum = quorum(admin, &directory, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
     let mut have_all_responded = true;
@@ -129,8 +133,7 @@ pub async fn check_cluster(
         super::cleaner::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         super::damage::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         if first_settings.is_none() {
-            super::defaults::check(admin, BrokerId(broker.broker_id.0), &settings, &mut section)
-                .await;
+            super::defaults::check(&directory, &settings, &mut section);
             check_settings(&broker.host, &settings, &mut section).await;
         }
         first_settings.get_or_insert(settings);
@@ -148,7 +151,10 @@ pub async fn check_cluster(
         return Ok(());
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
-    sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
+    let controllers = directory.registrations.brokers().filter(|it| !it.has_broker_role());
+    let controllers = controllers.map(|it| it.id.0).collect();
+    let settings = first_settings.unwrap_or_default();
+    sections.push(super::topics::check(admin, brokers, controllers, &settings).await?);
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0);
     sections.extend(super::bucket::check(admin, brokers).await);
     if has_quorum {
@@ -185,7 +191,7 @@ fn shared_addresses(brokers: &[DescribeClusterBroker], section: &mut Section) ->
 
 /// Checks that the metadata quorum has a majority, and reports unresponsive voters. Returns false
 /// if it has none.
-async fn quorum(admin: &Admin, section: &mut Section) -> bool {
+async fn quorum(admin: &Admin, directory: &NodeDirectory, section: &mut Section) -> bool {
     if is_quorum_lost(admin).await {
         let what = "controller quorum lost: a majority of the voters is unreachable; replicated \
              partitions reject writes, and consumer groups are unavailable";
@@ -197,6 +203,13 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
         Ok(response) => {
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             check_voters(found, section);
+            for id in voters_without_controller_role(directory, &response.nodes) {
+                let advice = format!(
+                    "give it the role back in process.roles, or remove it from the voters with \
+                     `ottla metadata-quorum remove-controller --controller-id {id}`"
+                );
+                section.add(Severity::Warning, format!("node {id}"), NO_CONTROLLER_ROLE, advice);
+            }
         }
         // A Kafka with ZooKeeper has no quorum, and a secured one may not describe it.
         Err(

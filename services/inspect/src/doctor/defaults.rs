@@ -2,30 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_client::admin::{ConfigEntry, ConfigSource};
-use ottla_client::{Admin, Route};
 use ottla_config::ClusterDefaults;
 use ottla_log::storage::check::Severity;
 use ottla_metadata::NodeDirectory;
-use ottla_wire::base::BrokerId;
 
 use super::report::Section;
 
-/// Asks `broker`, which has these `settings`, for the defaults that all nodes have registered.
-pub(super) async fn check(
-    admin: &Admin,
-    broker: BrokerId,
-    settings: &[ConfigEntry],
-    section: &mut Section,
-) {
-    let request = DescribeClusterRequest::default()
-        .with_unknown_tagged_field(NodeDirectory::TAG, bytes::Bytes::new());
-    // Kafka has no directory, and other checks report a broker that does not respond.
-    let response = admin.ask(Route::Broker(broker), request).await.unwrap_or_default();
-    let field = response.unknown_tagged_fields.get(&NodeDirectory::TAG);
-    let Some(directory) = field.and_then(|bytes| NodeDirectory::decode(bytes)) else { return };
-    let image = directory.registrations;
+/// Compares the defaults that all nodes have registered. `settings` are those of one broker.
+pub(super) fn check(directory: &NodeDirectory, settings: &[ConfigEntry], section: &mut Section) {
+    let image = &directory.registrations;
     let brokers = image.defaults_of_brokers();
     let defaults =
         ClusterDefaults::new(brokers, image.defaults_of_controllers(), image.agreed_defaults());

@@ -20,9 +20,11 @@ use crate::counted;
 const PARTITIONS_PER_RESPONSE: i32 = 2_000;
 
 /// Checks all topics. `live` are the unfenced brokers, and `settings` are those of one of them.
+/// `controllers` are the nodes without the broker role.
 pub(super) async fn check(
     admin: &Admin,
     live: BTreeSet<i32>,
+    controllers: BTreeSet<i32>,
     settings: &[ConfigEntry],
 ) -> Result<Section, ClientError> {
     let mut section = Section::new("topics");
@@ -30,6 +32,7 @@ pub(super) async fn check(
     // reassignments in progress.
     let moving = admin.all_reassignments().await.unwrap_or_default();
     let listed = admin.list_topics().await?;
+    replicas_on_controllers(&listed, &controllers, &mut section);
     let offline = listed.iter().filter(|it| it.partitions.iter().any(|it| it.leader_id.0 < 0));
     let offline: Vec<String> = offline.map(|topic| name_of(topic).to_owned()).collect();
     if !offline.is_empty() {
@@ -37,7 +40,7 @@ pub(super) async fn check(
         let described = admin.describe_topics(&offline, PARTITIONS_PER_RESPONSE).await?;
         offline::check(&described.into_iter().flatten().collect::<Vec<_>>(), &live, &mut section);
     }
-    topic_states(&listed, &moving, &live, &mut section);
+    topic_states(&listed, &moving, &live, &controllers, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     for (topic, settings) in listed.iter().zip(&of_topics) {
@@ -56,6 +59,26 @@ pub(super) async fn check(
     Ok(section)
 }
 
+/// Reports the nodes that have lost the broker role before their replicas were moved.
+fn replicas_on_controllers(
+    topics: &[MetadataResponseTopic],
+    controllers: &BTreeSet<i32>,
+    section: &mut Section,
+) {
+    for id in controllers {
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let count = partitions.filter(|it| it.replica_nodes.iter().any(|it| it.0 == *id)).count();
+        if count > 0 {
+            let replicas = counted(count, "replica");
+            let what = format!("is only a controller, but still has {replicas}, and serves none");
+            let advice = "give it the broker role back in process.roles, or move its replicas with \
+                 `ottla cluster balance --execute`. That needs a leader for each partition, and \
+                 enough brokers for its replication factor";
+            section.add(Severity::Warning, format!("node {id}"), what, advice);
+        }
+    }
+}
+
 /// Returns the replicas that a reassignment is adding to a partition.
 fn adding<'a>(moving: &'a [Reassignment], topic: &str, index: i32) -> &'a [i32] {
     let is_it =
@@ -67,6 +90,7 @@ fn topic_states(
     topics: &[MetadataResponseTopic],
     moving: &[Reassignment],
     live: &BTreeSet<i32>,
+    controllers: &BTreeSet<i32>,
     section: &mut Section,
 ) {
     let partitions = topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
@@ -99,6 +123,7 @@ fn topic_states(
             }
         }
     }
+    missing.retain(|id, _| !controllers.contains(id));
     for (id, places) in missing {
         let (count, first) = (places.len(), places.into_iter().next().unwrap_or_default());
         let what = format!(
@@ -223,11 +248,26 @@ mod tests {
                 partition(3, 1, &[1, 2]).with_error_code(ResponseError::KafkaStorageError.code()),
             ]);
         let mut section = Section::new("topics");
-        topic_states(&[topic], &[], &BTreeSet::from([1]), &mut section);
+        topic_states(&[topic], &[], &BTreeSet::from([1]), &BTreeSet::new(), &mut section);
         let found: Vec<_> =
             section.findings.iter().map(|line| (line.severity, line.place.as_str())).collect();
         assert_eq!(found, [(Severity::Error, "t-3"), (Severity::Warning, "broker 2")]);
         assert!(section.findings[1].advice.contains("`ottla cluster decommission 2`"));
+    }
+
+    #[test]
+    fn a_controller_that_still_has_replicas_is_found_and_not_taken_for_a_dead_broker() {
+        let partition = MetadataResponsePartition::default()
+            .with_leader_id(1.into())
+            .with_replica_nodes(vec![1.into(), 8.into()])
+            .with_isr_nodes(vec![1.into()]);
+        let topics = [MetadataResponseTopic::default().with_partitions(vec![partition])];
+        let (mut section, controllers) = (Section::new("topics"), BTreeSet::from([8, 9]));
+        replicas_on_controllers(&topics, &controllers, &mut section);
+        topic_states(&topics, &[], &BTreeSet::from([1]), &controllers, &mut section);
+        let places: Vec<_> = section.findings.iter().map(|line| line.place.as_str()).collect();
+        assert_eq!(places, ["node 8"]);
+        assert!(section.findings[0].advice.contains("`ottla cluster balance --execute`"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use super::balancer::BalancerStatus;
 use super::survey::{PartitionState, Survey};
 use crate::counted;
+use crate::nodes::NO_CONTROLLER_ROLE;
 use crate::probe::NO_QUORUM;
 
 /// How long the quorum leader may not have heard from a running controller.
@@ -143,6 +144,9 @@ pub(super) fn assess(survey: &Survey) -> Assessment {
     }
     let problems: Vec<_> = status.nodes.iter().filter_map(|it| node_problem(survey, it)).collect();
     problems.into_iter().for_each(|problem| status.add(Verdict::Degraded, problem));
+    for id in &survey.voters_without_role {
+        status.add(Verdict::Degraded, format!("node {id} {NO_CONTROLLER_ROLE}"));
+    }
     status.assess_partitions(survey);
     status
 }
@@ -171,7 +175,8 @@ fn node_status(survey: &Survey, id: i32, is_voter: bool) -> NodeStatus {
         _ if broker.is_some() => NodeState::Up,
         _ => state_in_quorum(survey, id),
     };
-    let roles = [is_broker.then_some("broker"), (is_voter || !is_broker).then_some("controller")];
+    let is_controller = !is_broker || (is_voter && !survey.voters_without_role.contains(&id));
+    let roles = [is_broker.then_some("broker"), is_controller.then_some("controller")];
     let first_endpoint = registration.and_then(|it| it.endpoints.first());
     let address = broker.map(|it| host_and_port(&it.host, it.port));
     let partitions = survey.partitions.iter();
@@ -311,6 +316,7 @@ mod tests {
         degraded(after(|it, _| it.brokers[1].is_fenced = true), "broker 2 is fenced");
         degraded(after(|_, it| it.isr_size = 1), "1 partition under-replicated");
         degraded(after(|_, it| it.replicas = vec![1, 9]), "not a registered broker");
+        degraded(after(|it, _| it.voters_without_role = vec![1]), "without the controller role");
         let silent = after(|it, _| {
             it.quorum.as_mut().unwrap().current_voters[2].last_fetch_timestamp = 1_000;
         });

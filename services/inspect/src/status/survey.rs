@@ -11,8 +11,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_quorum_response::PartitionData as QuorumState;
 use kafka_protocol::messages::{
-    DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
-    MetadataRequest, describe_quorum_request,
+    DescribeQuorumRequest, ListPartitionReassignmentsRequest, MetadataRequest,
+    describe_quorum_request,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::ResourceKind;
@@ -21,6 +21,7 @@ use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::balancer::{self, BalancerStatus};
+use crate::nodes;
 use crate::probe::{api_versions, finalized_level, reach_broker};
 
 /// How long a broker may take to respond before it counts as unreachable.
@@ -38,6 +39,8 @@ pub(super) struct Survey {
     pub(super) quorum: Option<QuorumState>,
     /// `None` if no responding broker is recent enough to provide it.
     pub(super) directory: Option<NodeDirectory>,
+    /// The voters that run without the controller role.
+    pub(super) voters_without_role: Vec<i32>,
     /// The finalized metadata level, if a broker reports it.
     pub(super) level: Option<i16>,
     pub(super) partitions: Vec<PartitionState>,
@@ -62,6 +65,7 @@ struct View {
     route: Route,
     quorum: Option<QuorumState>,
     directory: Option<NodeDirectory>,
+    voters_without_role: Vec<i32>,
     level: Option<i16>,
 }
 
@@ -98,6 +102,10 @@ pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> 
         unreachable,
         quorum: views.iter_mut().find_map(|view| view.quorum.take()),
         directory: views.iter_mut().find_map(|view| view.directory.take()),
+        voters_without_role: views
+            .first()
+            .map(|it| it.voters_without_role.clone())
+            .unwrap_or_default(),
         level: views.iter().filter_map(|view| view.level).max(),
         balancer: balancer::fetch(&prober, route.clone()).await,
         partitions: partitions(&admin, route).await?,
@@ -114,9 +122,7 @@ fn with_probe_timeouts(mut config: ClientConfig) -> ClientConfig {
 
 async fn view(admin: &Admin, route: Route) -> Result<View, ClientError> {
     let versions = api_versions(admin, route.clone()).await?;
-    let request = DescribeClusterRequest::default()
-        .with_unknown_tagged_field(NodeDirectory::TAG, bytes::Bytes::new());
-    let fields = admin.ask(route.clone(), request).await?.unknown_tagged_fields;
+    let directory = nodes::directory(admin, route.clone()).await?;
     let topic = describe_quorum_request::TopicData::default()
         .with_topic_name(StrBytes::from_static_str(CLUSTER_METADATA).into())
         .with_partitions(vec![describe_quorum_request::PartitionData::default()]);
@@ -127,10 +133,13 @@ async fn view(admin: &Admin, route: Route) -> Result<View, ClientError> {
     if response.error_code == denied.code() {
         return Err(ClientError::Refused(denied));
     }
+    let without_role =
+        directory.as_ref().map(|it| nodes::voters_without_controller_role(it, &response.nodes));
     Ok(View {
         route,
         quorum: topics.into_iter().flat_map(|it| it.partitions).find(|it| it.error_code == 0),
-        directory: fields.get(&NodeDirectory::TAG).and_then(|bytes| NodeDirectory::decode(bytes)),
+        directory,
+        voters_without_role: without_role.unwrap_or_default(),
         level: finalized_level(&versions, METADATA_LEVEL_FEATURE),
     })
 }
