@@ -15,7 +15,7 @@ pub(crate) fn metadata_level(bootstrap: &str) -> String {
 
 #[test]
 fn a_new_broker_is_at_the_latest_level() {
-    assert_eq!(metadata_level(&OttlaProcess::with_defaults().bootstrap()), "8");
+    assert_eq!(metadata_level(&OttlaProcess::with_defaults().bootstrap()), "9");
 }
 
 #[test]
@@ -28,25 +28,25 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
         assert!(output.contains(text), "{command}: {output}");
         assert_eq!(metadata_level(&bootstrap), level, "after {command}");
     };
-    let upgrade = "features upgrade --feature ottla.metadata.level=8";
+    let upgrade = "features upgrade --feature ottla.metadata.level=9";
     expect("features describe", "FinalizedVersionLevel: 4.3-IV0", "1");
     let always_on = "--feature kraft.version=1 --feature eligible.leader.replicas.version=1";
     expect(&format!("features upgrade {always_on}"), "kraft.version was upgraded to 1.", "1");
     expect("features disable --feature eligible.leader.replicas.version", "is always 1", "1");
     expect("cluster status", &format!("`ottla {upgrade}`"), "1");
     let release = "features upgrade --release-version 4.3 --dry-run";
-    expect(release, "ottla.metadata.level can be upgraded to 8.", "1");
-    expect("features upgrade --feature ottla.metadata.level=99", "supports levels 1 to 8", "1");
+    expect(release, "ottla.metadata.level can be upgraded to 9.", "1");
+    expect("features upgrade --feature ottla.metadata.level=99", "supports levels 1 to 9", "1");
     expect("features upgrade --feature ottla.metadata.level", "takes name=number", "1");
     let backoff = "configs --alter --group jobs --add-config ottla.share.backoff.ms=100";
     let delay = "topics --create --topic jobs --config ottla.delayed.delivery.enable=true";
     for gated in [backoff, delay, "streams-groups --describe --group shop"] {
         expect(gated, "features upgrade --feature ottla.metadata.level=5", "1");
     }
-    expect(upgrade, "ottla.metadata.level was upgraded to 8.", "8");
-    expect(backoff, "Completed", "8");
-    expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "8");
-    expect("features disable --feature ottla.metadata.level", "cannot be disabled", "8");
+    expect(upgrade, "ottla.metadata.level was upgraded to 9.", "9");
+    expect(backoff, "Completed", "9");
+    expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "9");
+    expect("features disable --feature ottla.metadata.level", "cannot be disabled", "9");
     broker.restart();
-    assert_eq!(metadata_level(&bootstrap), "8");
+    assert_eq!(metadata_level(&bootstrap), "9");
 }

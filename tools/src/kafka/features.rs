@@ -64,7 +64,7 @@ fn spec() -> Spec {
     let names = Spec::argparse4j().value("feature", Kind::Text, "name", "A feature; repeatable.");
     Spec::argparse4j()
         .example("--bootstrap-server localhost:9092 describe")
-        .examples(&["describe", "upgrade --feature ottla.metadata.level=8"])
+        .examples(&["describe", "upgrade --feature ottla.metadata.level=9"])
         .bootstrap()
         .group(1)
         .bootstrap_controller()
