@@ -1,4 +1,4 @@
-//! The nodes' own metadata changes succeed while clients keep several nodes proposing.
+//! The nodes' own metadata changes succeed while clients keep several nodes busy with theirs.
 
 use futures_util::future::try_join_all;
 use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
@@ -13,12 +13,12 @@ use crate::recovery_tests::take_point;
 
 const TOPIC: &str = "replicated";
 const LIMIT: Duration = Duration::from_secs(5);
-/// With one client, a node has no proposal while a response is in transit.
+/// With one client, a node has no command while a response is in transit.
 const CLIENTS_PER_NODE: usize = 3;
 /// More commands than a node decides again for one entry.
 const BURST: usize = 100;
 
-/// Changes a setting of `broker`, `count` times in a row. Each change is a proposal of that node.
+/// Changes a setting of `broker`, `count` times in a row. Each change is a command of that node.
 async fn change_a_setting(cluster: &Cluster, broker: HostId, count: usize) -> HandlerResult {
     let admin = Admin::start(cluster.clients.config("settings"))?;
     for _ in 0..count {
@@ -70,17 +70,27 @@ async fn operate_beside_changes(cluster: &Cluster) -> HandlerResult {
     }
 }
 
-#[test]
-#[ignore = "gate"]
-fn a_cluster_backs_up_and_fails_over_while_its_metadata_keeps_changing() {
-    let result = on_simulation_thread(1, async || {
+fn assert_operable(faults: &'static [Fault]) {
+    let result = on_simulation_thread(1, async move || {
         let options =
             Options { machines: 3, backup: true, ..tests::options(&[], &[Workload::Records]) };
-        let kills = Event { at: Duration::ZERO, fault: Fault::Kill, machine: ALL_MACHINES };
-        let cluster = Cluster::new(1, &options, &[kills]);
+        let event = |&fault| Event { at: Duration::ZERO, fault, machine: ALL_MACHINES };
+        let cluster = Cluster::new(1, &options, &faults.iter().map(event).collect::<Vec<_>>());
         let result = Box::pin(operate_beside_changes(&cluster)).await;
         cluster.kill().await;
         result.map_err(|error| error.to_string())
     });
     assert_eq!(result, Ok(Ok(())));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_cluster_backs_up_and_fails_over_while_its_metadata_keeps_changing() {
+    assert_operable(&[Fault::Kill]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_cluster_backs_up_and_fails_over_while_its_nodes_take_turns_to_propose() {
+    assert_operable(&[Fault::Kill, Fault::OldLevel]);
 }

@@ -6,17 +6,20 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{
     Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
 };
-use ottla_runtime::random;
+use ottla_runtime::{SimulatedWorld, random};
 use ottla_wire::base::TopicPartition;
 use ottla_wire::record::{BatchIter, verify_crc};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::trace::Trace;
 
@@ -28,6 +31,12 @@ const TOTAL: u64 = 4 << 20;
 
 /// The parent of the log directories.
 pub(crate) const ROOT: &str = "/data";
+
+/// The metadata directory, in runs that have a separate one.
+pub(crate) const METADATA_DIR: &str = "/data/metadata";
+
+/// How long a write must block a core for the broker to find the disk slow.
+const STALL: Duration = Duration::from_millis(10);
 
 /// The intact batches of one replica, by base offset.
 pub(crate) type Batches = BTreeMap<i64, Bytes>;
@@ -79,6 +88,11 @@ pub(crate) struct SimDisk {
     full: Arc<Mutex<Option<RemainingSpace>>>,
     /// Whether another program's files take nine tenths of the disk.
     is_nearly_full: Arc<Mutex<bool>>,
+    /// Whether [`METADATA_DIR`] is full, and stays so whatever is freed in it.
+    is_metadata_full: Arc<Mutex<bool>>,
+    /// Whether each write to a replica's segment takes [`STALL`].
+    is_stalling: Arc<Mutex<bool>>,
+    segment_opened: Arc<Notify>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
     trace: Trace,
@@ -98,6 +112,9 @@ impl SimDisk {
             disk: CrashDisk::new(),
             full: Arc::default(),
             is_nearly_full: Arc::default(),
+            is_metadata_full: Arc::default(),
+            is_stalling: Arc::default(),
+            segment_opened: Arc::default(),
             broken: Arc::default(),
             trace,
         }
@@ -268,6 +285,19 @@ impl SimDisk {
         *self.is_nearly_full.lock() = is_nearly_full;
     }
 
+    pub(crate) fn set_metadata_full(&self, is_full: bool) {
+        *self.is_metadata_full.lock() = is_full;
+    }
+
+    pub(crate) fn set_stalling(&self, is_stalling: bool) {
+        *self.is_stalling.lock() = is_stalling;
+    }
+
+    /// Resolves once a broker's actors have opened a segment of a replica.
+    pub(crate) async fn segment_opened(&self) {
+        self.segment_opened.notified().await;
+    }
+
     /// Makes the disk of log directory `dir` fail, or repairs it with `None`.
     pub(crate) fn set_broken(&self, dir: Option<&str>) {
         *self.broken.lock() = dir.map(|name| Path::new(ROOT).join(name));
@@ -365,8 +395,11 @@ impl SimDisk {
         path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
     }
 
-    /// Allocates space for `bytes`, or fails if the disk is full.
-    fn allocate(&self, bytes: u64) -> io::Result<()> {
+    /// Allocates space for `bytes` at `path`, or fails if the disk is full.
+    fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        if *self.is_metadata_full.lock() && path.starts_with(METADATA_DIR) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let mut full = self.full.lock();
         let Some(rest) = &mut *full else { return Ok(()) };
         let left = rest.free.checked_sub(bytes.max(1));
@@ -384,6 +417,11 @@ impl SimDisk {
     }
 }
 
+fn is_replica_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "log")
+        && !path.parent().is_some_and(|dir| dir.ends_with(names::METADATA_LOG_DIR))
+}
+
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SimDisk")
@@ -397,15 +435,21 @@ impl DiskLayer for SimDisk {
 
     fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
         self.check_failed(call.path())?;
+        // the inspection that precedes the actors runs on no machine's clock
+        if matches!(call, DiskCall::Open(path, _) if is_replica_segment(path))
+            && SimulatedWorld::machine() != 0
+        {
+            self.segment_opened.notify_one();
+        }
         match call {
             DiskCall::CreateDir(dir) => {
                 self.note("mkdir", dir);
-                self.allocate(0)?;
+                self.allocate(dir, 0)?;
             }
             DiskCall::Open(path, OpenMode::Create | OpenMode::Truncate) => {
                 self.note("create", path);
                 if self.disk.stat(path)?.is_none() {
-                    self.allocate(0)?;
+                    self.allocate(path, 0)?;
                 }
             }
             DiskCall::Rename(_, to) => self.note("rename", to),
@@ -423,7 +467,11 @@ impl DiskLayer for SimDisk {
                 for buf in bufs {
                     self.trace.note("write", position, buf);
                 }
-                self.allocate(bufs.iter().map(|buf| buf.len() as u64).sum())?;
+                self.allocate(path, bufs.iter().map(|buf| buf.len() as u64).sum())?;
+                if *self.is_stalling.lock() && is_replica_segment(path) {
+                    // the first poll moves the clock, here for all machines
+                    tokio::time::advance(STALL).now_or_never();
+                }
             }
             FileCall::SetLen(len) => {
                 self.trace.note("cut", len, &[]);

@@ -106,6 +106,9 @@ pub enum Fault {
     SlowLink,
     /// The links of one node, or of all, have a round-trip time of 300 ms.
     DistantLink,
+    /// The metadata level is the last one at which every node proposes its own changes. In the
+    /// swarm, it may rise in mid-run.
+    OldLevel,
     /// ZooKeeper is killed or loses power, and returns at once or after several seconds.
     ZkDown,
     /// A broker cannot reach ZooKeeper for about as long as its session lasts.
@@ -276,7 +279,7 @@ pub const FAULTS: [(&str, Fault); 48] = [
 ];
 
 /// The faults that run only in the swarm, or if they are named.
-const SWARM_FAULTS: [(&str, Fault); 7] = [
+const SWARM_FAULTS: [(&str, Fault); 8] = [
     ("panic", Fault::Panic),
     ("hang", Fault::Hang),
     ("damage-indexes", Fault::DamageIndexes),
@@ -284,6 +287,7 @@ const SWARM_FAULTS: [(&str, Fault); 7] = [
     ("flip-headers", Fault::FlipHeaders),
     ("bad-sector", Fault::BadSector),
     ("lose-metadata", Fault::LoseMetadata),
+    ("old-level", Fault::OldLevel),
 ];
 
 /// All faults, with their names.

@@ -62,6 +62,7 @@ pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
 use ottla_wire::base::{Tick, enable_validation};
 pub use plan::Event;
+pub use topology::MAX_BROKERS;
 pub use workload::{DEFAULT_WORKLOADS, WORKLOADS, Workload};
 
 /// The start time of every run: 1 January 2026.

@@ -161,6 +161,11 @@ impl Socket {
         self.net.state.lock().servers.insert((self.host_id, port), Service::Other(backlog));
     }
 
+    /// Accepts connections on `port`, and closes them, until a server listens there.
+    pub(crate) fn bind(&self, port: u16) {
+        self.listen(port, mpsc::unbounded_channel().0);
+    }
+
     /// Stops listening on this host and resets its connections.
     pub(crate) fn close(&self) {
         self.mark_down();

@@ -4,14 +4,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{FusedFuture, try_join, try_join_all, try_join3};
+use futures_util::future::{FusedFuture, try_join, try_join_all, try_join4};
+use ottla_metadata::MetadataLevel;
 use ottla_runtime::random;
 use ottla_wire::base::ProducerId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backup::Backups;
 use crate::check::history::Logs;
-use crate::check::{availability, compaction, observer, progress, recovery, replica};
+use crate::check::{availability, compaction, failover, observer, progress, recovery, replica};
 use crate::cluster::Cluster;
 use crate::fault::{Fault, Scope};
 use crate::links::LinkQuality;
@@ -60,6 +61,7 @@ pub(crate) async fn run(
             availability::check_producer_ids(cluster, ProducerId(0))?;
         }
         if cluster.env.config.balances {
+            wait_for_hung_calls(cluster).await;
             Box::pin(balancer::verify(cluster)).await?;
         }
         Ok((verify(cluster).await?, backups))
@@ -102,12 +104,20 @@ async fn inject_under_load(
             false => Operator::new(cluster).run(begun, plan).await,
         }
     };
-    let faults = try_join3(machines, procedures, tools);
+    let upgrade = async {
+        let Some(at) = cluster.env.config.upgrade_at else { return Ok(()) };
+        sleep_until(begun + at).await;
+        Box::pin(cluster.request_level(MetadataLevel::LATEST)).await
+    };
+    let faults = try_join4(machines, procedures, tools, upgrade);
     let ended = timeout(length * 2 + TIMEOUT, faults).await;
     ended.map_err(|_| "timed out waiting for a fault to end")??;
     sleep_until(begun + length).await;
     if cluster.env.config.demands_progress && !cluster.env.config.balances {
         Box::pin(progress::demand(cluster, plan)).await?;
+    }
+    if let Some(outage) = cluster.env.config.outage {
+        Box::pin(failover::demand(cluster, outage)).await?;
     }
 
     cluster.env.net.links.set_quality(LinkQuality::default());
@@ -165,13 +175,18 @@ async fn wait_for_memory(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
+/// Waits until every call to a hung disk has returned. Until then, a request may outlive its
+/// client, hold memory and append late, and the balancer may be stuck in a round.
+async fn wait_for_hung_calls(cluster: &Cluster) {
+    if let Some(until) = cluster.env.hangs_until.get() {
+        sleep_until(until).await;
+    }
+}
+
 /// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
 pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     let env = &cluster.env;
-    // a request that waits for a hung disk outlives its client: it holds memory, and appends late
-    if let Some(until) = env.hangs_until.get() {
-        sleep_until(until).await;
-    }
+    wait_for_hung_calls(cluster).await;
     let logs = read_logs(cluster, "after the faults").await?;
     if env.is_undisturbed() {
         env.history.borrow_mut().check_deletions(&logs);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::Options;
 use crate::fault::Fault;
 use crate::plan::Event;
+use crate::swarm::outage::Outage;
 use crate::swarm::variation::Variation;
 use crate::topics::{LOCK_MS, OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
 use crate::workload::Workload;
@@ -61,6 +62,10 @@ pub(crate) struct RunConfig {
     /// Whether the swarm's faults leave all disks, actors and host names working, so that nothing
     /// explains a coordinator's reload or a lasting outage.
     pub(crate) has_mild_faults: bool,
+    /// When the metadata level of [`Fault::OldLevel`] is raised.
+    pub(crate) upgrade_at: Option<Duration>,
+    /// How a broker stops serving after the faults.
+    pub(crate) outage: Option<Outage>,
     pub(crate) variation: Variation,
 }
 
@@ -100,6 +105,8 @@ impl RunConfig {
         let has = |fault| plan.iter().any(|event| event.fault == fault);
         let has_clock_skew = has(Fault::Clock);
         let tombstone_ms = [2_000, 5_000][rng.usize(..2)];
+        let variation = Variation::draw(seed, options);
+        let outage = Outage::draw(seed, options, plan, &variation);
         Self {
             pace_ms,
             retention,
@@ -132,8 +139,13 @@ impl RunConfig {
             damages_files: plan.iter().any(|event| event.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
             has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
-            has_mild_faults: options.is_swarm && plan.iter().all(|event| is_mild(event.fault)),
-            variation: Variation::draw(seed, options),
+            has_mild_faults: options.is_swarm
+                && plan.iter().all(|event| is_mild(event.fault))
+                && !outage.is_some_and(Outage::hits_disk),
+            upgrade_at: (options.is_swarm && has(Fault::OldLevel) && rng.bool())
+                .then(|| options.length.mul_f64(rng.f64())),
+            outage,
+            variation,
         }
     }
 

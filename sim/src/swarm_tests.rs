@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use ottla_wire::base::Bug;
 
 use super::*;
+use crate::run_config::RunConfig;
 use crate::scenarios::first_seed;
+use crate::swarm::outage::Outage;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 13] = [
+pub(crate) const BUGS: [Bug; 15] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -22,6 +24,8 @@ pub(crate) const BUGS: [Bug; 13] = [
     Bug::AsyncCommitRunsAhead,
     Bug::EvictedMemberCommits,
     Bug::SlowWriteReloadsCoordinator,
+    Bug::SelfFencedObserverPolls,
+    Bug::SuccessorRenewsSession,
 ];
 
 #[test]
@@ -39,6 +43,19 @@ fn a_thousand_seeds_draw_every_fault_and_workload() {
     let never: Vec<_> = fault::named().filter(|(_, fault)| !faults.contains(fault)).collect();
     assert_eq!(never, []);
     assert_eq!(workloads.len(), 7, "{workloads:?}");
+}
+
+fn outage(seed: u64) -> Option<Outage> {
+    let options = Options::swarm(seed);
+    RunConfig::draw(seed, &plan::draw(seed, &options), &options).outage
+}
+
+#[test]
+fn a_few_thousand_seeds_draw_every_outage_and_the_largest_cluster() {
+    let outages: BTreeSet<_> = (0..1_000).filter_map(outage).collect();
+    assert_eq!(outages.len(), 7, "{outages:?}");
+    let large = (0..5_000).filter(|seed| Options::swarm(*seed).machines == MAX_BROKERS).count();
+    assert!((3..=20).contains(&large), "{large}");
 }
 
 fn assert_holds(seed: u64) -> Outcome {

@@ -1,7 +1,9 @@
 //! The nodes of a run: their roles, their addresses and how they find each other.
 
+use std::fmt;
+
 use crate::Options;
-use crate::disk::ROOT;
+use crate::disk::METADATA_DIR;
 use crate::fault::Fault;
 use crate::links::LinkQuality;
 use crate::names;
@@ -11,9 +13,13 @@ use crate::zookeeper;
 
 /// The ports of the client listener and the controller listener.
 pub(crate) const CLIENT_PORT: u16 = 9092;
-const CONTROLLER_PORT: u16 = 9093;
+pub(crate) const CONTROLLER_PORT: u16 = 9093;
 
-/// The most voters that a large cluster has.
+/// The most brokers that a run can start with.
+pub const MAX_BROKERS: u8 = 30;
+/// A cluster with more brokers than this is large. It has three voters.
+const LARGE_ABOVE: u8 = 12;
+/// The most voters that any other cluster has.
 const MAX_VOTERS: u8 = 5;
 
 /// The machine of the broker that the operator may add.
@@ -26,6 +32,23 @@ pub(crate) const ZOOKEEPER: HostId = 51;
 pub(crate) const DRILL: HostId = 52;
 /// The machine whose clock the copies of all nodes use.
 pub(crate) const COPIES: HostId = 53;
+
+/// The `process.roles` of a node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Roles {
+    pub(crate) broker: bool,
+    pub(crate) controller: bool,
+}
+
+impl fmt::Display for Roles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match (self.broker, self.controller) {
+            (true, true) => "broker,controller",
+            (true, false) => "broker",
+            (false, _) => "controller",
+        })
+    }
+}
 
 /// The layout of a cluster. The brokers are numbered from 1, followed by controller-only nodes.
 #[derive(Clone, Debug)]
@@ -43,7 +66,9 @@ pub(crate) struct Topology {
     pub(crate) links: LinkQuality,
     /// Whether the settings have host names instead of IP addresses.
     has_names: bool,
-    has_metadata_dir: bool,
+    pub(crate) has_metadata_dir: bool,
+    /// Whether the metadata level rises only on request.
+    pub(crate) holds_level: bool,
 }
 
 impl Topology {
@@ -55,6 +80,7 @@ impl Topology {
             true if seed.is_multiple_of(2) => (brokers + 1..=brokers + 3).collect(),
             true => vec![1, 2, brokers + 1],
             false if options.zookeeper => (1..=brokers).collect(),
+            false if brokers > LARGE_ABOVE => vec![1, 2, 3],
             // with an even number of brokers, the last one is not a voter
             false => (1..=MAX_VOTERS.min(brokers - u8::from(brokers.is_multiple_of(2)))).collect(),
         };
@@ -70,11 +96,16 @@ impl Topology {
             },
             has_names: has(Fault::LateNames) || has(Fault::SwappedNames),
             has_metadata_dir: has(Fault::MetadataDir),
+            holds_level: has(Fault::OldLevel),
         }
     }
 
     pub(crate) fn is_cluster(&self) -> bool {
         self.brokers > 1
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.brokers > LARGE_ABOVE
     }
 
     /// The number of nodes at the start.
@@ -95,20 +126,20 @@ impl Topology {
         if self.has_names { names::name(machine) } else { names::address(machine) }
     }
 
+    /// Returns the `listeners` of a node with `roles` on `machine`.
+    pub(crate) fn listeners(&self, machine: HostId, roles: Roles) -> String {
+        let host = self.host(machine);
+        let client = roles.broker.then(|| format!("PLAINTEXT://{host}:{CLIENT_PORT}"));
+        let controller = roles.controller.then(|| format!("C://{host}:{CONTROLLER_PORT}"));
+        client.into_iter().chain(controller).collect::<Vec<_>>().join(",")
+    }
+
     /// Returns the roles and addresses of the node with id `node`, running on `machine`.
     pub(crate) fn settings(&self, node: HostId, machine: HostId) -> Vec<(&'static str, String)> {
-        let host = self.host(machine);
-        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
-        if self.is_broker(node) {
-            roles.push("broker");
-            listeners.push(format!("PLAINTEXT://{host}:{CLIENT_PORT}"));
-        }
+        let roles = Roles { broker: self.is_broker(node), controller: self.is_controller(node) };
         if !self.is_cluster() && !self.has_zookeeper {
-            return vec![("listeners", listeners.join(","))];
-        }
-        if self.is_controller(node) {
-            roles.push("controller");
-            listeners.push(format!("C://{host}:{CONTROLLER_PORT}"));
+            let roles = Roles { controller: false, ..roles };
+            return vec![("listeners", self.listeners(machine, roles))];
         }
         let (key, prefix): (_, fn(HostId) -> String) = match self.discovers_voters {
             true => ("controller.quorum.bootstrap.servers", |_| String::new()),
@@ -118,17 +149,20 @@ impl Topology {
         let mut settings = vec![
             ("node.id", node.to_string()),
             ("controller.listener.names", "C".to_owned()),
-            ("listeners", listeners.join(",")),
+            ("listeners", self.listeners(machine, roles)),
         ];
         settings.extend(match self.has_zookeeper {
             true => zookeeper::broker_settings(),
             false => [
-                ("process.roles", roles.join(",")),
+                ("process.roles", roles.to_string()),
                 (key, self.voters.iter().map(voter).collect::<Vec<_>>().join(",")),
             ],
         });
         if self.has_metadata_dir {
-            settings.push(("metadata.log.dir", format!("{ROOT}/metadata")));
+            settings.push(("metadata.log.dir", METADATA_DIR.to_owned()));
+        }
+        if self.holds_level {
+            settings.push(("ottla.metadata.level.auto.upgrade", "false".to_owned()));
         }
         settings
     }

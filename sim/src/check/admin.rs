@@ -21,11 +21,14 @@ mod tests {
     use crate::plan::ALL_MACHINES;
     use crate::{Event, Fault, Options, Workload, run_plan};
 
+    fn event(ms: u64, fault: Fault, machine: u8) -> Event {
+        Event { at: Duration::from_millis(ms), fault, machine }
+    }
+
     /// The violations of a run in which all nodes create topics several times, while the
-    /// connections of each node in turn are reset.
-    fn violations(bug: Option<Bug>, seed: u64) -> Vec<String> {
-        let event = |ms, fault, machine| Event { at: Duration::from_millis(ms), fault, machine };
-        let mut plan = Vec::new();
+    /// connections of each node in turn are reset. The `setting` applies throughout.
+    fn violations(bug: Option<Bug>, seed: u64, setting: &[Event]) -> Vec<String> {
+        let mut plan = setting.to_vec();
         for (start_ms, machine) in (2_000..8_000).step_by(1_000).zip((1..=3).cycle()) {
             plan.push(event(start_ms, Fault::CreateTopics, ALL_MACHINES));
             plan.extend((1..10).map(|step| event(start_ms + 23 * step, Fault::Reset, machine)));
@@ -42,13 +45,23 @@ mod tests {
         run_plan(move || plant(bug), seed, &options, plan).violations
     }
 
-    #[test]
-    fn a_request_whose_proposal_gets_no_response_is_not_answered_falsely() {
+    fn assert_only_the_bug_answers_falsely(setting: &[Event]) {
         let shows_bug = |seed: &u64| {
-            let found = violations(Some(Bug::UnansweredProposalRepeated), *seed);
+            let found = violations(Some(Bug::UnansweredProposalRepeated), *seed, setting);
             found.iter().any(|violation| violation.contains("false answer"))
         };
         let seed = (0..5).find(shows_bug).expect("the planted bug is found");
-        assert_eq!(violations(None, seed), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(violations(None, seed, setting), Vec::<String>::new(), "seed {seed}");
+    }
+
+    #[test]
+    fn a_request_whose_proposal_gets_no_response_is_not_answered_falsely() {
+        assert_only_the_bug_answers_falsely(&[event(0, Fault::OldLevel, ALL_MACHINES)]);
+    }
+
+    /// With slow disks, a node sends its commands again before its own metadata has their receipt.
+    #[test]
+    fn a_request_that_is_forwarded_twice_is_not_answered_falsely() {
+        assert_only_the_bug_answers_falsely(&[1, 2, 3].map(|id| event(1_900, Fault::SlowDisk, id)));
     }
 }

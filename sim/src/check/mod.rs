@@ -13,7 +13,8 @@
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
 //! | `panics` | the assertions and state validators of brokers and clients |
-//! | `progress` | the ISR and the time of a failover, while the clients run |
+//! | `progress` | the ISR, while the clients run |
+//! | `failover` | that a leader which cannot serve is replaced in time |
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `admin` | the responses to the operator's requests |
 //! | `availability` | that an incident without a loss needs no operator and no new producer |
@@ -23,6 +24,7 @@ pub(crate) mod admin;
 pub(crate) mod availability;
 pub(crate) mod compaction;
 pub(crate) mod epochs;
+pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod ledger;

@@ -14,6 +14,7 @@ use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
 use crate::topics::TOPIC;
+use crate::topology::Topology;
 
 /// How often the metadata of the nodes is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -162,14 +163,26 @@ impl Observer {
         now.is_some_and(|now| now.epoch == before.epoch && now.offset == before.offset)
     }
 
-    /// Checks that each leader is in its ISR, and each ISR member and replica can host the data.
-    fn check_partitions(&self) -> Result<(), String> {
-        let is_controller =
-            |id: &BrokerId| self.image.broker(*id).is_some_and(|it| !it.has_broker_role());
+    /// Whether the broker of a partition's leader is unfenced, and has the replica's directory.
+    fn has_online_leader(&self, partition: &PartitionImage) -> bool {
+        let directory = partition.directory_of(partition.leader);
+        self.image.broker(partition.leader).is_some_and(|broker| {
+            !broker.fenced && (directory.is_nil() || broker.log_dirs.contains(&directory))
+        })
+    }
+
+    /// Checks that each leader is online and in its ISR, and each ISR member and replica can host
+    /// the data. A broker keeps its replicas while it runs without its role.
+    fn check_partitions(&self, topology: &Topology) -> Result<(), String> {
+        let is_controller = |id: &BrokerId| {
+            machine_of(*id).is_some_and(|id| topology.is_controller(id) && !topology.is_broker(id))
+        };
         for topic in self.image.topics() {
             for (index, it) in topic.partitions.iter().enumerate() {
                 let wrong = if it.has_leader() && !it.isr.contains(&it.leader) {
                     "the leader is not in the ISR"
+                } else if it.has_leader() && !self.has_online_leader(it) {
+                    "the leader is fenced, or its log directory is offline"
                 } else if it.isr.iter().any(|id| !it.replicas.contains(id)) {
                     "an ISR member is not a replica"
                 } else if it.replicas.iter().any(is_controller) {
@@ -210,7 +223,7 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
             if env.config.balances && env.zookeeper.is_none() {
                 crate::balancer::check_writable(&previous, &checked)?;
             }
-            observer.check_partitions()?;
+            observer.check_partitions(&env.topology)?;
             observer.check_complete_replicas(&mut env.history.borrow_mut());
         }
         env.losses.borrow_mut().review(&observer, env);

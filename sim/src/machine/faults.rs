@@ -24,7 +24,7 @@ const SLOWDOWN: u32 = 100;
 /// The longest time that a disk call hangs.
 const MAX_HANG: Duration = Duration::from_secs(20);
 /// The slowdown factor of a disk that hangs, with which a call takes up to [`MAX_HANG`].
-const HANG_SLOWDOWN: u32 = 4_000;
+pub(super) const HANG_SLOWDOWN: u32 = 4_000;
 /// How long an actor that is to panic may wait for a message.
 const PANIC_DELAY: Duration = Duration::from_millis(200);
 /// The maximum clock skew. It stays below an hour, because a broker whose clock is an hour behind
@@ -80,7 +80,8 @@ impl Machine {
                 Ok(())
             }
             Fault::Hang => {
-                self.hang(FAULT_DURATION);
+                self.slow_down(HANG_SLOWDOWN, FAULT_DURATION);
+                self.allow_for_hang(FAULT_DURATION);
                 Ok(())
             }
             Fault::Panic => {
@@ -149,11 +150,10 @@ impl Machine {
         });
     }
 
-    /// Makes the disk calls that start within `duration` hang.
-    pub(crate) fn hang(&self, duration: Duration) {
+    /// Tells the checks that disk calls may hang, up to those that start within `duration`.
+    pub(super) fn allow_for_hang(&self, duration: Duration) {
         // the watchdog closes the connections of a broker that hangs
         self.net.mark_down();
-        self.slow_down(HANG_SLOWDOWN, duration);
         let until = &self.env.hangs_until;
         until.set(until.get().max(Some(Instant::now() + duration + MAX_HANG)));
     }

@@ -4,6 +4,7 @@ mod advice;
 mod copy;
 mod derived_files;
 mod faults;
+mod outages;
 mod restore;
 
 use std::io;
@@ -25,6 +26,7 @@ use crate::check::losses::{Contents, Loss};
 use crate::disk::{ROOT, SimDisk};
 use crate::environment::Environment;
 use crate::net::{HostId, Socket};
+use crate::topology::CLIENT_PORT;
 
 /// The number of failed start attempts after which the run fails.
 const MAX_START_ATTEMPTS: u32 = 60;
@@ -149,7 +151,9 @@ impl Machine {
     fn load_settings(&self) -> Result<Arc<Settings>, String> {
         let dirs: Vec<_> = self.dirs.iter().map(|name| format!("{ROOT}/{name}")).collect();
         let dirs = dirs.join(",");
-        let pairs = self.settings.iter().chain(&self.overrides);
+        let is_overridden = |key| self.overrides.iter().any(|(other, _)| *other == key);
+        let kept = self.settings.iter().filter(|(key, _)| !is_overridden(*key));
+        let pairs = kept.chain(&self.overrides);
         let pairs = pairs.map(|(key, value)| (*key, value.as_str())).chain([("log.dirs", &*dirs)]);
         Settings::with(pairs).map(Arc::new).map_err(|error| error.to_string())
     }
@@ -163,6 +167,11 @@ impl Machine {
         if self.env.topology.has_late_names {
             let delay = Duration::from_millis(random() % MAX_NAME_DELAY_MS);
             self.env.net.names.publish(self.host_id, Some(Instant::now() + delay));
+        }
+        // a real broker binds first, so the voters' probes find an observer that has registered
+        let topology = &self.env.topology;
+        if topology.is_broker(self.host_id) && !topology.is_controller(self.host_id) {
+            self.net.bind(CLIENT_PORT);
         }
         let disk = Arc::new(self.disk.clone());
         let options = StartOptions {

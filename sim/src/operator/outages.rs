@@ -40,6 +40,12 @@ impl Operator<'_> {
         self.one_of(&[Shutdown::Clean, Shutdown::Kill])
     }
 
+    /// Picks the time between the turns of two nodes. In a large cluster, the first node to start
+    /// would otherwise wait minutes for the quorum.
+    fn draw_gap_ms(&mut self, choices: &[u64]) -> u64 {
+        self.one_of(choices).div_ceil(if self.env.topology.is_large() { 20 } else { 1 })
+    }
+
     /// Takes nodes down at once or one after the other, the first of `machines` last; `how` gives
     /// the way for each index. Often one node goes early, so that it lags behind.
     pub(super) async fn take_down(
@@ -54,7 +60,7 @@ impl Operator<'_> {
             shut_down(env, laggard, self.stop_or_kill()).await;
             self.wait_for_writes().await;
         }
-        let gap = Duration::from_millis(self.one_of(&[0, 0, 100, 1_000]));
+        let gap = Duration::from_millis(self.draw_gap_ms(&[0, 0, 100, 1_000]));
         let in_order = machines.iter_mut().enumerate().rev().zip(0..);
         join_all(in_order.map(async |((index, machine), turn)| {
             if !gap.is_zero() {
@@ -71,7 +77,7 @@ impl Operator<'_> {
         let env = self.env;
         let keeps_first = usize::from(self.rng.bool()).min(machines.len());
         self.rng.shuffle(&mut machines[keeps_first..]);
-        let max_gap_ms = self.one_of(&[1, 500, 4_000, 8_000]);
+        let max_gap_ms = self.draw_gap_ms(&[1, 500, 4_000, 8_000]);
         let mut at_ms = self.rng.u64(..1_000);
         let starts = machines.iter_mut().filter(|machine| !machine.is_running()).map(|machine| {
             let delay = Duration::from_millis(at_ms);

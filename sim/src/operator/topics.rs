@@ -22,7 +22,7 @@ use crate::topics::partitions;
 use crate::topology::CLIENT_PORT;
 
 /// How long a request may take. In a healthy cluster, a longer wait means that the broker's
-/// proposals are starved by those of others.
+/// commands are starved by those of others.
 const REQUEST_TIMEOUT_MS: u16 = 3_000;
 /// The number of concurrent clients of each broker, and the topics that each creates at least.
 const CLIENTS_PER_BROKER: usize = 2;
@@ -39,7 +39,7 @@ enum Change {
 
 impl Operator<'_> {
     /// Creates and deletes topics through all brokers at once. Each client goes on until all have
-    /// had their turns, so that a broker whose proposals always lose is noticed.
+    /// had their turns, so that a broker whose commands always lose is noticed.
     pub(super) async fn create_topics(&mut self) -> Done {
         let begun = Instant::now();
         let brokers = self.cluster.brokers().repeat(CLIENTS_PER_BROKER);

@@ -7,8 +7,10 @@
 //! |---|---|
 //! | this one | the nodes, the features, the workloads and the kinds of fault |
 //! | `schedule` | when and where those faults occur |
+//! | `outage` | how a broker stops serving after those faults |
 //! | `variation` | the settings, and how they are spelled |
 
+pub(crate) mod outage;
 pub(crate) mod schedule;
 pub(crate) mod variation;
 
@@ -18,6 +20,7 @@ use fastrand::Rng;
 
 use crate::Options;
 use crate::fault::{self, Fault, Scope};
+use crate::topology::MAX_BROKERS;
 use crate::workload::Workload;
 
 /// A part of the swarm that can be switched off.
@@ -25,13 +28,10 @@ use crate::workload::Workload;
 pub(crate) enum Dimension {
     /// A group of the consumer protocol is described with an old request, under an authorizer.
     OldGroupDescriptions,
-    /// A leader whose disk hangs is replaced within the deadline of a failover.
-    FailoverOfHungBrokers,
 }
 
 /// The dimensions that find a known fault, and wait for its fix. A release has none.
-const SWITCHED_OFF: &[Dimension] =
-    &[Dimension::OldGroupDescriptions, Dimension::FailoverOfHungBrokers];
+const SWITCHED_OFF: &[Dimension] = &[Dimension::OldGroupDescriptions];
 
 impl Dimension {
     pub(crate) fn is_on(self) -> bool {
@@ -41,6 +41,10 @@ impl Dimension {
 
 /// The numbers of brokers, each with its share of the runs in percent.
 const SIZES: [(u8, usize); 6] = [(1, 16), (2, 4), (3, 64), (4, 8), (5, 7), (12, 1)];
+
+/// One in this many of the runs with twelve brokers has [`MAX_BROKERS`] instead, and is short.
+const LARGE_ODDS: u64 = 5;
+const LARGE_LENGTH: Duration = Duration::from_secs(4);
 
 /// The workloads that are drawn one by one, each with its probability in percent.
 const WORKLOADS: [(Workload, u8); 6] = [
@@ -77,6 +81,9 @@ impl Options {
             backup: false,
             is_swarm: true,
         };
+        if machines == 12 && seed.is_multiple_of(LARGE_ODDS) {
+            (options.machines, options.length) = (MAX_BROKERS, LARGE_LENGTH);
+        }
         // The checks of these features rely on topics that only they create and move.
         if !options.workloads.contains(&Workload::Administration) && machines <= 5 {
             match rng.u8(..16) {
@@ -142,6 +149,10 @@ fn applies(fault: Fault, options: &Options) -> bool {
         Fault::RemoveBroker if runs(Workload::Administration) => false,
         // ZooKeeper replaces these quorum settings
         Fault::ControllerOnly | Fault::BootstrapServers if options.zookeeper => false,
+        // these features are at work before the level is set
+        Fault::OldLevel if options.zookeeper || options.backup || runs(Workload::Balancer) => false,
+        // so many nodes starve when they take turns
+        Fault::OldLevel if options.machines == MAX_BROKERS => false,
         _ => match fault.scope() {
             Scope::Machine => fault.applies_to(options.machines),
             Scope::Operator => options.machines > 1 && !runs(Workload::Balancer),

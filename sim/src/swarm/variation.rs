@@ -10,7 +10,7 @@ use crate::workload::Workload;
 
 /// The broker session outside the swarm. Pauses and network partitions last a few seconds, and must
 /// outlast it.
-const SHORT_SESSION_MS: u64 = 2_000;
+pub(super) const SHORT_SESSION_MS: u64 = 2_000;
 
 /// Settings that no check depends on, each with the values that it may get.
 const CHOICES: [(&str, &[&str]); 14] = [
