@@ -17,7 +17,7 @@ use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupMetadata, GroupRecord, GroupState,
     GroupType, MemberId, MemberMemory, Outputs, Response, Waiter,
 };
-use crate::runtime::MAX_RECORD_BYTES;
+use crate::runtime::{MAX_RECORD_BYTES, Sequence};
 
 /// The join timeout for a member that does not know its id yet. It cannot send heartbeats, and must
 /// not stay forever if it is dead (Kafka: `classicGroupNewMemberJoinTimeoutMs`).
@@ -159,7 +159,10 @@ impl GroupCoordinator {
                 joining.timeouts.session_ms,
                 out,
             );
-            reject_join(out, joining.waiter, &joining.member, ResponseError::MemberIdRequired);
+            // This must not wait for the log, and time out. Rebalances would then wait for a whole
+            // session for a member that never learned its id.
+            let response = join_error(&joining.member, ResponseError::MemberIdRequired);
+            out.reply_after(Sequence::default(), joining.waiter, Response::Join(response));
         } else {
             self.add_member(now, joining, out);
         }

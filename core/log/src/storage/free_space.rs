@@ -140,6 +140,11 @@ impl SpaceGuard {
         self.low.load(Ordering::Relaxed)
     }
 
+    /// The disk, without access to the reserve.
+    pub(super) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// The current free and total space.
     pub(super) fn space(&self) -> Option<DiskSpace> {
         self.disk.space(&self.dir)

@@ -155,6 +155,20 @@ fn without_a_limit_the_reserve_is_not_for_clients_either() {
 }
 
 #[test]
+fn a_directory_recovers_from_a_failed_write_without_an_append() {
+    let disk = Small::new();
+    let (health, _) = kept(&disk);
+    disk.set_free(0);
+    let full = StorageError::io("write", Path::new("/d/file"), io::ErrorKind::StorageFull.into());
+    drop(health.handle_error(full));
+    health.maintain_free_space();
+    assert!(health.is_full());
+    disk.set_free(8 * MB);
+    health.maintain_free_space();
+    assert!(!health.is_rejecting());
+}
+
+#[test]
 fn a_start_finds_the_reserve_of_the_last_one() {
     let disk = Small::new();
     drop(kept(&disk));

@@ -183,6 +183,10 @@ impl DirHealth {
     pub fn maintain_free_space(&self) {
         self.poll_free_space();
         if let Some(guard) = self.space_guard.get() {
+            // Otherwise only an append would show that writes succeed again, and none may come.
+            if self.is_full() && !self.is_offline() {
+                self.probe_write(guard.disk());
+            }
             guard.refill();
         }
     }

@@ -359,7 +359,7 @@ fn a_remount_or_a_copy_is_told_from_a_crash_although_the_boot_id_is_the_same() {
     assert_eq!(open_data(&crashed.copy_files()).trust.condition, LogCondition::Restored);
     assert_eq!(
         open_data(&crashed.remount(Survival::Synced)).trust.condition,
-        LogCondition::Restored
+        LogCondition::MaybeRestored
     );
 }
 
@@ -386,7 +386,7 @@ fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
     open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
     assert_eq!(continuity(&disk.remount(Survival::Synced)), Continuity::MaybeCopied);
     let disk = disk.restart(Survival::Synced);
-    assert_eq!(continuity(&disk.copy_files()), Continuity::MaybeCopied);
+    assert_eq!(continuity(&disk.copy_files()), Continuity::Copied);
     let dir = open_data(&disk);
     dir.record_lost_writes().unwrap();
     dir.mark_clean(-1).unwrap();

@@ -49,8 +49,11 @@ pub(super) enum Continuity {
     /// Their volume was detached, or restored from a snapshot. It also holds the metadata log,
     /// which shows their age until this process writes to it.
     Remounted,
-    /// They may be a copy from any moment of that process's run.
+    /// The same for a volume without the metadata log, so they may be from any moment of that
+    /// process's run.
     MaybeCopied,
+    /// They were copied file by file.
+    Copied,
 }
 
 /// Why any page that was not fsynced may be missing.
@@ -121,7 +124,7 @@ impl Trust {
         let Evidence { boot, incarnation, last_writer, has_clean_marker: was_clean, .. } = evidence;
         let continuity = match incarnation {
             None => Continuity::Undisturbed,
-            Some(last) if !last.is_original => Continuity::MaybeCopied,
+            Some(last) if !last.is_original => Continuity::Copied,
             Some(last) if last.state == RunState::Interrupted => Continuity::Interrupted,
             Some(last) if last.was_cached => Continuity::Undisturbed,
             Some(_) if boot.has_changed() => Continuity::Interrupted,
@@ -143,7 +146,8 @@ impl Trust {
             false => is_disturbed || boot.has_changed(),
         };
         let condition = match may_have_lost_writes {
-            true if continuity == Continuity::MaybeCopied => LogCondition::Restored,
+            true if continuity == Continuity::Copied => LogCondition::Restored,
+            true if continuity == Continuity::MaybeCopied => LogCondition::MaybeRestored,
             true => LogCondition::Incomplete,
             false if was_clean => LogCondition::Intact,
             false => LogCondition::Crashed,

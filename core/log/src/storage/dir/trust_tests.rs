@@ -1,6 +1,6 @@
 //! Checks the verdict for every combination of evidence.
 
-use LogCondition::{Crashed, Incomplete, Intact, Lost, Restored};
+use LogCondition::{Crashed, Incomplete, Intact, Lost, MaybeRestored, Restored};
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn documented_condition(evidence: Evidence) -> LogCondition {
         (is_copy && (has_rebooted || !has_stopped), Restored),
         (has_rebooted, Incomplete),
         (lost_cache && evidence.has_metadata_log, Incomplete),
-        (lost_cache, Restored),
+        (lost_cache, MaybeRestored),
     ];
     rows.into_iter().find(|(applies, _)| *applies).map_or(Crashed, |(_, condition)| condition)
 }

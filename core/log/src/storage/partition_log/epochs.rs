@@ -112,7 +112,7 @@ impl PartitionLog {
     }
 
     fn contradicts_epochs(&self, batch: &Step) -> bool {
-        batch.leader_epoch.0 >= 0
+        batch.leader_epoch != LeaderEpoch::NONE
             && self.epochs.epoch_for_offset(batch.last_offset) != Some(batch.leader_epoch)
     }
 

@@ -120,6 +120,24 @@ fn one_batch_with_a_corrupt_epoch_does_not_refute_the_checkpoint() {
 }
 
 #[test]
+fn the_scrubber_reports_a_batch_with_any_bit_of_its_epoch_flipped() {
+    for bit in 0..32 {
+        let disk = stopped_with(&[0, 1, 1, 1], &[(0, 0), (1, 1)]);
+        let position = 2 * batch(-1, -1, -1, 1).len() as u64 + 12;
+        let epoch = (1_u32 ^ (1 << bit)).to_be_bytes();
+        let file = disk.open(&Path::new(DIR).join("00000000000000000000.log"), OpenMode::Write);
+        file.unwrap().write_at(&[IoSlice::new(&epoch)], position).unwrap();
+        let mut log = start(&disk);
+        let ScrubStep::Found(finding) = log.scrub_job(Offset(0)).unwrap().step() else {
+            panic!("bit {bit} is not found")
+        };
+        assert!(log.note_finding(finding).is_none());
+        let damaged: Vec<_> = log.log().damage().iter().map(|it| it.offsets.start).collect();
+        assert_eq!(damaged, [Offset(2)], "bit {bit}");
+    }
+}
+
+#[test]
 fn neither_a_start_nor_a_follower_at_the_end_looks_up_earlier_epochs() {
     let epochs = [[0; 10], [1; 10], [2; 10]].concat();
     let disk = stopped_with(&epochs, &[(0, 0), (1, 10), (2, 20)]);

@@ -189,6 +189,9 @@ fn sort_logs(
     let mut unknown = Vec::new();
     let is_takeover = settings.is_takeover || resumes_takeover(seen);
     for dir in &seen.dirs {
+        for partition in dir.remnants.iter().cloned() {
+            plan.deleted_logs.push(FoundLog { dir: dir.path.clone(), partition, topic_id: None });
+        }
         for (partition, topic_id) in &dir.partitions {
             let (partition, topic_id) = (partition.clone(), *topic_id);
             let log = FoundLog { dir: dir.path.clone(), partition, topic_id };

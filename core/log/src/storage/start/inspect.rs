@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_metadata::MetadataImage;
-use ottla_wire::base::{LeaderEpoch, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch};
 
 use super::{
     DirInventory, FoundLog, ImportHints, Inventory, StartupConflict, StartupSettings,
@@ -75,7 +74,7 @@ fn inspect_dirs(
             }
         }
     }
-    drop_foreign_dirs(disk, &mut seen);
+    drop_dirs_without_log(disk, BrokerId(settings.node_id), &mut seen);
     drop_moved_logs(disk, &mut seen);
     Ok(seen)
 }
@@ -212,24 +211,38 @@ fn find_nearby_log_dir(
     })
 }
 
-/// Removes from the inventory the directories that are named like a partition, such as
-/// `backup-2024`, but hold no log. The directory of a partition in the metadata stays listed
-/// regardless of its contents.
-fn drop_foreign_dirs(disk: &dyn Disk, seen: &mut Inventory) {
+/// Removes from the inventory the directories that are named like a partition but hold no log,
+/// unless the metadata has a use for them. A foreign one, such as `backup-2024`, is left alone. The
+/// remnant of a deleted log is listed apart, because the next log of that name would inherit its
+/// checkpoints and files.
+fn drop_dirs_without_log(disk: &dyn Disk, broker: BrokerId, seen: &mut Inventory) {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
-    let known = |partition: &TopicPartition| {
-        image.is_some_and(|image: &MetadataImage| {
-            image.partition(&partition.topic, partition.partition).is_some()
-        })
-    };
-    for dir in &mut seen.dirs {
-        let path = &dir.path;
-        dir.partitions.retain(|partition, id| {
-            id.is_some()
-                || known(partition)
-                || has_segments(disk, &path.join(partition.dir_name())).unwrap_or(false)
+    for DirInventory { path, partitions, remnants, checkpointed, .. } in &mut seen.dirs {
+        partitions.retain(|partition, id| {
+            let known = image.and_then(|it| it.partition(&partition.topic, partition.partition));
+            if id.is_some() || known.is_some_and(|it| it.replicas.contains(&broker)) {
+                return true;
+            }
+            let home = path.join(partition.dir_name());
+            match has_segments(disk, &home) {
+                Ok(true) => true,
+                Ok(false) if checkpointed.contains_key(partition) || has_log_state(disk, &home) => {
+                    remnants.push(partition.clone());
+                    false
+                }
+                Ok(false) | Err(_) => known.is_some(),
+            }
         });
     }
+}
+
+/// Whether a directory has a file from which a log would load state.
+fn has_log_state(disk: &dyn Disk, dir: &Path) -> bool {
+    let named = [names::LEADER_EPOCH_CHECKPOINT, names::MANIFEST, names::ABORT_JOURNAL];
+    disk.list(dir).unwrap_or_default().iter().any(|file| {
+        named.contains(&file.name.as_str())
+            || matches!(names::classify(&file.name), FileKind::Snapshot(_) | FileKind::TxnIndex(_))
+    })
 }
 
 /// Removes from the inventory the logs that a future replica in another log directory has already

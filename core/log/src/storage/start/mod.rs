@@ -114,6 +114,9 @@ pub struct DirInventory {
     pub has_metadata: bool,
     /// The partitions in the directory, with their topic ids.
     pub partitions: BTreeMap<TopicPartition, Option<TopicId>>,
+    /// The former replicas of which a power loss has left neither a segment nor a topic id. They
+    /// are not in `partitions`.
+    pub remnants: Vec<TopicPartition>,
     /// The recovery points in the directory's checkpoint.
     pub checkpointed: BTreeMap<TopicPartition, Offset>,
     /// An existing log directory one level above or below, if this one is new.

@@ -363,3 +363,12 @@ fn timeouts_start_afresh_after_calls_were_refused() {
     harness.advance(27_000);
     rejects(&mut harness, beat("b", 3), E::UnknownMemberId);
 }
+
+#[test]
+fn a_classic_member_gets_its_id_while_another_group_waits_for_the_log() {
+    let mut harness = with_partitions(2);
+    harness.hold = true;
+    start(&mut harness, entering("a").with_group_id(text("other").into()));
+    let asked = harness.join(joining(""));
+    assert_eq!(harness.joined(asked).unwrap().error_code, E::MemberIdRequired.code());
+}
