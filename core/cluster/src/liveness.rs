@@ -1,12 +1,16 @@
 //! Broker liveness: when each node was last heard, and which ones the active controller fences.
 //!
-//! A refused connection fences a broker at once, and silence after the session timeout. The time
-//! that a large message needs to reach a broker does not count as silence.
+//! A session belongs to one registration, and only the process that has registered renews it, by
+//! taking part in the replication of the metadata. A process that cannot serve stops doing so. The
+//! rule is the same for voters, observers and the active controller's own node.
+//!
+//! A refused connection fences a broker at once, and silence after the session timeout. Neither the
+//! time that a large message needs to reach a broker nor a pause of this node counts as silence.
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::MetadataImage;
-use ottla_wire::base::BrokerId;
+use ottla_metadata::{BrokerImage, MetadataImage};
+use ottla_wire::base::{BrokerId, Bug};
 use uuid::Uuid;
 
 use crate::timing::{MIN_SESSION_MS, registered_session_ms, transfer_ms};
@@ -36,27 +40,24 @@ pub struct Fence {
 #[derive(Debug)]
 pub struct Liveness {
     node: BrokerId,
+    incarnation: Uuid,
     session_ms: u64,
     /// Until when a broker may rely on a longer session timeout that this node had before.
     earlier_leases_end_ms: u64,
     contacts: BTreeMap<BrokerId, Contact>,
-    /// The term in which this node is the active controller.
-    term: Option<Term>,
+    /// The epoch in which this node is the active controller.
+    epoch: Option<u64>,
     ticked_ms: u64,
     /// When the replicas of leaderless partitions began to compare their logs, if they still do.
     recovering_since_ms: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Term {
-    epoch: u64,
-    /// Silence counts from here at the earliest.
-    since_ms: u64,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
 struct Contact {
+    /// When any process with the node's id was last heard.
     heard_ms: u64,
+    /// Kept while this node is the active controller.
+    session: Option<Session>,
     refused_ms: u64,
     /// When a connection to the node was lost, unless there is a new one.
     lost_ms: Option<u64>,
@@ -69,7 +70,15 @@ struct Contact {
     holder: Option<Holder>,
 }
 
-/// The process that has a node's session.
+/// The session of one registration.
+#[derive(Clone, Copy, Debug)]
+struct Session {
+    broker_epoch: i64,
+    incarnation: Uuid,
+    renewed_ms: u64,
+}
+
+/// The process that replicates the metadata under a node's id. It may not have registered yet.
 #[derive(Clone, Copy, Debug)]
 struct Holder {
     incarnation: Uuid,
@@ -77,14 +86,30 @@ struct Holder {
 }
 
 impl Contact {
-    fn hear(&mut self, now_ms: u64) {
+    /// Older releases do not tell their `incarnation`.
+    fn hear(&mut self, now_ms: u64, incarnation: Option<Uuid>) {
         (self.heard_ms, self.lost_ms) = (self.heard_ms.max(now_ms), None);
+        if let Some(session) = &mut self.session
+            && (incarnation.is_none_or(|it| it == session.incarnation)
+                || Bug::SuccessorRenewsSession.is_planted())
+        {
+            session.renewed_ms = session.renewed_ms.max(now_ms);
+        }
         if now_ms >= self.arrival_ms {
             self.allowance_ms = 0;
         }
     }
 
-    /// Gives the session to `incarnation`, unless another live one has it.
+    /// When the session of `broker` was last renewed. A new registration begins a new one.
+    fn renewed_ms(&mut self, now_ms: u64, broker: &BrokerImage) -> u64 {
+        self.session.take_if(|session| session.broker_epoch != broker.epoch);
+        let (broker_epoch, incarnation) = (broker.epoch, broker.incarnation_id);
+        self.session
+            .get_or_insert(Session { broker_epoch, incarnation, renewed_ms: now_ms })
+            .renewed_ms
+    }
+
+    /// Gives the node's id to `incarnation`, unless another live one has it.
     fn claim(&mut self, now_ms: u64, incarnation: Uuid) -> bool {
         let is_taken = self.holder.is_some_and(|it| {
             it.incarnation != incarnation && now_ms < it.heard_ms + MIN_SESSION_MS
@@ -97,16 +122,18 @@ impl Contact {
 }
 
 impl Liveness {
-    /// The machine of `node`. The session timeout is raised to [`MIN_SESSION_MS`].
+    /// The machine of the process `incarnation` of `node`. The session timeout is raised to
+    /// [`MIN_SESSION_MS`].
     #[must_use]
-    pub fn new(node: BrokerId, session_timeout_ms: u64) -> Self {
+    pub fn new(node: BrokerId, incarnation: Uuid, session_timeout_ms: u64) -> Self {
         let session_ms = session_timeout_ms.max(MIN_SESSION_MS);
         Self {
             node,
+            incarnation,
             session_ms,
             earlier_leases_end_ms: 0,
             contacts: BTreeMap::new(),
-            term: None,
+            epoch: None,
             ticked_ms: 0,
             recovering_since_ms: None,
         }
@@ -129,10 +156,19 @@ impl Liveness {
         self.contacts.entry(node).or_default()
     }
 
-    /// A voter has responded. Older releases do not tell their `incarnation`.
+    /// A voter has accepted a connection. That renews no session, because it takes no disk.
+    pub fn on_handshake(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
+        let contact = self.contact(node);
+        (contact.heard_ms, contact.refused_ms, contact.lost_ms) = (now_ms, 0, None);
+        if let Some(incarnation) = incarnation {
+            contact.claim(now_ms, incarnation);
+        }
+    }
+
+    /// A voter has responded to a request of the quorum. Older releases do not tell their `incarnation`.
     pub fn on_response(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
         let contact = self.contact(node);
-        contact.hear(now_ms);
+        contact.hear(now_ms, incarnation);
         if let Some(incarnation) = incarnation {
             contact.claim(now_ms, incarnation);
         }
@@ -144,7 +180,7 @@ impl Liveness {
         let contact = self.contact(node);
         let is_accepted = contact.claim(now_ms, incarnation);
         if is_accepted {
-            contact.hear(now_ms);
+            contact.hear(now_ms, Some(incarnation));
         }
         is_accepted
     }
@@ -194,14 +230,24 @@ impl Liveness {
         out: &mut Vec<Fence>,
     ) {
         self.note_earlier_leases(now_ms, image);
-        let was_paused = now_ms > std::mem::replace(&mut self.ticked_ms, now_ms) + PAUSE_MS;
-        let continued = self.term.filter(|term| Some(term.epoch) == epoch && !was_paused);
-        self.term = continued.or(epoch.map(|epoch| Term { epoch, since_ms: now_ms }));
-        let Some(term) = self.term else { return };
-        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.node);
-        for broker in others.filter(|id| image.is_alive(*id)) {
-            let contact = self.contacts.get(&broker).copied().unwrap_or_default();
-            let last_ms = contact.heard_ms.max(term.since_ms);
+        let gap_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms));
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.contacts.values_mut().for_each(|contact| contact.session = None);
+        } else if gap_ms > PAUSE_MS {
+            for session in self.contacts.values_mut().filter_map(|it| it.session.as_mut()) {
+                session.renewed_ms = now_ms.min(session.renewed_ms + gap_ms);
+            }
+        }
+        if epoch.is_none() {
+            return;
+        }
+        let own = (self.node, self.incarnation);
+        for registered in
+            image.brokers().filter(|it| !it.fenced && (it.id, it.incarnation_id) != own)
+        {
+            let broker = registered.id;
+            let contact = self.contacts.entry(broker).or_default();
+            let last_ms = contact.renewed_ms(now_ms, registered);
             if contact.refused_ms > last_ms {
                 out.push(Fence { broker, reason: "connection refused" });
             } else if now_ms >= last_ms + self.session_ms + contact.allowance_ms
@@ -217,6 +263,20 @@ impl Liveness {
     pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
         let contact = self.contacts.get(&node).filter(|it| it.heard_ms > it.refused_ms);
         contact.is_some_and(|it| now_ms < it.heard_ms + MIN_SESSION_MS + it.allowance_ms)
+    }
+
+    /// Whether this process has ever heard `node`.
+    #[must_use]
+    pub fn was_heard(&self, node: BrokerId) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| contact.heard_ms > 0)
+    }
+
+    /// Whether so many of `voters` refuse connections that the others cannot form a majority.
+    #[must_use]
+    pub fn is_majority_down(&self, voters: &[BrokerId]) -> bool {
+        let is_down =
+            |id: &&BrokerId| self.contacts.get(id).is_some_and(|it| it.refused_ms > it.heard_ms);
+        2 * voters.iter().filter(is_down).count() >= voters.len()
     }
 
     /// Whether `broker` was fenced so recently that clients may still take it for a leader.

@@ -25,23 +25,23 @@ fn run(
 }
 
 fn machine() -> Liveness {
-    Liveness::new(BrokerId(1), 0)
+    Liveness::new(BrokerId(1), FIRST, 0)
 }
 
 #[test]
 fn silence_fences_after_the_session_and_a_refusal_at_once() {
     assert_eq!(run(&mut machine(), START, |_, _| {}), Some((MIN_SESSION_MS, "session timed out")));
-    let mut patient = Liveness::new(BrokerId(1), 9_000);
+    let mut patient = Liveness::new(BrokerId(1), FIRST, 9_000);
     assert_eq!(run(&mut patient, START, |_, _| {}), Some((9_000, "session timed out")));
     let refuse = |machine: &mut Liveness, now_ms| machine.on_refused(now_ms, FAILING);
     assert_eq!(run(&mut machine(), START, refuse), Some((100, "connection refused")));
 }
 
 #[test]
-fn silence_counts_neither_before_an_election_nor_during_a_pause() {
-    for (epoch, ticked_ms) in [(None, START), (Some(0), START), (Some(1), START - 1_000)] {
+fn silence_does_not_count_before_an_election() {
+    for epoch in [None, Some(0)] {
         let mut machine = machine();
-        for now_ms in (0..=ticked_ms).step_by(100) {
+        for now_ms in (0..=START).step_by(100) {
             machine.on_tick(now_ms, epoch, &three_brokers(), &mut Vec::new());
         }
         assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
@@ -49,10 +49,41 @@ fn silence_counts_neither_before_an_election_nor_during_a_pause() {
 }
 
 #[test]
+fn a_pause_of_the_controller_is_subtracted_from_the_silence() {
+    let mut machine = machine();
+    for now_ms in (0..=1_200).step_by(100) {
+        machine.on_tick(now_ms, Some(1), &three_brokers(), &mut Vec::new());
+    }
+    assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, MIN_SESSION_MS - 1_200);
+}
+
+#[test]
+fn only_the_registered_process_renews_a_session_and_not_by_connecting() {
+    let timed_out = Some((MIN_SESSION_MS, "session timed out"));
+    let respond =
+        |process| move |it: &mut Liveness, now_ms| it.on_response(now_ms, FAILING, Some(process));
+    assert_eq!(run(&mut machine(), START, respond(FIRST)), None);
+    assert_eq!(run(&mut machine(), START, respond(SECOND)), timed_out);
+    let poll = |it: &mut Liveness, now_ms| assert!(it.on_poll(now_ms, FAILING, SECOND));
+    assert_eq!(run(&mut machine(), START, poll), timed_out);
+    let connect = |it: &mut Liveness, now_ms| it.on_handshake(now_ms, FAILING, Some(FIRST));
+    assert_eq!(run(&mut machine(), START, connect), timed_out);
+}
+
+#[test]
+fn an_active_controller_that_is_still_starting_fences_its_predecessor() {
+    let mut successor = Liveness::new(FAILING, SECOND, 0);
+    let others = |it: &mut Liveness, now_ms| it.on_response(now_ms, BrokerId(1), None);
+    assert_eq!(run(&mut successor, START, others), Some((MIN_SESSION_MS, "session timed out")));
+    assert_eq!(run(&mut Liveness::new(FAILING, FIRST, 0), START, others), None);
+}
+
+#[test]
 fn a_lowered_session_timeout_applies_once_the_earlier_leases_have_expired() {
     let mut machine = machine();
     machine.on_image(START, &with_session(&three_brokers(), 1, 9_000), &three_brokers());
     assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, 9_000);
+    machine.on_response(3 * START, FAILING, None);
     assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 

@@ -7,13 +7,14 @@ use ottla_cluster::liveness::Liveness;
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 /// The liveness of the other nodes.
 pub(crate) struct Contacts(Mutex<Liveness>);
 
 impl Contacts {
-    pub(super) fn new(node: BrokerId, session_timeout_ms: u64) -> Self {
-        Self(Mutex::new(Liveness::new(node, session_timeout_ms)))
+    pub(super) fn new(node: BrokerId, incarnation: Uuid, session_timeout_ms: u64) -> Self {
+        Self(Mutex::new(Liveness::new(node, incarnation, session_timeout_ms)))
     }
 
     /// Calls `f` with the machine and the current time.

@@ -128,6 +128,17 @@ impl Directory {
         self.configured(self.node_id).is_some() || own.is_some() && registered() == own
     }
 
+    /// Whether `id` is known to run without a controller listener.
+    pub(super) fn lacks_listener(&self, id: BrokerId) -> bool {
+        if id == self.node_id {
+            return !self.settings.votes();
+        }
+        let (newest, remembered) = (self.newest(), self.remembered.clone());
+        let images = newest.into_iter().chain(remembered);
+        let node = images.max_by_key(|image| image.offset()).and_then(|it| it.broker(id).cloned());
+        node.is_some_and(|node| node.endpoint(&self.settings.name).is_none())
+    }
+
     /// Whether this node had registered as a controller before it last stopped.
     pub(super) fn was_controller(&self) -> bool {
         self.remembered.as_ref().is_some_and(|it| self.registered(it, self.node_id).is_some())

@@ -4,10 +4,15 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use actix::Recipient;
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_cluster::bootstrap::Candidacy;
 use ottla_quorum::{BoxFuture, Consensus, RaftConsensus};
+use ottla_runtime::tell_to;
+use tokio::sync::oneshot;
 
 use super::HOW_TO_JOIN;
 use super::directory::Directory;
@@ -18,6 +23,7 @@ use super::wire::{
     DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, RESTORE_MISMATCH, Sender,
     rejection,
 };
+use crate::controller::forwarding::{ForwardedBatch, is_forwarded};
 use crate::protocol::ConnectionInfo;
 
 /// The receiving side of the controller listener.
@@ -26,6 +32,8 @@ pub(super) struct Inbound {
     directory: Arc<Directory>,
     status: Arc<NodeStatus>,
     pub(super) sessions: Arc<ObserverSessions>,
+    /// This node's controller, while it runs.
+    pub(super) controller: ArcSwapOption<Recipient<ForwardedBatch>>,
     /// Whether a request from another cluster has been logged.
     has_logged_foreign: AtomicBool,
 }
@@ -41,7 +49,18 @@ impl Inbound {
         status: Arc<NodeStatus>,
         sessions: Arc<ObserverSessions>,
     ) -> Self {
-        Self { identity, directory, status, sessions, has_logged_foreign: AtomicBool::new(false) }
+        let (controller, has_logged_foreign) = (ArcSwapOption::empty(), AtomicBool::new(false));
+        Self { identity, directory, status, sessions, controller, has_logged_foreign }
+    }
+
+    /// Has this node's controller decide forwarded commands; `None` if it does not.
+    pub(super) fn decide(&self, sender: Sender, data: Bytes) -> BoxFuture<Option<Bytes>> {
+        let (reply, response) = oneshot::channel();
+        if let Some(controller) = &*self.controller.load() {
+            // The mailbox needs no limit for these: a connection has one request at a time.
+            tell_to(controller, ForwardedBatch { sender, data, reply });
+        }
+        Box::pin(async { response.await.ok() })
     }
 
     pub(super) fn respond(
@@ -77,6 +96,15 @@ impl Inbound {
         }
         if let Some((sender, poll)) = sender.zip(Poll::decode(&request.request_data)) {
             return self.serve_observer(&consensus, sender, poll, connection);
+        }
+        if let Some(sender) = sender.filter(|_| is_forwarded(&request.request_data)) {
+            let response = self.decide(sender, request.request_data.clone());
+            return Box::pin(async {
+                match response.await {
+                    Some(data) => EnvelopeResponse::default().with_response_data(Some(data)),
+                    None => rejection(ResponseError::NotController),
+                }
+            });
         }
         let response = consensus.handle_request(&request.request_data);
         let status = Arc::clone(&self.status);

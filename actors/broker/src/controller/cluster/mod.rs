@@ -15,6 +15,7 @@
 //! | `contacts` | The liveness of the other nodes |
 //! | `peers`, `peer` | Outgoing requests; one `PeerActor` for each voter |
 //! | `inbound`, `sessions` | Incoming requests, and the observers that poll this node |
+//! | `probes` | Whether an observer without a connection has died |
 //! | `observer` | `ObserverActor`: polls the quorum leader while this node is no voter |
 //!
 //! [`Cluster`] wires these parts together and answers the questions of the rest of the broker.
@@ -28,6 +29,7 @@ mod observer;
 mod origin;
 mod peer;
 mod peers;
+mod probes;
 mod sessions;
 mod status;
 mod wire;
@@ -38,8 +40,12 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use actix::Recipient;
 use arc_swap::ArcSwapOption;
+use bytes::Bytes;
 pub(crate) use discovery::{
     Announcement, Bootstrap, Discoverer, FoundCluster, ProvisionalIds, StartupProgress, WaitLog,
     has_member,
@@ -57,25 +63,30 @@ use ottla_metadata::{BrokerImage, MetadataImage};
 use ottla_quorum::{
     BoxFuture, Consensus, Peers, Quorum, QuorumRole, QuorumStatus, RaftConsensus, RoleChangeError,
 };
-use ottla_runtime::{Supervisor, monotonic_ms};
+use ottla_runtime::{Supervisor, monotonic_ms, sleep};
 use ottla_wire::base::BrokerId;
 pub(crate) use status::NodeStatus;
 pub(crate) use wire::{NodeIdentity, Sender, is_routine_envelope_error};
 
-use self::connection::{PeerConnection, probe};
+use self::connection::PeerConnection;
 use self::contacts::Contacts;
 use self::directory::{Directory, parse_address};
 use self::inbound::Inbound;
 use self::observer::ObserverHandles;
 use self::peer::PeerHandles;
 use self::peers::PeerSet;
+use self::probes::Probes;
 use self::sessions::ObserverSessions;
 use self::wire::{Address, DUPLICATE};
+use super::forwarding::{ForwardedBatch, Lane};
 use crate::access::NodeToken;
 use crate::protocol::{ConnectionInfo, Listener};
 
 /// This node's member of the metadata quorum; empty while the controller is not running.
 type ConsensusSlot = Arc<ArcSwapOption<RaftConsensus>>;
+
+/// How often a node that awaits the active controller's response checks that it still is that.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The advice for a node that is in the wrong cluster.
 const HOW_TO_JOIN: &str = "a node can join a cluster only with empty log directories; to keep its \
@@ -89,6 +100,9 @@ pub(crate) struct Cluster {
     directory: Arc<Directory>,
     peers: Arc<PeerSet>,
     inbound: Inbound,
+    probes: Arc<Probes>,
+    /// The number of requests with forwarded commands that this process has sent.
+    attempts: AtomicU64,
     pub(super) contacts: Arc<Contacts>,
     pub(crate) status: Arc<NodeStatus>,
     pub(crate) bootstrap: Bootstrap,
@@ -131,7 +145,8 @@ impl Cluster {
             identity.restore_id.get_or_init(|| image.timeline().restore_id());
         }
         let voter = ConsensusSlot::default();
-        let contacts = Arc::new(Contacts::new(node_id, settings.session_timeout_ms));
+        let contacts =
+            Arc::new(Contacts::new(node_id, identity.incarnation_id, settings.session_timeout_ms));
         let status = Arc::new(NodeStatus::new(&identity, supervisor.fatal_error().clone()));
         let sessions = Arc::new(ObserverSessions::new(Arc::clone(&contacts)));
         let directory = Arc::new(Directory {
@@ -170,6 +185,8 @@ impl Cluster {
         let peers = Arc::new(peers);
         Arc::new(Self {
             token: NodeToken::random(),
+            probes: Arc::new(Probes::new(Arc::clone(&transport), Arc::clone(&contacts))),
+            attempts: AtomicU64::new(0),
             identity,
             transport,
             broker_transport,
@@ -250,26 +267,68 @@ impl Cluster {
             .map_or(Ok(()), Err)
     }
 
-    /// The checks to run for observers without a connection: one whose client listener
-    /// refuses connections has died.
+    /// The probes of observers that are due on a voter. If it `leads`, those include the observers
+    /// without a connection.
     pub(super) fn observer_probes(
         &self,
         image: &MetadataImage,
+        leads: bool,
     ) -> Vec<LocalBoxFuture<'static, ()>> {
-        let check = |id: BrokerId| {
-            let endpoint = image.broker(id).filter(|_| image.is_alive(id))?.endpoints.first()?;
-            let address = Address { host: endpoint.host.clone(), port: endpoint.port };
-            let (transport, contacts) = (Arc::clone(&self.transport), Arc::clone(&self.contacts));
-            Some(Box::pin(async move {
-                if let Err(error) = probe(&*transport, &address).await {
-                    contacts.connect_failed(id, error.kind());
-                }
-            }) as LocalBoxFuture<'static, ()>)
-        };
+        if !self.directory.settings.votes() {
+            return Vec::new();
+        }
+        self.probes.retain_registered(image);
         let voters = self.voters();
-        let brokers = image.brokers().map(|broker| broker.id);
-        let observers = brokers.filter(|id| image.is_alive(*id) && !voters.contains(id));
-        self.inbound.sessions.due_for_probe(observers).into_iter().filter_map(check).collect()
+        let observers = image.brokers().filter(|it| !it.fenced && !voters.contains(&it.id));
+        let observers: Vec<_> = observers.collect();
+        let mut probes: Vec<_> = observers.iter().filter_map(|it| self.probes.search(it)).collect();
+        if leads {
+            let silent = self.inbound.sessions.due_for_probe(observers.iter().map(|it| it.id));
+            let silent = observers.iter().filter(|it| silent.contains(&it.id));
+            probes.extend(silent.filter_map(|it| self.probes.check(it)));
+        }
+        probes
+    }
+
+    /// Sends the commands that other nodes forward to `controller`; `None` while there is none.
+    pub(super) fn direct_commands_to(&self, controller: Option<Recipient<ForwardedBatch>>) {
+        self.inbound.controller.store(controller.map(Arc::new));
+    }
+
+    /// The number for this process's next request with forwarded commands.
+    pub(super) fn next_attempt(&self) -> u64 {
+        self.attempts.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Sends forwarded commands to the active `controller` of an epoch, which may be this node by
+    /// now. Resolves to its response, or to `None` as soon as it is no longer active.
+    pub(super) fn forward(
+        self: &Arc<Self>,
+        controller: (BrokerId, u64),
+        lane: Lane,
+        request: Bytes,
+    ) -> BoxFuture<Option<Bytes>> {
+        let (cluster, NodeIdentity { node_id, incarnation_id, .. }) =
+            (Arc::clone(self), &self.identity);
+        let response: BoxFuture<_> = if controller.0 == *node_id {
+            self.inbound
+                .decide(Sender { node_id: *node_id, incarnation_id: *incarnation_id }, request)
+        } else {
+            let response = self.peers.forward(controller.0, lane, request);
+            Box::pin(async { response.await.ok() })
+        };
+        let deposed = async move {
+            while cluster.leader_and_epoch() == Some(controller) {
+                sleep(LEADER_CHECK_INTERVAL).await;
+            }
+        };
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                response = response => response,
+                () = deposed => None,
+            }
+        })
     }
 
     /// Why this node does not serve yet; `None` while the bootstrap reports that itself.
@@ -383,6 +442,20 @@ impl Cluster {
     /// The leader of the quorum, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<BrokerId> {
         self.voter.load().as_ref().and_then(|voter| voter.leader())
+    }
+
+    /// The leader of the quorum, and the epoch in which it was elected.
+    pub(crate) fn leader_and_epoch(&self) -> Option<(BrokerId, u64)> {
+        self.voter.load().as_ref()?.leader_and_epoch()
+    }
+
+    /// Whether another broker may lead this one's partitions by now: the lease has expired, and
+    /// nothing shows that a majority of the voters is down.
+    pub(crate) fn may_have_successor(&self) -> bool {
+        !self.has_lease() && {
+            let voters = self.voters();
+            !self.contacts.update(|liveness, _| liveness.is_majority_down(&voters))
+        }
     }
 
     /// Changes a node's role in the quorum.

@@ -11,6 +11,7 @@ use ottla_client::Transport;
 use ottla_cluster::lifecycle::{Duplicate, Lifecycle};
 use ottla_quorum::{Consensus, RaftConsensus};
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later};
+use ottla_wire::base::Bug;
 
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
@@ -103,7 +104,8 @@ impl ObserverActor {
     fn poll(&mut self, next: Next, ctx: &mut Context<Self>) {
         let consensus = self.handles.directory.consensus.load_full();
         // There is nothing to replicate until the voters have formed the cluster.
-        let Some(consensus) = consensus.filter(|it| !it.may_bootstrap()) else {
+        let consensus = consensus.filter(|it| !it.may_bootstrap());
+        let Some(consensus) = consensus.filter(|_| self.handles.may_renew_session()) else {
             return Self::poll_later(ctx, BACKOFF, next);
         };
         if !self.handles.must_poll(&consensus) {
@@ -182,6 +184,11 @@ impl ObserverActor {
 }
 
 impl ObserverHandles {
+    /// A poll renews the broker's session, which must expire while it cannot serve.
+    fn may_renew_session(&self) -> bool {
+        !self.status.is_self_fenced() || Bug::SelfFencedObserverPolls.is_planted()
+    }
+
     fn is_dropped(&self, consensus: &RaftConsensus) -> bool {
         self.dropped_ms.load(Ordering::Relaxed) > consensus.lease_renewed_ms()
     }
@@ -243,6 +250,7 @@ impl ObserverHandles {
             }
             let current = self.directory.consensus.load_full();
             if poll.intent == PollIntent::Leave
+                || !self.may_renew_session()
                 || !current.is_some_and(|it| Arc::ptr_eq(&it, consensus))
             {
                 return Ended::Closed;

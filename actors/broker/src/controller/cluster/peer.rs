@@ -23,6 +23,7 @@ use super::wire::{
     Address, DENIED, DUPLICATE, ITSELF, NodeIdentity, OTHER_CLUSTER, OTHER_RESTORE,
     RESTORE_MISMATCH, wrong_node,
 };
+use crate::controller::forwarding::Lane;
 
 /// The most requests that are queued or in flight to one node.
 pub(super) const MAX_IN_FLIGHT: usize = 64;
@@ -72,6 +73,8 @@ impl From<ClientError> for ConnectError {
 /// flight fail, the quorum retries them, and the restarted actor reconnects.
 pub(super) struct PeerActor {
     node: BrokerId,
+    /// The lane of forwarded commands that this connection is for, instead of the quorum's requests.
+    lane: Option<Lane>,
     handles: PeerHandles,
     link: Option<Link>,
     outage: Option<Outage>,
@@ -95,9 +98,15 @@ struct Outage {
 }
 
 impl PeerActor {
-    pub(super) fn new(node: BrokerId, handles: PeerHandles, exit_notice: ExitNotice) -> Self {
+    pub(super) fn new(
+        node: BrokerId,
+        lane: Option<Lane>,
+        handles: PeerHandles,
+        exit_notice: ExitNotice,
+    ) -> Self {
         Self {
             node,
+            lane,
             handles,
             link: None,
             outage: None,
@@ -123,6 +132,7 @@ impl PeerActor {
                 }
             }
             // Dropping the request fails it.
+            Err(_) if actor.lane.is_some() => {}
             Err(error) => {
                 actor.on_failed(&address, error);
                 actor.search(ctx);
@@ -149,6 +159,10 @@ impl PeerActor {
     }
 
     fn on_closed(&self, connection: &PeerConnection) {
+        // The connection of a lane also closes when a commit takes long.
+        if self.lane.is_some() {
+            return;
+        }
         self.handles.contacts.update(|liveness, now_ms| {
             liveness.on_connection(now_ms, self.node, false);
             if let Some(incarnation) = incarnation_of(connection) {
@@ -168,7 +182,7 @@ impl PeerActor {
             tracing::info!(%voter, "a controller is reachable again");
         }
         let (node, incarnation) = (self.node, incarnation_of(&connection));
-        self.handles.contacts.update(|it, now_ms| it.on_response(now_ms, node, incarnation));
+        self.handles.contacts.update(|it, now_ms| it.on_handshake(now_ms, node, incarnation));
         let connection = Rc::new(connection);
         let watched = Rc::clone(&connection);
         let closed = async move { watched.closed().await }.into_actor(self);
@@ -176,7 +190,9 @@ impl PeerActor {
         let watcher = ctx.spawn(closed.map(|(), actor, ctx| {
             if let Some(link) = actor.link.take_if(|link| link.connection.is_closed()) {
                 actor.on_closed(&link.connection);
-                actor.connect(None, ctx);
+                if actor.lane.is_none() {
+                    actor.connect(None, ctx);
+                }
             }
         }));
         self.link = Some(Link { address, connection: Rc::clone(&connection), watcher });

@@ -21,6 +21,10 @@ use super::peer::{MAX_IN_FLIGHT, PeerActor, PeerHandles, PeerRequest};
 use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
 use crate::controller::CONTROL_CORE;
+use crate::controller::forwarding::Lane;
+
+/// A voter, and the lane of forwarded commands if a connection is for those.
+type Destination = (BrokerId, Option<Lane>);
 
 /// The routes to all other members of the quorum.
 pub(super) struct PeerSet {
@@ -28,7 +32,7 @@ pub(super) struct PeerSet {
     sessions: Arc<ObserverSessions>,
     status: Arc<NodeStatus>,
     supervisor: Supervisor,
-    actors: Mutex<BTreeMap<BrokerId, Arc<PeerSlot>>>,
+    actors: Mutex<BTreeMap<Destination, Arc<PeerSlot>>>,
 }
 
 /// The current address of a [`PeerActor`], and the bound on its requests.
@@ -47,16 +51,32 @@ impl PeerSet {
         Self { handles, sessions, status, supervisor, actors: Mutex::default() }
     }
 
+    /// Sends forwarded commands to the active controller `node`.
+    pub(super) fn forward(
+        &self,
+        node: BrokerId,
+        lane: Lane,
+        request: Bytes,
+    ) -> BoxFuture<io::Result<Bytes>> {
+        let actor = self.actor(node, Some(lane)).filter(|_| !self.status.is_self_fenced());
+        Box::pin(ask_voter(actor, request))
+    }
+
     /// The actor for `node`, which starts at first use; `None` if its address is unknown.
-    fn actor(&self, node: BrokerId) -> Option<Arc<PeerSlot>> {
+    fn actor(&self, node: BrokerId, lane: Option<Lane>) -> Option<Arc<PeerSlot>> {
         self.handles.directory.address_of(node)?;
         let mut actors = self.actors.lock();
-        let slot = actors.entry(node).or_insert_with(|| {
+        let slot = actors.entry((node, lane)).or_insert_with(|| {
             let permits = Semaphore::new(MAX_IN_FLIGHT);
             let slot = Arc::new(PeerSlot { addr: ArcSwapOption::empty(), permits });
-            let (name, handles) = (format!("peer {node}"), self.handles.clone());
+            let name = match lane {
+                None => format!("peer {node}"),
+                Some(Lane::Node) => format!("peer {node} for commands"),
+                Some(Lane::Clients) => format!("peer {node} for clients"),
+            };
+            let handles = self.handles.clone();
             let child = Child::new(name, CONTROL_CORE, LastResort::KeepTrying, move |_, notice| {
-                PeerActor::new(node, handles.clone(), notice)
+                PeerActor::new(node, lane, handles.clone(), notice)
             });
             let published = Arc::clone(&slot);
             let publish = move |route: Route<PeerActor>| published.addr.store(Some(route.addr));
@@ -76,7 +96,7 @@ impl Peers for PeerSet {
         self.handles.contacts.update(|liveness, now_ms| liveness.on_send(now_ms, node, bytes));
         match self.sessions.route(node) {
             Some(queue) => Box::pin(ask_observer(queue, request)),
-            None => Box::pin(ask_voter(self.actor(node), request)),
+            None => Box::pin(ask_voter(self.actor(node, None), request)),
         }
     }
 
@@ -89,6 +109,15 @@ impl Peers for PeerSet {
             probe(&*transport, &address).await.is_ok()
         });
         Box::pin(async { probed.await.unwrap_or(false) })
+    }
+
+    fn may_campaign(&self, voters: &[BrokerId]) -> bool {
+        // No broker could poll a leader without a listener. But nobody can ask such a node for its
+        // vote either, so it must campaign if the others are no majority without that.
+        let directory = &self.handles.directory;
+        directory.settings.votes()
+            || 2 * voters.iter().filter(|id| !directory.lacks_listener(**id)).count()
+                <= voters.len()
     }
 }
 

@@ -6,6 +6,7 @@
 //!   no principal   asks for an introduction
 //!   no data        handshake
 //!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
+//!   data 0x41 …    forwarded commands (`forwarding/wire.rs`)
 //!   other data     a quorum request
 //! sender           node id i32 · incarnation id · restore id, if it has metadata
 //! introduction     cluster id · formed bool · tag 0: the candidacy i8 of a node without metadata
@@ -143,7 +144,7 @@ pub(super) fn wrong_node(found: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sender {
     pub(crate) node_id: BrokerId,
-    pub(super) incarnation_id: Uuid,
+    pub(crate) incarnation_id: Uuid,
 }
 
 impl Sender {
