@@ -29,6 +29,7 @@ use ottla_metadata::{
 };
 use ottla_wire::base::{BrokerId, TopicId};
 use ottla_wire::codec::text;
+use serde::{Deserialize, Serialize};
 
 use crate::layout::{Config, Listed};
 
@@ -41,7 +42,7 @@ const MARK_KEY: &str = "last.command";
 const MAX_REFUSALS: usize = 10;
 
 /// Identifies the znode writes that the last command came from.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// The creation time of the tree. Another tree has the same zxids.
     pub(crate) tree: i64,
@@ -80,7 +81,7 @@ impl Mark {
 }
 
 /// A change that a tool has asked for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     Create {
         name: String,
@@ -108,7 +109,7 @@ pub(crate) enum Change {
 }
 
 /// The partitions of a request under `/admin`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Partitions {
     pub(crate) listed: Vec<Listed>,
     /// The ids of the topics that the znodes showed when the request was written.
@@ -116,7 +117,7 @@ pub(crate) struct Partitions {
 }
 
 /// A change that a tool has written to ZooKeeper.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Command {
     pub(crate) change: Change,
     /// The mark that the metadata must still have.

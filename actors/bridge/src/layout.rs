@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_metadata::{BrokerEndpoint, PartitionImage, TopicImage};
 use ottla_wire::base::{BrokerId, host_and_port};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The cluster id.
@@ -213,7 +214,7 @@ pub(crate) fn parse_change(data: &[u8]) -> Option<String> {
 }
 
 /// One partition of a reassignment or an election.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Listed {
     pub(crate) topic: String,
     pub(crate) partition: i32,

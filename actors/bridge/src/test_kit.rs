@@ -2,7 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_config::{Settings, validate_topic};
-use ottla_metadata::{ApiError, ConfigResource, ConfigRules, EffectiveConfig, ResourceType};
+use ottla_metadata::{ApiError, ConfigResource, ConfigRules, ResourceType};
 
 use crate::layout::Config;
 
@@ -27,9 +27,5 @@ impl ConfigRules for TopicRules {
 
     fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
         None
-    }
-
-    fn effective_topic_config(&self, _: &Config) -> Vec<EffectiveConfig> {
-        Vec::new()
     }
 }

@@ -13,7 +13,7 @@ use ottla_metadata::MetadataImage;
 use ottla_wire::base::{BrokerId, host_and_port};
 use uuid::Uuid;
 
-use crate::controller::{BrokerRequest, ControllerHandle};
+use crate::controller::ControllerHandle;
 use crate::node::Node;
 
 /// The ensemble that `settings` name.
@@ -81,7 +81,7 @@ impl Host for BridgeHost {
     }
 
     fn catch_up(&self) -> LocalBoxFuture<'_, bool> {
-        Box::pin(self.controller.try_request(BrokerRequest::CatchUp))
+        Box::pin(self.controller.catch_up())
     }
 
     fn execute(&self, command: Command) -> LocalBoxFuture<'_, Option<Vec<String>>> {

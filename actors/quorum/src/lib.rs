@@ -5,7 +5,7 @@
 //!
 //! | Modules | Job |
 //! |---|---|
-//! | `raft`, `inbound`, `voter`, `write`, `members`, `view` | The running node |
+//! | `raft`, `inbound`, `voter`, `write`, `read`, `members`, `view` | The running node |
 //! | `election`, `lease`, `rollback`, `turns`, `chunks` | Its decisions, without I/O |
 //! | `network`, `wire` | Requests to other nodes, and their encoding |
 //! | `log_store`, `state_machine`, `snapshots`, `runtime`, `watch` | openraft's storage and tasks |
@@ -22,6 +22,7 @@ mod members;
 mod network;
 mod quorum_state;
 mod raft;
+mod read;
 mod retry;
 mod rollback;
 mod runtime;
@@ -122,6 +123,16 @@ pub trait Consensus: Send + Sync {
         base: Offset,
         records: Vec<MetadataRecord>,
     ) -> BoxFuture<Result<Proposed, ProposeError>>;
+
+    /// Waits until this node has applied all entries that were committed before the call, and
+    /// returns the offset of an image that includes them. `None` if no leader confirms that in
+    /// time; a leader does so for as long as it counts as [working](Self::leader). It writes nothing,
+    /// and no proposal waits for it.
+    fn read_barrier(&self) -> BoxFuture<Option<Offset>>;
+
+    /// Waits until this node has applied the committed entry at `offset`, and returns the offset of
+    /// its own first image that includes it. `None` if the node stops.
+    fn applied(&self, offset: Offset) -> BoxFuture<Option<Offset>>;
 
     /// The image after the last entry that this node has applied.
     fn newest(&self) -> Arc<MetadataImage>;

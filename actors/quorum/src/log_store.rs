@@ -16,7 +16,7 @@ use ottla_log::storage::{
     BatchMeta, BatchVisitor, Disk, FlushJob, Log, LogConfig, LogEnv, LogState as DiskState,
     OpenLog, RecoveryProgress, StorageError, TruncationReason, drop_corrupt_prefix,
 };
-use ottla_metadata::{CLUSTER_METADATA, decode_entry, encode_entry};
+use ottla_metadata::{CLUSTER_METADATA, decode_entry};
 use ottla_runtime::{blocking, now, watch};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, BatchIter};
@@ -28,8 +28,8 @@ use super::log_lock::LogGuard;
 use super::retry::{Shutdown, flatten};
 use super::rollback::excludes;
 use super::types::{
-    Entry, LogId, TypeConfig, Vote, broker_id, candidate_of, epoch_of, from_log_entry, log_id,
-    node_id, offset_of, term_of, to_log_entry,
+    Entry, LogId, TypeConfig, Vote, broker_id, candidate_of, from_log_entry, log_id, node_id,
+    offset_of, term_of, to_batch,
 };
 use super::{ConsensusError, io_error, quorum_state, stopped};
 
@@ -234,9 +234,8 @@ impl Inner {
             if let EntryPayload::Membership(membership) = &entry.payload {
                 self.voters = membership.voter_ids().map(broker_id).collect();
             }
-            let (offset, epoch) = (offset_of(&entry.log_id), epoch_of(&entry.log_id));
-            let record = to_log_entry(entry, leader, &self.voters);
-            let batch = encode_entry(&record, offset, epoch, now.wall_ms);
+            let offset = offset_of(&entry.log_id);
+            let batch = to_batch(entry, leader, &self.voters, now.wall_ms);
             encoded.bytes.extend_from_slice(&batch);
             encoded.batches.push(BatchMeta {
                 size: u32::try_from(batch.len()).unwrap_or(u32::MAX),

@@ -41,6 +41,11 @@ pub trait Peers: Send + Sync {
     fn is_reachable(&self, _voter: BrokerId) -> BoxFuture<bool> {
         Box::pin(async { true })
     }
+
+    /// Whether this node, which is one of `voters`, should stand for election.
+    fn may_campaign(&self, _voters: &[BrokerId]) -> bool {
+        true
+    }
 }
 
 /// The quorum as a node's settings describe it, and the transport to its nodes.

@@ -25,9 +25,10 @@ use super::log_lock::LogLock;
 use super::log_store::LogStore;
 use super::members::{Members, QuorumRole, RoleChangeError};
 use super::network::{Network, Quorum};
+use super::read::Reader;
 use super::rollback::LogTrust;
 use super::snapshots::Snapshots;
-use super::state_machine::{LatestImage, StateMachine};
+use super::state_machine::StateMachine;
 use super::types::{HEARTBEAT_MS, Raft, RaftMembership, candidate_of, node_id, term_of};
 use super::view::{Metrics, View};
 use super::voter::Voter;
@@ -37,7 +38,8 @@ use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, checkpoin
 
 /// The entries that are kept behind a snapshot, for followers that lag a little.
 const KEEP_ENTRIES: u64 = 64;
-/// The most entries in one AppendEntries request.
+/// The range of the limit on the entries in one AppendEntries request.
+const MIN_APPEND_ENTRIES: u64 = 8;
 const MAX_APPEND_ENTRIES: u64 = 300;
 
 /// How long a single voter may take to elect itself and apply its log.
@@ -48,9 +50,6 @@ const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pause before a starting node asks the leader again how far it must catch up.
 const CATCH_UP_BACKOFF: Duration = Duration::from_millis(50);
-
-/// How long it waits for those entries, which a deposed leader never commits.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The range from which the terms that a restored single voter skips are drawn.
 const MIN_SKIPPED_TERMS: u64 = 1_000;
@@ -93,7 +92,8 @@ impl RaftSettings {
             allow_log_reversion: Some(true),
             max_in_snapshot_log_to_keep: KEEP_ENTRIES,
             // Scaled, so that the short log of a simulation also takes several requests to copy.
-            max_payload_entries: (self.entries_per_snapshot / 4).clamp(1, MAX_APPEND_ENTRIES),
+            max_payload_entries: (self.entries_per_snapshot / 4)
+                .clamp(MIN_APPEND_ENTRIES, MAX_APPEND_ENTRIES),
             ..Config::default()
         }
     }
@@ -103,7 +103,7 @@ impl RaftSettings {
 pub struct RaftConsensus {
     node: Arc<Inbound>,
     settings: RaftSettings,
-    latest: LatestImage,
+    reader: Reader,
     /// The task of the election timer, which would keep openraft running if it outlived this.
     elections: JoinHandle<()>,
 }
@@ -266,9 +266,17 @@ impl RaftConsensus {
         let voter =
             Arc::new(Voter::new(raft.clone(), log.clone(), Arc::clone(&view), quorum, trust));
         let elections = ottla_runtime::spawn(Arc::clone(&voter).run());
+        let members = Members::new(raft.clone(), Arc::clone(&view));
+        let writer = Writer::new(raft.clone(), Arc::clone(&view), latest.clone());
+        let reader = Reader {
+            raft: raft.clone(),
+            view: Arc::clone(&view),
+            members: members.clone(),
+            latest,
+        };
         let node = Arc::new(Inbound {
-            members: Members::new(raft.clone(), Arc::clone(&view)),
-            writer: Writer::new(raft.clone(), Arc::clone(&view), latest.clone()),
+            members,
+            writer,
             lock: settings.lock.clone(),
             reassembly: Default::default(),
             snapshot: Default::default(),
@@ -277,7 +285,7 @@ impl RaftConsensus {
             view,
             voter,
         });
-        Ok(Self { node, settings, latest, elections })
+        Ok(Self { node, settings, reader, elections })
     }
 
     /// Whether this node has no metadata and knows of no cluster that has any.
@@ -335,10 +343,14 @@ impl RaftConsensus {
     /// # Errors
     /// The node has stopped, or a single voter cannot apply its log.
     pub async fn catch_up(&self) -> Result<Arc<MetadataImage>, ConsensusError> {
-        let Inbound { raft, view, voter, members, .. } = &*self.node;
+        let Inbound { raft, log, view, voter, members, .. } = &*self.node;
+        // Under steady changes, some entries that have arrived since are always uncommitted.
+        let own_last = log.last_log_id().map(|id| id.index);
         let is_applied = |it: &Metrics| {
-            let applied = it.last_applied.map(|id| id.index);
-            it.current_leader.is_some() && applied.is_some() && applied >= it.last_log_index
+            let (applied, leads) =
+                (it.last_applied.map(|id| id.index), it.current_leader == Some(it.id));
+            let needed = if leads { it.last_log_index } else { it.last_log_index.min(own_last) };
+            it.current_leader.is_some() && applied.is_some() && applied >= needed
         };
         let since_ms = monotonic_ms();
         let mut logged_ms = since_ms;
@@ -364,7 +376,7 @@ impl RaftConsensus {
         }
         self.settings.check_usable()?;
         self.settings.lock.on_caught_up();
-        Ok(self.latest.start_publishing())
+        Ok(self.reader.latest.start_publishing())
     }
 
     /// Whether this node has, or soon gets, all entries that were committed before `since_ms`.
@@ -378,12 +390,7 @@ impl RaftConsensus {
         if self.settings.lock.has_caught_up() || Bug::OldMetadataApplied.is_planted() {
             return true;
         }
-        let elapsed_ms = monotonic_ms() - since_ms;
-        let Some(index) = self.status().await.and_then(|it| it.read_index(elapsed_ms)) else {
-            return false;
-        };
-        let wait = raft.wait(Some(CATCH_UP_TIMEOUT));
-        wait.applied_index_at_least(Some(index), "the leader's log is applied").await.is_ok()
+        self.reader.barrier(monotonic_ms() - since_ms).await.is_some()
     }
 
     fn log_waiting(&self) {
@@ -455,12 +462,7 @@ impl RaftConsensus {
 
     /// The status of the quorum according to its leader; `None` if there is no working leader.
     pub async fn status(&self) -> Option<QuorumStatus> {
-        let (view, leader) = (&self.node.view, self.leader()?);
-        if leader == view.me {
-            return self.members().local_status();
-        }
-        let status: QuorumStatus = view.call(leader, &Request::Status).await.ok()?;
-        (status.leader >= 0).then_some(status)
+        self.reader.status().await
     }
 
     /// Whether there is a leader that no longer replicates to this node: it has removed the node
@@ -520,8 +522,18 @@ impl Consensus for RaftConsensus {
         Box::pin(self.node.writer.clone().propose(base, records))
     }
 
+    fn read_barrier(&self) -> BoxFuture<Option<Offset>> {
+        let reader = self.reader.clone();
+        Box::pin(async move { reader.barrier(QUORUM_TIMEOUT_MS).await })
+    }
+
+    fn applied(&self, offset: Offset) -> BoxFuture<Option<Offset>> {
+        let reader = self.reader.clone();
+        Box::pin(async move { reader.applied(offset).await })
+    }
+
     fn newest(&self) -> Arc<MetadataImage> {
-        self.latest.get()
+        self.reader.latest.get()
     }
 
     fn leader(&self) -> Option<BrokerId> {

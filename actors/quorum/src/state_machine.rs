@@ -159,7 +159,7 @@ impl StateMachine {
                 state.membership = StoredMembership::new(Some(id), membership.clone());
                 None
             }
-            EntryPayload::Normal(Proposal(records)) => match state.image.apply(records) {
+            EntryPayload::Normal(Proposal { records, .. }) => match state.image.apply(&**records) {
                 Ok((image, delta)) => {
                     state.image = Arc::new(image.at(offset_of(&id), epoch_of(&id)));
                     for watch in state.successors.extract_if(.., |it| it.base < offset_of(&id)) {

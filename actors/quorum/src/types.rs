@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::type_config::alias;
 use openraft::{EmptyNode, EntryPayload};
-use ottla_metadata::{ApplyError, LogEntry, Membership, MetadataRecord};
+use ottla_metadata::{ApplyError, LogEntry, Membership, MetadataRecord, encode_entry};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::runtime::OnCore;
@@ -16,13 +17,29 @@ use super::state_machine::StateMachine;
 /// The interval of the leader's heartbeats.
 pub(super) const HEARTBEAT_MS: u64 = 150;
 
-/// The records of one entry.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Proposal(pub(super) Vec<MetadataRecord>);
+/// The records of one entry. Clones share them, because the leader sends each entry to every node.
+#[derive(Clone, Debug)]
+pub(super) struct Proposal {
+    pub(super) records: Arc<[MetadataRecord]>,
+    /// The entry as a batch, once it has been encoded.
+    batch: Arc<OnceLock<Bytes>>,
+}
+
+impl Proposal {
+    pub(super) fn new(records: Vec<MetadataRecord>) -> Self {
+        Self { records: records.into(), batch: Arc::default() }
+    }
+}
+
+impl PartialEq for Proposal {
+    fn eq(&self, other: &Self) -> bool {
+        self.records == other.records
+    }
+}
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} records", self.0.len())
+        write!(f, "{} records", self.records.len())
     }
 }
 
@@ -107,19 +124,30 @@ pub(super) fn stored_membership(
     StoredMembership::new(at, from_membership(membership))
 }
 
-/// Converts an entry for storage. A blank entry becomes a LeaderChange with `leader` and `voters`.
-pub(super) fn to_log_entry(entry: &Entry, leader: BrokerId, voters: &[BrokerId]) -> LogEntry {
+/// Encodes an entry as a batch. A blank entry becomes a LeaderChange with `leader` and `voters`.
+pub(super) fn to_batch(
+    entry: &Entry,
+    leader: BrokerId,
+    voters: &[BrokerId],
+    wall_ms: i64,
+) -> Bytes {
+    let (offset, epoch) = (offset_of(&entry.log_id), epoch_of(&entry.log_id));
+    let encode = |content| encode_entry(&content, offset, epoch, wall_ms);
     match &entry.payload {
-        EntryPayload::Blank => LogEntry::LeaderChange { leader, voters: voters.to_vec() },
-        EntryPayload::Normal(Proposal(records)) => LogEntry::Records(records.clone()),
-        EntryPayload::Membership(membership) => LogEntry::Membership(to_membership(membership)),
+        EntryPayload::Blank => encode(LogEntry::LeaderChange { leader, voters: voters.to_vec() }),
+        EntryPayload::Normal(Proposal { records, batch }) => {
+            batch.get_or_init(|| encode(LogEntry::Records(records.to_vec()))).clone()
+        }
+        EntryPayload::Membership(membership) => {
+            encode(LogEntry::Membership(to_membership(membership)))
+        }
     }
 }
 
 pub(super) fn from_log_entry(offset: Offset, epoch: LeaderEpoch, entry: LogEntry) -> Entry {
     let payload = match entry {
         LogEntry::LeaderChange { .. } => EntryPayload::Blank,
-        LogEntry::Records(records) => EntryPayload::Normal(Proposal(records)),
+        LogEntry::Records(records) => EntryPayload::Normal(Proposal::new(records)),
         LogEntry::Membership(membership) => EntryPayload::Membership(from_membership(&membership)),
     };
     Entry { log_id: log_id(offset, epoch), payload }

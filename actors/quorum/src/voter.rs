@@ -292,6 +292,9 @@ impl Voter {
         if metrics.current_leader == Some(metrics.id) || !is_voter(metrics) {
             return None;
         }
+        if !self.view.peers.may_campaign(&voters_of(metrics)) {
+            return None;
+        }
         let required = match self.trust() {
             LogTrust::Complete => BTreeSet::new(),
             LogTrust::Restored => self.restored_voters(metrics),

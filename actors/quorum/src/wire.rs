@@ -38,7 +38,7 @@ use super::lease::LeaseToken;
 use super::types::{
     AppendEntriesRequest, Entry, LogId, SnapshotMeta, StoredMembership, Vote, VoteRequest,
     VoteResponse, candidate_of, epoch_of, from_log_entry, from_membership, log_id, node_id,
-    offset_of, term_of, to_log_entry, to_membership,
+    offset_of, term_of, to_batch, to_membership,
 };
 use super::write::Outcome;
 use super::{Proposed, QuorumRole, RoleChangeError};
@@ -284,9 +284,7 @@ fn put_append(out: &mut Writer, append: &Append, wall_ms: i64) -> Tags {
     put_vote(out, &request.vote);
     put_id(out, request.prev_log_id.as_ref());
     out.list(&request.entries, |out, entry| {
-        let (offset, epoch) = (offset_of(&entry.log_id), epoch_of(&entry.log_id));
-        let entry = to_log_entry(entry, candidate_of(&request.vote), &[]);
-        out.bytes(&encode_entry(&entry, offset, epoch, wall_ms));
+        out.bytes(&to_batch(entry, candidate_of(&request.vote), &[], wall_ms));
     });
     put_id(out, request.leader_commit.as_ref());
     put_token(out, *token);

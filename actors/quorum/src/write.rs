@@ -1,9 +1,10 @@
-//! Proposals: writing to the metadata log from any node.
+//! Proposals: writing to the metadata log.
 //!
 //! A proposal names its base, the entry whose image it was decided on. The leader appends it only
 //! if the metadata has not changed since; otherwise the proposer decides again on the newer image.
-//! A proposal that is delayed or delivered twice therefore has no effect. The leader serves
-//! proposers in turn (`turns.rs`).
+//! A proposal that is delayed or delivered twice therefore has no effect. From metadata level 9 on,
+//! the proposer is the leader itself, or one that has just been deposed. Below it, every node
+//! proposes, and they take turns (`turns.rs`).
 //!
 //! So only the successor of its base, the next entry with records, can be a given proposal. A
 //! proposer that gets no response reads the outcome from that entry, and needs no help from the
@@ -20,16 +21,14 @@ use openraft::raft::ClientWriteResponse;
 use ottla_metadata::{
     LogEntry, METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, MetadataRecord, encode_entry,
 };
-use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, Bug, Offset};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use super::state_machine::LatestImage;
-use super::turns::Turns;
+use super::turns::{Turn, TurnQueue};
 use super::types::{Entry, Proposal, Raft, epoch_of, offset_of};
-use super::view::{Metrics, View, transfer_ms};
+use super::view::{Metrics, View};
 use super::wire::{Request, Write};
 use super::{ConsensusError, Proposed};
 
@@ -41,25 +40,6 @@ const NO_LEADER_BACKOFF: Duration = Duration::from_millis(50);
 
 /// How long a proposer tries to learn the outcome of a proposal that got no response.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How long a proposal waits for its turn. It must leave time for the commit within the transport's
-/// request timeout; the proposer then sends it again and keeps its place.
-const MAX_QUEUE_TIME: Duration = Duration::from_millis(700);
-
-/// How often a waiting proposal renews its place and checks whether an earlier one has expired.
-const QUEUE_POLL: Duration = Duration::from_millis(20);
-
-/// The time that a proposer on a LAN gets to decide again.
-const MIN_GRACE_MS: u64 = 200;
-const MAX_GRACE_MS: u64 = 5_000;
-
-/// The round trips that a proposer gets in addition: to receive the last entry, to learn of its
-/// commit, and to send its proposal again.
-const GRACE_ROUND_TRIPS: u64 = 3;
-
-/// The longest round trip that is allowed for, and the one assumed for an unidentified proposer.
-const MAX_ROUND_TRIP_MS: u64 = 500;
-const DEFAULT_ROUND_TRIP_MS: u64 = 30;
 
 /// Why a proposal is not known to be committed.
 #[derive(Debug)]
@@ -97,32 +77,13 @@ pub(super) enum Outcome {
     Rejected,
 }
 
-#[derive(Default)]
-struct Queue {
-    turns: Mutex<Turns>,
-    released: Notify,
-}
-
-/// The exclusive right to check a base and append, released on drop.
-struct Turn {
-    queue: Arc<Queue>,
-    was_stale: bool,
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.queue.turns.lock().release(monotonic_ms(), self.was_stale);
-        self.queue.released.notify_waiters();
-    }
-}
-
 /// Sends this node's proposals to the leader, and appends those of all nodes while it leads.
 #[derive(Clone)]
 pub(super) struct Writer {
     raft: Raft,
     view: Arc<View>,
     latest: LatestImage,
-    queue: Arc<Queue>,
+    queue: Arc<TurnQueue>,
     /// The offset of this node's last committed proposal, which it may not have applied yet.
     last_committed: Arc<AtomicI64>,
 }
@@ -162,10 +123,10 @@ fn outcome_in(successor: Entry, records: Vec<MetadataRecord>) -> Result<Proposed
     let at = Proposed { offset: offset_of(&successor.log_id), epoch: epoch_of(&successor.log_id) };
     // Records that have been through the log are equal only in what it stores of them.
     let encode = |records| encode_entry(&LogEntry::Records(records), at.offset, at.epoch, 0);
-    let EntryPayload::Normal(Proposal(committed)) = successor.payload else {
+    let EntryPayload::Normal(Proposal { records: committed, .. }) = successor.payload else {
         return Err(ProposeError::Stale);
     };
-    if encode(committed) == encode(records) { Ok(at) } else { Err(ProposeError::Stale) }
+    if encode(committed.to_vec()) == encode(records) { Ok(at) } else { Err(ProposeError::Stale) }
 }
 
 impl Writer {
@@ -179,40 +140,13 @@ impl Writer {
         }
     }
 
-    /// The time that `proposer` needs to send a proposal of `bytes` bytes again.
-    fn grace_ms(&self, proposer: BrokerId, bytes: usize) -> u64 {
-        let round_trip_ms = match proposer == self.view.me {
-            true => 0,
-            false => {
-                self.view.lease.lock().round_trip_ms(proposer).unwrap_or(DEFAULT_ROUND_TRIP_MS)
-            }
-        };
-        let network_ms =
-            GRACE_ROUND_TRIPS * round_trip_ms.min(MAX_ROUND_TRIP_MS) + transfer_ms(bytes);
-        (MIN_GRACE_MS + network_ms).min(MAX_GRACE_MS)
-    }
-
-    async fn wait_for_turn(&self, proposer: BrokerId, bytes: usize) -> Option<Turn> {
-        let (start, grace_ms) = (Instant::now(), self.grace_ms(proposer, bytes));
-        loop {
-            let released = self.queue.released.notified();
-            if self.queue.turns.lock().try_take(monotonic_ms(), proposer, grace_ms) {
-                return Some(Turn { queue: Arc::clone(&self.queue), was_stale: false });
-            }
-            if start.elapsed() >= MAX_QUEUE_TIME {
-                return None;
-            }
-            _ = timeout(QUEUE_POLL, released).await;
-        }
-    }
-
     /// Appends a proposal that took `bytes` bytes to send. Without records, only checks its base.
     pub(super) async fn write_as_leader(&self, write: Write, bytes: usize) -> Outcome {
         let Write { proposer, base, records } = write;
         if !self.view.is_leader() {
             return Outcome::NotLeader;
         }
-        let Some(mut turn) = self.wait_for_turn(proposer, bytes).await else {
+        let Some(mut turn) = self.queue.wait_for_turn(&self.view, proposer, bytes).await else {
             return Outcome::Stale(self.latest.get().offset());
         };
         let is_decided = |it: &Metrics| it.current_leader != Some(it.id) || is_ready(it);
@@ -243,7 +177,7 @@ impl Writer {
         // The caller may be dropped, but the turn must last until the entry's fate is known.
         let raft = self.raft.clone();
         let writing = ottla_runtime::spawn(async move {
-            let written = raft.client_write(Proposal(records)).await;
+            let written = raft.client_write(Proposal::new(records)).await;
             drop(turn);
             written
         });

@@ -361,7 +361,9 @@ impl Settings {
     pub fn locked_by(&self) -> Option<&'static str> {
         let limits = &self.max_connections_per_ip_overrides;
         let no_address = self.max_connections_per_ip == 0 && limits.values().all(|it| *it == 0);
-        let no_listener = self.listeners.iter().all(|listener| listener.max_connections == 0);
+        // A node that is only a controller has no client listeners.
+        let no_listener =
+            !self.listeners.is_empty() && self.listeners.iter().all(|it| it.max_connections == 0);
         if self.max_connections == 0 || no_listener {
             Some("max.connections")
         } else if no_address {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::Bug;
 use ottla_wire::codec::LONGEST_TEXT;
+use serde::{Deserialize, Serialize};
 
 use super::ApiError;
 use super::decision::{Decision, DecisionContext, Draft};
@@ -16,7 +17,7 @@ use super::names::{SCHEMAS, is_own_registry, validate_topic_name};
 use super::record::{ConfigRecord, MetadataRecord};
 
 /// The requested operation on one setting (KIP-339).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigOperation {
     /// Sets the value (0).
     Set(String),
@@ -29,7 +30,7 @@ pub enum ConfigOperation {
 }
 
 /// The requested change to a resource's settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigAlteration {
     /// Changes the listed settings and keeps the rest.
     Incremental(Vec<(String, ConfigOperation)>),
@@ -39,7 +40,7 @@ pub enum ConfigAlteration {
 
 /// One resource of a request: its type code, its name, and either the requested change or the error
 /// found while parsing it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceAlteration {
     /// Kafka's code for the resource type.
     pub kind: i8,
@@ -75,9 +76,10 @@ pub fn alter_configs(
         response.push(outcome);
     }
     let Draft { image, mut records } = draft;
+    let sets_min_isr = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(it) if it.name == MIN_ISR);
     if validate_only {
         records.clear();
-    } else if !records.is_empty() && !Bug::StaleElr.is_planted() {
+    } else if records.iter().any(sets_min_isr) && !Bug::StaleElr.is_planted() {
         records.extend(clear_outdated_elrs(context.image, &image));
         if image.metadata_level() >= MetadataLevel::LOG_MERGE {
             records.extend(suspect_incomplete_replicas(context.image, &image));
@@ -206,6 +208,7 @@ fn check_name(context: &DecisionContext<'_>, resource: &ConfigResource) -> Resul
         ResourceType::ClientMetrics if name.is_empty() => invalid("a subscription needs a name"),
         ResourceType::Broker if !name.is_empty() => match name.parse::<i32>() {
             Ok(id) if id == context.broker.0 => Ok(()),
+            Ok(id) if context.image.broker(ottla_wire::base::BrokerId(id)).is_some() => Ok(()),
             Ok(id) => invalid(format!("this is broker {}, not {id}", context.broker)),
             Err(_) => invalid(format!("'{name}' is not a broker id")),
         },

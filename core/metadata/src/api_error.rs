@@ -4,11 +4,13 @@ use std::fmt;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::codec::LONGEST_TEXT;
+use serde::{Deserialize, Serialize};
 
 /// The rejection of one item of a request: a Kafka error code and a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiError {
     /// The error code.
+    #[serde(with = "error_code")]
     pub code: ResponseError,
     /// The error message; `None` where Kafka sends null.
     pub message: Option<String>,
@@ -41,3 +43,23 @@ impl fmt::Display for ApiError {
 }
 
 impl std::error::Error for ApiError {}
+
+/// Serializes an error as its code in Kafka's protocol.
+mod error_code {
+    use kafka_protocol::error::ResponseError;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        error: &ResponseError,
+        out: S,
+    ) -> Result<S::Ok, S::Error> {
+        out.serialize_i16(error.code())
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(
+        input: D,
+    ) -> Result<ResponseError, D::Error> {
+        let error = ResponseError::try_from_code(i16::deserialize(input)?);
+        Ok(error.unwrap_or(ResponseError::UnknownServerError))
+    }
+}

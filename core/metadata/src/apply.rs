@@ -37,6 +37,29 @@ pub struct ImageDelta {
     pub quotas_changed: bool,
 }
 
+impl ImageDelta {
+    /// Adds the changes of the `next` batch, as if both batches had been applied as one.
+    pub fn extend(&mut self, next: Self) {
+        for topic in next.deleted_topics {
+            self.add_deletion(topic);
+        }
+        for (topic, partitions) in next.changed_partitions {
+            self.changed_partitions.entry(topic).or_default().extend(partitions);
+        }
+        self.created_topics.extend(next.created_topics);
+        self.changed_configs.extend(next.changed_configs);
+        self.changed_brokers.extend(next.changed_brokers);
+        self.features_changed |= next.features_changed;
+        self.quotas_changed |= next.quotas_changed;
+    }
+
+    fn add_deletion(&mut self, topic: Arc<TopicImage>) {
+        self.changed_partitions.remove(&topic.name);
+        self.created_topics.remove(&topic.name);
+        self.deleted_topics.push(topic);
+    }
+}
+
 /// A record is inconsistent with the preceding state, so the metadata log is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyError {
@@ -113,6 +136,7 @@ impl MetadataImage {
             MetadataRecord::UnregisterBroker { broker_id, .. } => {
                 self.compare_defaults(*broker_id, &[], delta);
                 Arc::make_mut(&mut self.brokers).remove(broker_id);
+                self.receipts.remove_mut(broker_id);
                 delta.changed_brokers.insert(*broker_id);
             }
             MetadataRecord::Topic(r) => self.add_topic(r, delta)?,
@@ -165,6 +189,7 @@ impl MetadataImage {
             }
             MetadataRecord::RemoveAcl { id } => Arc::make_mut(&mut self.acls).remove(*id),
             MetadataRecord::Mirror(r) => self.apply_mirror(r, delta),
+            MetadataRecord::Receipt(r) => self.receipts.insert_mut(r.broker, r.clone()),
             MetadataRecord::NoOp => {}
         }
         Ok(())
@@ -218,13 +243,13 @@ impl MetadataImage {
             return Err(ApplyError::DuplicateTopic { name: r.name.clone() });
         }
         let topic = TopicImage { name: r.name.clone(), id: r.topic_id, partitions: Vec::new() };
-        self.topics_by_name.insert(r.name.clone(), Arc::new(topic));
-        self.topic_names.insert(r.topic_id, r.name.clone());
+        self.topics_by_name.insert_mut(r.name.clone(), Arc::new(topic));
+        self.topic_names.insert_mut(r.topic_id, r.name.clone());
         if let Some(key) = collision_key(&r.name) {
             let key: Arc<str> = key.into();
             let mut names = self.collisions.get(&key).cloned().unwrap_or_default();
             names.push(r.name.clone());
-            self.collisions.insert(key, names);
+            self.collisions.insert_mut(key, names);
         }
         delta.created_topics.insert(r.name.clone());
         Ok(())
@@ -264,16 +289,16 @@ impl MetadataImage {
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();
         let index = usize::try_from(r.partition_id).unwrap_or(usize::MAX);
-        let mut added = 0;
         if index == topic.partitions.len() {
-            topic.partitions.push(partition);
-            added = 1;
+            topic.partitions.push(Arc::new(partition));
+            self.partition_count += 1;
         } else if let Some(slot) = topic.partitions.get_mut(index) {
-            *slot = partition;
+            let replaced = std::mem::replace(slot, Arc::new(partition));
+            self.unindex_replicas(&name, &replaced.replicas);
         } else {
             return Err(ApplyError::UnknownPartition { name, partition: r.partition_id });
         }
-        self.partition_count += added;
+        self.index_replicas(&name, &r.replicas);
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         self.set_elr(key, &r.elr);
         self.set_recovery(key, recovery.as_ref());
@@ -296,21 +321,24 @@ impl MetadataImage {
         let name = topic.name.clone();
         let partition = usize::try_from(r.partition_id)
             .ok()
-            .and_then(|index| topic.partitions.get_mut(index))
+            .and_then(|index| topic.partitions.get_mut(index).map(Arc::make_mut))
             .ok_or(ApplyError::UnknownPartition {
                 name: name.clone(),
                 partition: r.partition_id,
             })?;
         // A replica that merges is not in sync yet, so its time in the ISR is no evidence.
         let earlier_exits = partition.isr_exits.clone();
+        let reassignment = r.replicas.as_ref().map(|new| (partition.replicas.clone(), new));
         merge(partition, r, was_merging, records_losses);
         let implied =
             partition.isr.is_empty().then(|| ReplicaRecovery::awaiting(&partition.replicas));
         let has_leader = partition.has_leader();
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         self.prune_damaged(key);
-        if r.replicas.is_some() {
-            self.remove_move_mark(key);
+        if let Some((old, new)) = reassignment {
+            self.unindex_replicas(&name, &old);
+            self.index_replicas(&name, new);
+            self.move_marks.remove_mut(&key);
         }
         if r.isr.is_some() {
             self.set_elr(key, &r.elr);
@@ -327,6 +355,7 @@ impl MetadataImage {
             && let Some(partition) =
                 self.topic_mut(r.topic_id)?.partitions.get_mut(r.partition_id as usize)
         {
+            let partition = Arc::make_mut(partition);
             partition
                 .isr_exits
                 .extend(earlier_exits.into_iter().find(|it| it.replica == partition.leader));
@@ -335,21 +364,36 @@ impl MetadataImage {
         Ok(())
     }
 
+    fn index_replicas(&mut self, topic: &TopicName, replicas: &[BrokerId]) {
+        for key in replicas.iter().map(|id| (*id, Arc::clone(topic))) {
+            match self.replica_counts.get_mut(&key) {
+                Some(count) => *count += 1,
+                None => self.replica_counts.insert_mut(key, 1),
+            }
+        }
+    }
+
+    fn unindex_replicas(&mut self, topic: &TopicName, replicas: &[BrokerId]) {
+        for key in replicas.iter().map(|id| (*id, Arc::clone(topic))) {
+            match self.replica_counts.get_mut(&key) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.replica_counts.remove_mut(&key),
+            }
+        }
+    }
+
     fn set_elr(&mut self, at: PartitionKey, elr: &[BrokerId]) {
         if elr.is_empty() {
-            if self.elr.contains_key(&at) {
-                Arc::make_mut(&mut self.elr).remove(&at);
-            }
+            self.elr.remove_mut(&at);
         } else {
-            Arc::make_mut(&mut self.elr).insert(at, elr.to_vec());
+            self.elr.insert_mut(at, elr.to_vec());
         }
     }
 
     fn set_recovery(&mut self, at: PartitionKey, recovery: Option<&ReplicaRecovery>) {
-        if let Some(recovery) = recovery {
-            Arc::make_mut(&mut self.recoveries).insert(at, recovery.clone());
-        } else if self.recoveries.contains_key(&at) {
-            Arc::make_mut(&mut self.recoveries).remove(&at);
+        match recovery {
+            Some(recovery) => self.recoveries.insert_mut(at, recovery.clone()),
+            None => _ = self.recoveries.remove_mut(&at),
         }
     }
 
@@ -358,34 +402,37 @@ impl MetadataImage {
         topic_id: TopicId,
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
-        let unknown = ApplyError::UnknownTopic { topic_id };
-        let name = self.topic_names.remove(&topic_id).ok_or(unknown.clone())?;
-        let topic = self.topics_by_name.remove(&name).ok_or(unknown)?;
+        let topic = self.topic_by_id(topic_id).cloned();
+        let topic = topic.ok_or(ApplyError::UnknownTopic { topic_id })?;
+        let name = Arc::clone(&topic.name);
+        self.remove_tiered_ranges(&topic);
+        self.topic_names.remove_mut(&topic_id);
+        self.topics_by_name.remove_mut(&name);
         self.partition_count -= topic.partitions.len();
-        for partition in (0..).take(topic.partitions.len()) {
-            self.set_elr(PartitionKey { topic_id, partition }, &[]);
-            self.set_recovery(PartitionKey { topic_id, partition }, None);
-            self.remove_move_mark(PartitionKey { topic_id, partition });
+        for (state, partition) in topic.partitions.iter().zip(0..) {
+            let key = PartitionKey { topic_id, partition };
+            self.unindex_replicas(&name, &state.replicas);
+            self.elr.remove_mut(&key);
+            self.recoveries.remove_mut(&key);
+            self.move_marks.remove_mut(&key);
+            self.damaged.remove_mut(&key);
         }
-        self.remove_tiered_ranges(topic_id);
-        self.remove_damage_marks(topic_id);
         if let Some(key) = collision_key(&name) {
-            let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();
+            let mut names = self.collisions.get(key.as_str()).cloned().unwrap_or_default();
             names.retain(|other| *other != name);
-            if !names.is_empty() {
-                self.collisions.insert(key.into(), names);
+            if names.is_empty() {
+                self.collisions.remove_mut(key.as_str());
+            } else {
+                self.collisions.insert_mut(key.into(), names);
             }
         }
         // Deleting a topic deletes its settings, as in Kafka's TopicsImage and ConfigurationsImage.
         let resource = ConfigResource::topic(&name);
-        if self.configs.contains_key(&resource) {
-            Arc::make_mut(&mut self.configs).remove(&resource);
+        if self.configs.remove_mut(&resource) {
             delta.changed_configs.insert(resource);
         }
         self.record_topic_deletion(topic_id);
-        delta.changed_partitions.remove(&name);
-        delta.created_topics.remove(&name);
-        delta.deleted_topics.push(topic);
+        delta.add_deletion(topic);
         Ok(())
     }
 
@@ -393,14 +440,15 @@ impl MetadataImage {
         let kind = ResourceType::from_code(r.resource_type)
             .ok_or(ApplyError::UnknownResourceType { code: r.resource_type })?;
         let resource = ConfigResource { kind, name: r.resource_name.clone() };
-        let configs = Arc::make_mut(&mut self.configs);
-        let settings = Arc::make_mut(configs.entry(resource.clone()).or_default());
+        let mut settings = self.config(&resource).map(|it| BTreeMap::clone(it)).unwrap_or_default();
         match &r.value {
             Some(value) => settings.insert(r.name.clone(), value.clone()),
             None => settings.remove(&r.name),
         };
         if settings.is_empty() {
-            configs.remove(&resource);
+            self.configs.remove_mut(&resource);
+        } else {
+            self.configs.insert_mut(resource.clone(), Arc::new(settings));
         }
         self.end_tiering_if_disabled(&resource);
         delta.changed_configs.insert(resource);
@@ -411,13 +459,15 @@ impl MetadataImage {
         let quotas = Arc::make_mut(&mut self.quotas);
         let mut entity = r.entity.clone();
         entity.sort();
-        if !r.remove {
-            quotas.entry(entity).or_default().insert(r.key.clone(), r.value);
-        } else if let Some(keys) = quotas.get_mut(&entity) {
-            keys.remove(&r.key);
-            if keys.is_empty() {
-                quotas.remove(&entity);
-            }
+        let mut keys = quotas.get(&entity).cloned().unwrap_or_default();
+        match r.remove {
+            true => keys.remove(&r.key),
+            false => keys.insert(r.key.clone(), r.value),
+        };
+        if keys.is_empty() {
+            quotas.remove_mut(&entity);
+        } else {
+            quotas.insert_mut(entity, keys);
         }
     }
 }

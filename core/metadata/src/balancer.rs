@@ -4,8 +4,6 @@
 //! Any change of a partition's replicas removes its mark. So a reassignment that an operator
 //! replaces is the operator's from then on.
 
-use std::sync::Arc;
-
 use ottla_wire::base::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +90,7 @@ impl MetadataImage {
     /// The number of the balancer's reassignments in progress.
     #[must_use]
     pub fn balancer_move_count(&self) -> usize {
-        self.move_marks.len()
+        self.move_marks.size()
     }
 
     /// Whether the balancer's default mode is `heal`. An upgrade or a takeover leaves it off.
@@ -102,13 +100,7 @@ impl MetadataImage {
     }
 
     pub(super) fn set_move_mark(&mut self, mark: MoveMark) {
-        Arc::make_mut(&mut self.move_marks).insert(mark.key, mark.reason);
-    }
-
-    pub(super) fn remove_move_mark(&mut self, key: PartitionKey) {
-        if self.move_marks.contains_key(&key) {
-            Arc::make_mut(&mut self.move_marks).remove(&key);
-        }
+        self.move_marks.insert_mut(mark.key, mark.reason);
     }
 
     pub(super) fn move_mark_records(&self) -> impl Iterator<Item = MetadataRecord> {
@@ -125,7 +117,7 @@ pub fn initial_balancer_mode(image: &MetadataImage) -> Option<MetadataRecord> {
 }
 
 /// A partition in the state on which the balancer has decided.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionVersion {
     /// The topic's id.
     pub topic_id: TopicId,
@@ -136,7 +128,7 @@ pub struct PartitionVersion {
 }
 
 /// A decision of the balancer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalancerChange {
     /// Starts a reassignment.
     Start {

@@ -2,6 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, TopicId};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::api_error::ApiError;
@@ -10,7 +11,7 @@ use super::elr::MIN_ISR;
 use super::image::{MetadataImage, ResourceType};
 use super::leaders::remove_from_isr;
 use super::names::is_internal_topic;
-use super::partition_ref::PartitionRef;
+use super::reassignment::completing_reassignments;
 use super::record::{
     BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, RegisterBrokerRecord,
 };
@@ -52,9 +53,9 @@ pub fn register_broker(
     // With a bucket, no two processes lead in one epoch. The uploader relies on that to tell a
     // restart from a start on an old copy of the disk.
     let uses_bucket = !image.timeline().id.is_nil();
-    let log_dirs = registration.log_dirs.clone();
+    let (log_dirs, is_fenced) = (registration.log_dirs.clone(), registration.fenced);
     records.push(MetadataRecord::RegisterBroker(registration));
-    for partition in replicas_on(image, broker) {
+    for partition in image.replicas_on(broker) {
         let directory = partition.directory_of(broker);
         let usable = directory.is_nil() || log_dirs.contains(&directory);
         let leads = partition.leader == broker;
@@ -67,6 +68,9 @@ pub fn register_broker(
             // would copy its empty log, so remove it from the leadership, the ISR and the ELR.
             let lost = [broker];
             records.extend(remove_from_isr(partition, &lost, &lost));
+        } else if is_fenced {
+            // A node that has become only a controller keeps its logs, but serves none of them.
+            records.extend(remove_from_isr(partition, &[broker], &[]));
         } else if may_lead || (leads && (unclean || uses_bucket)) {
             let mut record = partition.change();
             record.leader = Some(broker);
@@ -82,7 +86,7 @@ pub fn register_broker(
             records.push(MetadataRecord::PartitionChange(record));
         }
     }
-    records
+    completing_reassignments(image, records)
 }
 
 /// Permanently removes a broker from the cluster. Its replicas stay assigned until they are
@@ -129,14 +133,14 @@ pub fn log_dirs_failed(
             // anyway.
             log_dirs: (!usable.is_empty()).then(|| usable.clone()),
         })];
-    for partition in replicas_on(image, broker) {
+    for partition in image.replicas_on(broker) {
         let directory = partition.directory_of(broker);
         if !directory.is_nil() && !usable.contains(&directory) {
             let lost = [broker];
             records.extend(remove_from_isr(partition, &lost, &lost));
         }
     }
-    records
+    completing_reassignments(image, records)
 }
 
 /// Removes `broker` from the leadership and ISR of its replicas in the temporarily unwritable log
@@ -171,13 +175,13 @@ fn resign_matching(
     applies_to: impl Fn(TopicId) -> bool,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for partition in replicas_on(image, broker) {
+    for partition in image.replicas_on(broker) {
         let directory = partition.directory_of(broker);
         let mut isr = partition.isr.iter().filter(|id| **id != broker);
         if dirs.contains(&directory)
             && applies_to(partition.topic.id)
             && partition.isr.contains(&broker)
-            && isr.any(|id| image.is_alive(*id))
+            && isr.any(|id| partition.is_online(*id))
         {
             records.extend(remove_from_isr(partition, &[broker], &[]));
         }
@@ -186,7 +190,7 @@ fn resign_matching(
 }
 
 /// The log directory that a broker chose for one of its replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryAssignment {
     /// The topic id.
     pub topic_id: TopicId,
@@ -197,7 +201,8 @@ pub struct DirectoryAssignment {
 }
 
 /// Records the log directories that a broker chose for its replicas (KIP-858). A partition that was
-/// leaderless because its directory was missing gets a leader again.
+/// leaderless because its directory was missing gets a leader again, and a leader whose directory
+/// has failed meanwhile is replaced.
 #[must_use]
 pub fn assign_directories(
     image: &MetadataImage,
@@ -218,17 +223,16 @@ pub fn assign_directories(
         let mut record = partition.change();
         record.directories = Some(directories);
         let usable = image.broker(broker).is_some_and(|broker| broker.log_dirs.contains(directory));
-        if usable && !partition.has_leader() && partition.isr.contains(&broker) {
+        let may_lead = usable && image.is_alive(broker) && partition.isr.contains(&broker);
+        if may_lead && !partition.has_leader() {
             record.leader = Some(broker);
         }
         records.push(MetadataRecord::PartitionChange(record));
+        if !usable && partition.leader == broker {
+            records.extend(remove_from_isr(partition, &[broker], &[]));
+        }
     }
     records
-}
-
-/// The partitions that have a replica on `broker`.
-fn replicas_on(image: &MetadataImage, broker: BrokerId) -> impl Iterator<Item = PartitionRef<'_>> {
-    image.partition_refs().filter(move |partition| partition.replicas.contains(&broker))
 }
 
 /// The number of producer ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).

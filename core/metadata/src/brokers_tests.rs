@@ -154,3 +154,21 @@ fn a_node_that_is_only_a_controller_gets_no_replicas() {
     let manual = validate_manual(&image, &[BrokerId(1), BrokerId(9)], None);
     assert_eq!(manual.unwrap_err().code, ResponseError::InvalidReplicaAssignment);
 }
+
+#[test]
+fn a_node_that_has_become_only_a_controller_gives_up_its_partitions() {
+    let image = image();
+    let node = registration(vec![DIR_A, DIR_B]).controller_only();
+    let after = image.apply(&register_broker(&image, node, false, 1)).unwrap().0;
+    let [sole, replicated] = [0, 1].map(|index| after.partition("t", index).unwrap());
+    assert_eq!((sole.leader, &sole.isr[..]), (BrokerId(-1), &[BrokerId(1)][..]));
+    assert_eq!((replicated.leader, &replicated.isr[..]), (BrokerId(2), &[BrokerId(2)][..]));
+}
+
+#[test]
+fn an_unclean_election_passes_over_a_replica_on_a_failed_disk() {
+    let image = image();
+    let failed = image.apply(&log_dirs_failed(&image, BrokerId(1), vec![DIR_A])).unwrap().0;
+    let down = failed.apply(&crate::fence_brokers(&failed, &[BrokerId(2)])).unwrap().0;
+    assert_eq!(down.partition_ref(TOPIC, 1).unwrap().best_live_replica(&[]), None);
+}

@@ -15,7 +15,7 @@ use super::{MetadataImage, MetadataLevel, MetadataRecord, Timeline};
 const MAX_ANNOUNCEMENTS: usize = 8;
 
 /// Identifies a commit in the bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommitId {
     /// Its position in the chain.
     pub sequence: u64,
@@ -24,7 +24,7 @@ pub struct CommitId {
 }
 
 /// The cluster's intent to write the commit after `parent`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The head of the chain.
     pub parent: CommitId,
@@ -112,7 +112,7 @@ impl BucketFence {
 }
 
 /// An operator's order to replace the owner of the bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketTakeover {
     /// The owner's timeline. The order is void against any other.
     pub supersedes: Uuid,
@@ -221,7 +221,7 @@ impl BucketWriter {
 }
 
 /// A change of the [`BucketWriter`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum WriterChange {
     /// Announces a commit.
     Announce(Announcement),

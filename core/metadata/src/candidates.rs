@@ -1,4 +1,5 @@
-//! Ranks replicas by the metadata alone, for an election that cannot wait for their log reports.
+//! Which replicas may lead, and their rank by the metadata alone, for an election that cannot wait
+//! for their log reports.
 //!
 //! A replica had every committed record until it left the ISR, so the replica that left last lacks
 //! the fewest. The metadata image records when each replica left, as an [`IsrExit`], while it
@@ -27,6 +28,21 @@ pub(super) enum Evidence {
 }
 
 impl PartitionRef<'_> {
+    /// Whether the replica's broker is unfenced and its log directory is online. No other replica
+    /// may lead or join the ISR.
+    pub(super) fn is_online(&self, replica: BrokerId) -> bool {
+        let directory = self.directory_of(replica);
+        self.image.broker(replica).is_some_and(|broker| {
+            let dirs = &broker.log_dirs;
+            !broker.fenced && (directory.is_nil() || dirs.is_empty() || dirs.contains(&directory))
+        })
+    }
+
+    /// Whether `replica` can take over at once, with all committed records.
+    pub(super) fn is_in_sync_and_online(&self, replica: BrokerId) -> bool {
+        self.isr.contains(&replica) && self.is_online(replica)
+    }
+
     pub(super) fn isr_exit(&self, replica: BrokerId) -> Option<IsrExit> {
         self.isr_exits.iter().copied().find(|exit| exit.replica == replica)
     }
@@ -62,8 +78,7 @@ impl PartitionRef<'_> {
     /// committed records.
     pub(super) fn best_live_replica(&self, excluded: &[BrokerId]) -> Option<BrokerId> {
         self.most_recent_available(excluded).first().copied().or_else(|| {
-            let is_live =
-                |id| self.image.is_alive(id) && !self.is_unreadable(id) && !excluded.contains(&id);
+            let is_live = |id| self.is_available(id) && !excluded.contains(&id);
             self.best_replicas(is_live).first().copied()
         })
     }

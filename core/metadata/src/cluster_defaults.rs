@@ -64,8 +64,7 @@ impl MetadataImage {
     /// Whether `broker` is down and has no replicas, as after the balancer has replaced them.
     #[must_use]
     pub fn is_retired(&self, broker: BrokerId) -> bool {
-        self.broker(broker).is_some_and(|it| it.fenced)
-            && self.partition_refs().all(|it| !it.replicas.contains(&broker))
+        self.broker(broker).is_some_and(|it| it.fenced) && self.topics_on(broker).next().is_none()
     }
 
     /// Returns the record that replaces the defaults of `broker` until it starts again.

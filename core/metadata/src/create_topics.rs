@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::create_topics_response::{
-    CreatableTopicConfigs, CreatableTopicResult,
-};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{BrokerId, TopicId};
@@ -52,7 +50,7 @@ pub fn create_topics(
         };
         results.push(match planned {
             Ok(planned) => {
-                let result = success_result(context, topic, &planned);
+                let result = success_result(topic, &planned);
                 created.push(topic.name.as_str());
                 push_records(topic, planned, &mut records);
                 result
@@ -247,30 +245,15 @@ fn push_records(topic: &CreatableTopic, planned: PlannedTopic, records: &mut Vec
     records.extend(planned.partitions.into_iter().map(MetadataRecord::Partition));
 }
 
-fn success_result(
-    context: &DecisionContext<'_>,
-    topic: &CreatableTopic,
-    planned: &PlannedTopic,
-) -> CreatableTopicResult {
-    let configs = context.rules.effective_topic_config(&planned.settings);
-    let configs = configs
-        .into_iter()
-        .map(|config| {
-            CreatableTopicConfigs::default()
-                .with_name(StrBytes::from_string(config.name))
-                .with_value(config.value.map(StrBytes::from_string))
-                .with_read_only(config.read_only)
-                .with_config_source(config.source)
-                .with_is_sensitive(config.sensitive)
-        })
-        .collect();
+/// The result lacks the topic's settings, which depend on the broker that responds to the client.
+fn success_result(topic: &CreatableTopic, planned: &PlannedTopic) -> CreatableTopicResult {
     CreatableTopicResult::default()
         .with_name(topic.name.clone())
         .with_topic_id(planned.id)
         .with_error_message(None)
         .with_num_partitions(i32::try_from(planned.partitions.len()).unwrap_or(i32::MAX))
         .with_replication_factor(i16::try_from(planned.replication_factor).unwrap_or(i16::MAX))
-        .with_configs(Some(configs))
+        .with_configs(Some(Vec::new()))
 }
 
 fn error_result(name: &str, error: &ApiError) -> CreatableTopicResult {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionKey};
@@ -15,7 +16,7 @@ use super::reassignment::maybe_complete_reassignment;
 use super::record::MetadataRecord;
 
 /// What a broker says about its replica of a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamageMark {
     /// The partition.
     pub partition: TopicPartition,
@@ -93,23 +94,17 @@ impl MetadataImage {
     pub(super) fn set_damaged(&mut self, key: PartitionKey, mut replicas: Vec<BrokerId>) {
         let state = self.partition_ref(key.topic_id, key.partition);
         replicas.retain(|id| state.is_some_and(|it| it.replicas.contains(id)));
-        let damaged = Arc::make_mut(&mut self.damaged);
-        match replicas.is_empty() {
-            true => damaged.remove(&key),
-            false => damaged.insert(key, replicas),
-        };
+        if replicas.is_empty() {
+            self.damaged.remove_mut(&key);
+        } else {
+            self.damaged.insert_mut(key, replicas);
+        }
     }
 
     /// Drops the marks of the replicas that a partition no longer has.
     pub(super) fn prune_damaged(&mut self, key: PartitionKey) {
         if let Some(replicas) = self.damaged.get(&key) {
             self.set_damaged(key, replicas.clone());
-        }
-    }
-
-    pub(super) fn remove_damage_marks(&mut self, topic_id: TopicId) {
-        if self.damaged.keys().any(|key| key.topic_id == topic_id) {
-            Arc::make_mut(&mut self.damaged).retain(|key, _| key.topic_id != topic_id);
         }
     }
 

@@ -2,6 +2,7 @@
 //! for producers.
 
 use ottla_wire::base::{BrokerId, TopicPartition};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::image::{BrokerImage, MetadataImage};
@@ -12,7 +13,7 @@ use super::record::{MetadataRecord, RegisterBrokerRecord};
 const FEATURE: &str = "ottla.disk.pressure";
 
 /// How short of space a log directory is, or the best log directory of a broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskPressure {
     /// There is room for new replicas.
     None = 0,

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acl::Acls;
 use super::log_bound::LogBound;
 use super::mirror::Mirrors;
+use super::receipt::Receipt;
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramUser;
-use super::shared_map::SharedMap;
+use super::shared_map::{SharedMap, SortedMap};
 use super::tiered::TieredRange;
 
 /// The state built from the metadata log up to one offset.
@@ -27,14 +29,16 @@ pub struct MetadataImage {
     pub(super) topic_names: SharedMap<TopicId, TopicName>,
     pub(super) collisions: SharedMap<Arc<str>, Vec<TopicName>>,
     pub(super) partition_count: usize,
-    pub(super) move_marks: Arc<BTreeMap<PartitionKey, super::MoveReason>>,
-    pub(super) tiered: Arc<BTreeMap<PartitionKey, TieredRange>>,
-    pub(super) damaged: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
-    pub(super) scram_users: Arc<BTreeMap<Arc<str>, Arc<ScramUser>>>,
-    pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<BTreeMap<String, String>>>>,
+    /// How many replicas of each topic are on each broker.
+    pub(super) replica_counts: SortedMap<(BrokerId, TopicName), usize>,
+    pub(super) move_marks: SortedMap<PartitionKey, super::MoveReason>,
+    pub(super) tiered: SortedMap<PartitionKey, TieredRange>,
+    pub(super) damaged: SortedMap<PartitionKey, Vec<BrokerId>>,
+    pub(super) scram_users: SortedMap<Arc<str>, Arc<ScramUser>>,
+    pub(super) configs: SortedMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,
     pub(super) features: Arc<BTreeMap<String, i16>>,
-    pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
+    pub(super) quotas: Arc<Quotas>,
     pub(super) acls: Arc<Acls>,
     pub(super) timeline: super::Timeline,
     pub(super) bucket_writer: Arc<super::BucketWriter>,
@@ -42,8 +46,9 @@ pub struct MetadataImage {
     pub(super) next_producer_id: ProducerId,
     pub(super) min_producer_id: ProducerId,
     pub(super) min_unrotated_producer_id: ProducerId,
-    pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
-    pub(super) recoveries: Arc<BTreeMap<PartitionKey, ReplicaRecovery>>,
+    pub(super) elr: SortedMap<PartitionKey, Vec<BrokerId>>,
+    pub(super) recoveries: SortedMap<PartitionKey, ReplicaRecovery>,
+    pub(super) receipts: SortedMap<BrokerId, Receipt>,
 }
 
 /// Identifies a partition in the image's sparse maps, such as `elr`, which have entries for only a
@@ -57,6 +62,9 @@ pub(super) struct PartitionKey {
 /// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
 
+/// The client quotas, by entity and key.
+pub type Quotas = SortedMap<QuotaEntity, BTreeMap<String, f64>>;
+
 /// The metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicImage {
@@ -64,8 +72,8 @@ pub struct TopicImage {
     pub name: TopicName,
     /// The topic id.
     pub id: TopicId,
-    /// The partitions, indexed by partition number.
-    pub partitions: Vec<PartitionImage>,
+    /// The partitions, indexed by partition number. Images share those that have not changed.
+    pub partitions: Vec<Arc<PartitionImage>>,
 }
 
 /// The metadata of a partition.
@@ -167,7 +175,7 @@ impl BrokerImage {
 }
 
 /// The type of resource that a setting belongs to, with Kafka's codes (`ConfigResource.Type`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ResourceType {
     /// A topic (2).
     Topic,
@@ -209,7 +217,7 @@ impl ResourceType {
 }
 
 /// A resource that has settings, such as a topic or a broker.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConfigResource {
     /// The resource type.
     pub kind: ResourceType,
@@ -279,18 +287,25 @@ impl MetadataImage {
     /// Partition `partition` of the topic named `name`.
     #[must_use]
     pub fn partition(&self, name: &str, partition: i32) -> Option<&PartitionImage> {
-        self.topic(name)?.partitions.get(usize::try_from(partition).ok()?)
+        Some(self.topic(name)?.partitions.get(usize::try_from(partition).ok()?)?)
     }
 
     /// All topics, in no particular order.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.topics_by_name.iter().map(|(_, topic)| topic)
+        self.topics_by_name.values()
+    }
+
+    /// The topics that have a replica on `broker`, by name.
+    pub fn topics_on(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<TopicImage>> {
+        let counts = self.replica_counts.range((broker, TopicName::default())..);
+        let keys = counts.map(|(key, _)| key).take_while(move |(id, _)| *id == broker);
+        keys.filter_map(|(_, name)| self.topic(name))
     }
 
     /// The number of topics.
     #[must_use]
     pub fn topic_count(&self) -> usize {
-        self.topics_by_name.len()
+        self.topics_by_name.size()
     }
 
     /// The total number of partitions in all topics.
@@ -364,7 +379,7 @@ impl MetadataImage {
 
     /// The client quotas, by entity. Images share the allocation until a quota changes.
     #[must_use]
-    pub fn quotas(&self) -> &Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>> {
+    pub fn quotas(&self) -> &Arc<Quotas> {
         &self.quotas
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName, TopicPartition};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, ResourceType, TopicImage};
@@ -15,7 +16,7 @@ use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 use super::scram::{ScramChange, replace_scram};
 
 /// A topic whose partition logs were found on disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportedTopic {
     /// The topic name.
     pub name: TopicName,
@@ -28,12 +29,13 @@ pub struct ImportedTopic {
 }
 
 /// The metadata to import.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MetadataImport {
     /// The topics to import.
     pub topics: Vec<ImportedTopic>,
     /// Non-topic records from the lost metadata log: ACLs, quotas and the settings of other
     /// resources.
+    #[serde(with = "as_in_the_log")]
     pub others: Vec<MetadataRecord>,
     /// The SCRAM credentials of the lost metadata log; `None` if it never had any.
     pub scram_users: Option<Vec<ScramChange>>,
@@ -97,6 +99,27 @@ impl MetadataImport {
     }
 }
 
+/// Serializes records in the encoding of the metadata log.
+mod as_in_the_log {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::{MetadataRecord, decode_records, encode_records};
+
+    pub(super) fn serialize<S: Serializer>(
+        records: &[MetadataRecord],
+        out: S,
+    ) -> Result<S::Ok, S::Error> {
+        encode_records(records).serialize(out)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(
+        input: D,
+    ) -> Result<Vec<MetadataRecord>, D::Error> {
+        decode_records(&Vec::<u8>::deserialize(input)?).map_err(D::Error::custom)
+    }
+}
+
 /// Returns the records that create the imported topics, with all partitions on `broker`.
 /// `configs_of` supplies the settings of a topic whose own settings are lost.
 #[must_use]
@@ -121,6 +144,7 @@ pub fn import_metadata(
             .filter(|_| is_lost)
             .flat_map(|users| replace_scram(image, users)),
     );
+    let is_fenced = image.broker(broker).is_some_and(|it| it.fenced);
     let mut losses = LossReport::default();
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
@@ -162,7 +186,8 @@ pub fn import_metadata(
                 recovery: None,
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
-                leader: broker,
+                // A broker that was fenced meanwhile is elected when it registers again.
+                leader: if is_fenced { BrokerId(-1) } else { broker },
                 leader_recovery_state: 0,
                 // Bump the epoch so that new records are not mistaken for an earlier leader's.
                 leader_epoch: LeaderEpoch(before.0.saturating_add(1)),

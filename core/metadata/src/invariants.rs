@@ -15,24 +15,32 @@ pub(super) fn assert_preserved(before: &MetadataImage, after: &MetadataImage, de
     for id in &delta.changed_brokers {
         if let Some((old, new)) = before.broker(*id).zip(after.broker(*id)) {
             assert!(new.epoch >= old.epoch, "broker {id}: the broker epoch decreases");
+            if new.fenced != old.fenced || new.log_dirs != old.log_dirs {
+                let led = after.replicas_on(*id).filter(|it| it.leader == *id);
+                led.for_each(|partition| assert_valid_change(before, partition));
+            }
         }
     }
     for (name, indexes) in &delta.changed_partitions {
         let Some(topic) = after.topic(name) else { continue };
-        for new in indexes.iter().filter_map(|index| after.partition_ref(topic.id, *index)) {
-            let old = before.partition_ref(topic.id, new.index);
-            let broken = transition_violation(old, new);
-            assert!(
-                broken.is_none(),
-                "partition {name}-{}: {}: {:?} becomes {:?} with ELR {:?}",
-                new.index,
-                broken.unwrap_or_default(),
-                old.as_deref(),
-                *new,
-                new.elr(),
-            );
-        }
+        let changed = indexes.iter().filter_map(|index| after.partition_ref(topic.id, *index));
+        changed.for_each(|partition| assert_valid_change(before, partition));
     }
+}
+
+fn assert_valid_change(before: &MetadataImage, new: PartitionRef<'_>) {
+    let old = before.partition_ref(new.topic.id, new.index);
+    let broken = transition_violation(old, new);
+    assert!(
+        broken.is_none(),
+        "partition {}-{}: {}: {:?} becomes {:?} with ELR {:?}",
+        new.topic.name,
+        new.index,
+        broken.unwrap_or_default(),
+        old.as_deref(),
+        *new,
+        new.elr(),
+    );
 }
 
 fn transition_violation(
@@ -62,6 +70,8 @@ pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
         None
     } else if partition.has_leader() && !is_led_from_isr {
         Some("the leader is not in the ISR")
+    } else if partition.has_leader() && !partition.is_online(partition.leader) {
+        Some("the leader is fenced, or its log directory is offline")
     } else if !are_replicas(&partition.isr) {
         Some("an ISR member is not a replica")
     } else if !are_replicas(partition.elr()) {

@@ -18,8 +18,8 @@ fn image_with(partition: PartitionRecord) -> MetadataImage {
 
 /// Submits a decision as the controller does, and returns the resulting image.
 fn decide(image: &MetadataImage, records: Vec<MetadataRecord>) -> MetadataImage {
-    let mut pipeline = Pipeline::new(image.clone().into());
-    pipeline.decided(records, (), &mut Vec::new()).unwrap();
+    let mut pipeline = Pipeline::<()>::new(image.clone().into());
+    pipeline.stage(records).unwrap();
     (**pipeline.tip()).clone()
 }
 
@@ -33,6 +33,15 @@ fn decide_change(edit: impl FnOnce(&mut PartitionChangeRecord)) {
 #[should_panic(expected = "the leader is not in the ISR")]
 fn a_leader_outside_the_isr_is_caught() {
     decide_change(|record| record.isr = Some(ids(&[2])));
+}
+
+#[test]
+#[should_panic(expected = "the leader is fenced")]
+fn a_leader_that_keeps_its_partition_when_it_is_fenced_is_caught() {
+    let image = image_with(placed(TOPIC, 0, &[1, 2]));
+    let mut records = fence_brokers(&image, &ids(&[1]));
+    records.truncate(1);
+    decide(&image, records);
 }
 
 #[test]
@@ -77,7 +86,7 @@ fn brokers() -> impl Strategy<Value = Vec<i32>> {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let step = (0..22u8, 1..=5, brokers(), any::<bool>());
+    let step = (0..25u8, 1..=5, brokers(), any::<bool>());
     let step = step.prop_map(|(kind, broker, brokers, flag)| Step { kind, broker, brokers, flag });
     prop::collection::vec(step, 0..60)
 }
@@ -111,8 +120,19 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
         };
         vec![MetadataRecord::Config(record)]
     };
+    let directory = Uuid::from_u128(1 + u128::from(step.flag));
     match step.kind {
         0 => fence_brokers(image, &others),
+        22 => {
+            let MetadataRecord::RegisterBroker(record) = broker(id.0, None) else { panic!() };
+            register_broker(image, record.controller_only(), step.flag, 1)
+        }
+        // The brokers have two directories, and either may fail or be chosen.
+        23 => log_dirs_failed(image, id, vec![directory]),
+        24 => {
+            let chosen = DirectoryAssignment { topic_id: TOPIC, partition: 0, directory };
+            assign_directories(image, id, &[chosen])
+        }
         1 | 2 => {
             let MetadataRecord::RegisterBroker(record) = broker(id.0, None) else { panic!() };
             register_broker(image, record, step.flag, 1)
@@ -126,7 +146,7 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
             let name = METADATA_LEVEL_FEATURE.to_owned();
             vec![MetadataRecord::FeatureLevel { name, level: MetadataLevel::LATEST.0 }]
         }
-        17.. => {
+        17..=21 => {
             let epochs =
                 vec![EpochStart { epoch: LeaderEpoch(step.flag.into()), start: Offset(0) }];
             let log =
@@ -159,7 +179,11 @@ proptest! {
         let mut image = image_with(placed(TOPIC, 0, &[1, 2, 3]));
         for step in &steps {
             image = decide(&image, records_of(&image, step));
-            prop_assert_eq!(violation(image.partition_ref(TOPIC, 0).unwrap()), None);
+            let partition = image.partition_ref(TOPIC, 0).unwrap();
+            prop_assert_eq!(violation(partition), None);
+            for id in ids(&[1, 2, 3, 4, 5]) {
+                prop_assert_eq!(image.topics_on(id).count() == 1, partition.replicas.contains(&id));
+            }
         }
         let snapshot = decode_records(&encode_records(&image.to_records())).unwrap();
         prop_assert_eq!(MetadataImage::default().apply(&snapshot).unwrap().0, image);

@@ -1,13 +1,14 @@
 //! Leader election and ISR changes when brokers are fenced, lag or return.
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId};
+use serde::{Deserialize, Serialize};
 
 use super::decision::Draft;
 use super::image::MetadataImage;
 use super::level::MetadataLevel;
 use super::loss::resign_leader;
 use super::partition_ref::PartitionRef;
-use super::reassignment::maybe_complete_reassignment;
+use super::reassignment::{completing_reassignments, maybe_complete_reassignment};
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord};
 
 /// Fences brokers that are down or shutting down: moves their leaderships to other ISR members and
@@ -29,8 +30,10 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
     if records.is_empty() {
         return records;
     }
-    records.extend(image.partition_refs().filter_map(|it| remove_from_isr(it, gone, &[])));
-    records
+    let affected = image.partitions_of(gone.iter().flat_map(|id| image.topics_on(*id)));
+    let affected = affected.filter(|it| it.replicas.iter().any(|id| gone.contains(id)));
+    records.extend(affected.filter_map(|it| remove_from_isr(it, gone, &[])));
+    completing_reassignments(image, records)
 }
 
 /// Fences a broker that is about to stop, and records that it announced this. A log directory that
@@ -54,7 +57,6 @@ pub(super) fn remove_from_isr(
     gone: &[BrokerId],
     lost: &[BrokerId],
 ) -> Option<MetadataRecord> {
-    let image = partition.image;
     let is_affected = partition.replicas.iter().any(|id| gone.contains(id));
     if partition.is_merging() && is_affected {
         let record = partition.interrupt_merge(partition.recovery());
@@ -70,7 +72,7 @@ pub(super) fn remove_from_isr(
         let may_lead = |from: &[BrokerId]| {
             let may = |id: &&BrokerId| from.contains(id) || Bug::OutOfSyncLeader.is_planted();
             let mut candidates = partition.replicas.iter().filter(may);
-            candidates.find(|id| !gone.contains(id) && image.is_alive(**id)).copied()
+            candidates.find(|id| !gone.contains(id) && partition.is_online(**id)).copied()
         };
         let next = may_lead(&isr).or_else(|| {
             let unclean = || {
@@ -108,18 +110,18 @@ pub fn elect_preferred_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
             continue;
         }
         let Some(preferred) = partition.replicas.first().copied() else { continue };
-        let may_lead = image.is_alive(preferred) && partition.isr.contains(&preferred);
+        let may_lead = partition.is_in_sync_and_online(preferred);
         if partition.has_leader() && partition.leader != preferred && may_lead {
             let mut record = partition.change();
             record.leader = Some(preferred);
             records.push(MetadataRecord::PartitionChange(record));
         }
     }
-    records
+    completing_reassignments(image, records)
 }
 
 /// A leader's request that another ISR member lead, because its own log is damaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
     /// The topic id.
     pub topic_id: TopicId,
@@ -139,12 +141,12 @@ pub fn hand_over(image: &MetadataImage, handover: &Handover) -> Option<MetadataR
     let partition = image.partition_ref(topic_id, partition)?;
     let mut record = partition.change();
     record.leader = Some(to);
-    (partition.leader_epoch == leader_epoch && partition.isr.contains(&to) && image.is_alive(to))
+    (partition.leader_epoch == leader_epoch && partition.is_in_sync_and_online(to))
         .then_some(MetadataRecord::PartitionChange(record))
 }
 
 /// A partition leader's request to change the ISR.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrChange {
     /// The topic id.
     pub topic_id: TopicId,
@@ -176,7 +178,7 @@ pub fn alter_isr(
         let may_join = |id: &BrokerId| {
             let same_epoch = image.broker(*id).map(|it| it.epoch) == change.joining_epoch;
             partition.isr.contains(id)
-                || (partition.replicas.contains(id) && image.is_alive(*id) && same_epoch)
+                || (partition.replicas.contains(id) && partition.is_online(*id) && same_epoch)
         };
         let is_leader = partition.leader == leader && partition.leader_epoch == change.leader_epoch;
         if is_leader && change.to.is_empty() {

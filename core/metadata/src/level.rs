@@ -58,8 +58,10 @@ impl MetadataLevel {
     pub const BALANCER: Self = Self(8);
     /// Adds topics that are left out of the backup, which an older coordinator would wait for.
     pub const BACKUP_EXCLUSION: Self = Self(8);
+    /// Adds the forwarding of commands to the active controller, and their receipts.
+    pub const FORWARDING: Self = Self(9);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::BUCKET_OWNER;
+    pub const LATEST: Self = Self::FORWARDING;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {

@@ -49,7 +49,7 @@ fn the_level_rises_when_every_node_and_voter_supports_it() {
 
 #[test]
 fn transactions_start_when_the_last_node_supports_them() {
-    let version = |image: &MetadataImage| image.versioned_features().map(|it| it.finalized)[5];
+    let version = |image: &MetadataImage| image.versioned_features().map(|it| it.finalized)[7];
     let features = vec![(METADATA_LEVEL_FEATURE.to_owned(), 1, 2)];
     let behind = MetadataRecord::RegisterBroker(RegisterBrokerRecord { features, ..upgraded(3) });
     for (records, expected) in [(vec![behind], 0), (Vec::new(), 2)] {

@@ -45,6 +45,7 @@ mod placement;
 mod producer_ids;
 pub mod quota;
 mod reassignment;
+mod receipt;
 mod record;
 mod record_codec;
 mod recovery;
@@ -93,7 +94,7 @@ pub use entry::{
     encode_snapshot,
 };
 pub use image::{
-    BrokerImage, ConfigResource, MetadataImage, PartitionImage, QuotaEntity, ResourceType,
+    BrokerImage, ConfigResource, MetadataImage, PartitionImage, QuotaEntity, Quotas, ResourceType,
     TopicImage,
 };
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
@@ -106,7 +107,7 @@ pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use lineage::Lineage;
 pub use log_bound::{BoundReport, BoundRequest, LogBound, record_log_bounds};
 pub use log_extent::{EpochRange, EpochStart, LogExtent};
-pub use loss::{LogCondition, LossReport, register_with_losses};
+pub use loss::{KnownPartitions, LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
 pub use names::{
     CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
@@ -118,6 +119,7 @@ pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
 pub use producer_ids::{replace_ids_after_election, skip_past_producer_ids};
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
+pub use receipt::Receipt;
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
@@ -128,7 +130,7 @@ pub use recovery::{
     AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
 pub use restored::{ABANDONED_TIMELINES_TAG, MetadataRestore};
-pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
+pub use rules::{ConfigRules, TopicDefaults};
 pub use saved_topics::{BACKUP_EXCLUDE, excludes_from_backup};
 pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
 pub use successor::{raise_leader_epoch, skip_producer_ids};

@@ -4,12 +4,13 @@
 //! all replicas. A lineage therefore decides for any batch whether it belongs to the log.
 
 use ottla_wire::base::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
 
 use super::log_extent::{EpochRange, LogExtent};
 
 /// The offsets of each leader epoch, both ascending. No replica has the offsets between two ranges,
 /// and some inside a range may be lost too.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage(Vec<EpochRange>);
 
 impl Lineage {

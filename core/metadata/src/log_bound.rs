@@ -7,6 +7,7 @@
 //! the fenced replica has nothing more.
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::image::{BrokerImage, MetadataImage};
 use super::level::MetadataLevel;
@@ -39,7 +40,7 @@ impl LogBound {
 }
 
 /// A fenced replica whose [`LogBound`] the leader has yet to record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundRequest {
     /// The partition.
     pub partition: TopicPartition,
@@ -51,7 +52,7 @@ pub struct BoundRequest {
 }
 
 /// A leader's response to a [`BoundRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BoundReport {
     /// The request.
     pub request: BoundRequest,
@@ -63,7 +64,7 @@ impl MetadataImage {
     /// The bounds that `leader` has to record.
     #[must_use]
     pub fn bound_requests(&self, leader: BrokerId) -> Vec<BoundRequest> {
-        let led = self.partition_refs().filter(|it| it.leader == leader);
+        let led = self.replicas_on(leader).filter(|it| it.leader == leader);
         led.flat_map(|it| it.bound_requests()).collect()
     }
 

@@ -1,9 +1,10 @@
 //! The summary of a replica's log that is compared in a replica recovery.
 
 use ottla_wire::base::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
 
 /// The extent of a replica's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogExtent {
     /// The log start offset.
     pub start: Offset,
@@ -20,7 +21,7 @@ pub struct LogExtent {
 }
 
 /// Offsets that the leader of one epoch wrote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochRange {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
@@ -31,7 +32,7 @@ pub struct EpochRange {
 }
 
 /// The first offset of a leader epoch in a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStart {
     /// The leader epoch.
     pub epoch: LeaderEpoch,

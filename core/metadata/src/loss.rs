@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::{BrokerId, Bug, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::brokers::register_broker;
 use super::decision::Draft;
@@ -47,7 +48,7 @@ fn names_legacy_loss(features: &[(String, i16, i16)]) -> bool {
 }
 
 /// The condition of a replica's log when its broker starts, from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LogCondition {
     /// The log was closed cleanly by the broker's previous process.
     #[default]
@@ -58,14 +59,48 @@ pub enum LogCondition {
     /// Records may be missing, as after a power loss or a failed fsync. Those that remain were in
     /// the log when [`LossReport::previous`] was current or later, because truncations are synced.
     Incomplete,
+    /// The log's volume was remounted, so it may be a snapshot from any moment of the broker's last
+    /// registered run.
+    MaybeRestored,
     /// The log may be a copy of any age, and so may also have records that were truncated since.
     Restored,
     /// The log is gone.
     Lost,
 }
 
+/// The state of some partitions at an earlier time.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct KnownPartitions(BTreeMap<TopicId, BTreeMap<i32, KnownPartition>>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct KnownPartition {
+    partition_epoch: i32,
+    complete_replicas: Vec<BrokerId>,
+}
+
+impl KnownPartitions {
+    /// What `earlier` says about the partitions that `current` places on `broker`.
+    #[must_use]
+    pub fn new(earlier: &MetadataImage, current: &MetadataImage, broker: BrokerId) -> Self {
+        let mut topics: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        let hosted = current.replicas_on(broker);
+        for known in hosted.filter_map(|it| earlier.partition_ref(it.topic.id, it.index)) {
+            let state = KnownPartition {
+                partition_epoch: known.partition_epoch,
+                complete_replicas: known.complete_replicas().collect(),
+            };
+            topics.entry(known.topic.id).or_default().insert(known.index, state);
+        }
+        Self(topics)
+    }
+
+    fn get(&self, partition: PartitionRef<'_>) -> Option<&KnownPartition> {
+        self.0.get(&partition.topic.id)?.get(&partition.index)
+    }
+}
+
 /// The condition of all logs of a starting broker.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LossReport {
     /// The condition of individual logs.
     pub logs: BTreeMap<TopicPartition, LogCondition>,
@@ -73,8 +108,8 @@ pub struct LossReport {
     pub others: LogCondition,
     /// The logs with batches behind a lost page. They are at best incomplete.
     pub pending: BTreeSet<TopicPartition>,
-    /// The metadata as the broker's previous process knew it.
-    pub previous: Arc<MetadataImage>,
+    /// The broker's partitions as its previous process knew them.
+    pub previous: KnownPartitions,
     /// The nodes that the active controller currently hears from. The metadata does not tell yet
     /// if several went down at once.
     pub running: Vec<BrokerId>,
@@ -118,7 +153,7 @@ impl LossReport {
         image: &MetadataImage,
         broker: BrokerId,
     ) -> Vec<MetadataRecord> {
-        let pending = image.partition_refs().filter(|it| self.must_merge(*it, broker));
+        let pending = image.replicas_on(broker).filter(|it| self.must_merge(*it, broker));
         pending.filter_map(|it| self.demote(it, broker)).collect()
     }
 
@@ -126,7 +161,7 @@ impl LossReport {
         let loss = Loss {
             broker,
             condition: self.condition_of(partition),
-            known_epoch: self.known_epoch(partition),
+            known_epoch: self.known_epoch(partition, broker),
             complete_before: self.complete_before(partition),
             running: &self.running,
         };
@@ -135,17 +170,26 @@ impl LossReport {
 
     /// The last partition epoch that the log has seen. A snapshot of a volume looks like a power
     /// loss, but the metadata in it shows its age.
-    fn known_epoch(&self, partition: PartitionRef<'_>) -> i32 {
-        let known = self.previous.partition_ref(partition.topic.id, partition.index);
-        let known = known.filter(|_| self.condition_of(partition) < LogCondition::Restored);
-        known.map_or(Suspect::UNDATED, |it| it.partition_epoch)
+    fn known_epoch(&self, partition: PartitionRef<'_>, broker: BrokerId) -> i32 {
+        let known = match self.condition_of(partition) {
+            LogCondition::Intact | LogCondition::Crashed | LogCondition::Incomplete => {
+                self.previous.get(partition).map(|it| it.partition_epoch)
+            }
+            // A snapshot of the last run is no older than the date from an earlier registration.
+            // A date after the ISR exit may instead have been set during that run (see `elr.rs`).
+            LogCondition::MaybeRestored => partition
+                .isr_exit(broker)
+                .and_then(|exit| exit.suspect_after.filter(|date| *date <= exit.partition_epoch)),
+            LogCondition::Restored | LogCondition::Lost => None,
+        };
+        known.unwrap_or(Suspect::UNDATED)
     }
 
     /// The replicas that the broker's previous process knew to be complete. The current metadata
     /// does not tell, because it also drops replicas that went down together with this one.
     fn complete_before(&self, partition: PartitionRef<'_>) -> Vec<BrokerId> {
-        let known = self.previous.partition_ref(partition.topic.id, partition.index);
-        known.map_or_else(|| partition.replicas.clone(), |it| it.complete_replicas().collect())
+        let known = self.previous.get(partition);
+        known.map_or_else(|| partition.replicas.clone(), |it| it.complete_replicas.clone())
     }
 }
 
@@ -160,15 +204,15 @@ pub fn register_with_losses(
     let (broker, unclean) = (registration.broker_id, !losses.is_intact());
     let mut draft = Draft::new(image);
     let is_affected =
-        |it: &PartitionRef<'_>| is_replicated_on(*it, broker) || losses.must_merge(*it, broker);
-    for partition in image.partition_refs().filter(|it| unclean && is_affected(it)) {
+        |it: &PartitionRef<'_>| it.replicas.len() > 1 || losses.must_merge(*it, broker);
+    for partition in image.replicas_on(broker).filter(|it| unclean && is_affected(it)) {
         if let Some(record) = losses.demote(partition, broker) {
             draft.push(record);
         }
     }
     let is_new_legacy_loss = names_legacy_loss(&registration.features)
         && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
-    let hosted = image.partition_refs().filter(|it| it.replicas.contains(&broker));
+    let hosted = image.replicas_on(broker);
     let evidence = hosted.map(|partition| ProducerEvidence {
         condition: losses.condition_of(partition),
         peers: peers_of(partition, broker),
@@ -208,10 +252,6 @@ fn peers_of(partition: PartitionRef<'_>, broker: BrokerId) -> Peers {
     } else {
         Peers::Complete
     }
-}
-
-fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
-    partition.replicas.len() > 1 && partition.replicas.contains(&broker)
 }
 
 /// The possible loss of records from one replica.

@@ -2,7 +2,7 @@
 //! [`super::loss`] gathers the evidence and writes the records. The first matching row of each
 //! table applies.
 
-use super::loss::LogCondition::{self, Crashed, Incomplete, Intact, Lost, Restored};
+use super::loss::LogCondition::{self, Crashed, Incomplete, Intact, Lost, MaybeRestored, Restored};
 use super::producer_ids::PossibleLoss;
 
 /// How far a partition depends on a replica.
@@ -49,7 +49,7 @@ impl Demotion {
             (_, Involved | Dispensable, _) => Self::Remove,
             (Crashed, LastComplete, _) => Self::Keep,
             (Lost, LastComplete, Fallback::UncleanElection) => Self::Replace,
-            (Incomplete | Restored | Lost, LastComplete, _) => Self::Recover,
+            (Incomplete | MaybeRestored | Restored | Lost, LastComplete, _) => Self::Recover,
         }
     }
 }
@@ -88,7 +88,7 @@ impl ProducerEvidence {
             // The election judges this log. That of an earlier release cannot wait for it, because
             // the level may rise by then, and an only replica leads again without one.
             Self { peers: Peers::Behind, rotates_ids: true, .. } => PossibleLoss::Nothing,
-            Self { condition: Restored | Lost, .. } => PossibleLoss::Anything,
+            Self { condition: MaybeRestored | Restored | Lost, .. } => PossibleLoss::Anything,
             Self { condition: Incomplete, .. } => PossibleLoss::Unsynced,
             Self { condition: Intact | Crashed, .. } => PossibleLoss::Nothing,
         }
@@ -99,19 +99,20 @@ impl ProducerEvidence {
 mod tests {
     use super::*;
 
-    const CONDITIONS: [LogCondition; 5] = [Intact, Crashed, Incomplete, Restored, Lost];
+    const CONDITIONS: [LogCondition; 6] =
+        [Intact, Crashed, Incomplete, MaybeRestored, Restored, Lost];
 
     #[test]
     fn every_combination_has_its_demotion() {
         use Demotion::{Keep, Recover, Remove, Replace};
         use Fallback::{Comparison, UncleanElection, Upgrade};
         use Reliance::{Dispensable, Involved, LastComplete};
-        let removed = [Keep, Remove, Remove, Remove, Remove];
+        let removed = [Keep, Remove, Remove, Remove, Remove, Remove];
         for (reliance, fallback, expected) in [
-            (LastComplete, Comparison, [Keep, Recover, Recover, Recover, Recover]),
-            (LastComplete, UncleanElection, [Keep, Keep, Recover, Recover, Replace]),
-            (LastComplete, Upgrade, [Keep, Keep, Recover, Recover, Recover]),
-            (Involved, Comparison, [Keep, Recover, Recover, Recover, Recover]),
+            (LastComplete, Comparison, [Keep, Recover, Recover, Recover, Recover, Recover]),
+            (LastComplete, UncleanElection, [Keep, Keep, Recover, Recover, Recover, Replace]),
+            (LastComplete, Upgrade, [Keep, Keep, Recover, Recover, Recover, Recover]),
+            (Involved, Comparison, [Keep, Recover, Recover, Recover, Recover, Recover]),
             (Involved, UncleanElection, removed),
             (Involved, Upgrade, removed),
             (Dispensable, Comparison, removed),
@@ -134,9 +135,9 @@ mod tests {
                 let is_judged_now = is_transaction_log
                     && (peers == Peers::Absent || !rotates_ids && has_no_complete_peer);
                 let expected = match (is_new_legacy_loss && has_no_complete_peer, is_judged_now) {
-                    (true, _) => [Anything; 5],
-                    (false, true) => [Nothing, Nothing, Unsynced, Anything, Anything],
-                    (false, false) => [Nothing; 5],
+                    (true, _) => [Anything; 6],
+                    (false, true) => [Nothing, Nothing, Unsynced, Anything, Anything, Anything],
+                    (false, false) => [Nothing; 6],
                 };
                 let evidence = CONDITIONS.map(|condition| ProducerEvidence {
                     condition,

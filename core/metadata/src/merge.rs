@@ -6,6 +6,7 @@
 //! replica fails meanwhile, the logs are compared again.
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionImage};
@@ -17,7 +18,7 @@ use super::record::{MetadataRecord, PartitionChangeRecord};
 use super::recovery::{ReplicaRecovery, ReplicaReport};
 
 /// A merge that an elected replica has to finish before it leads.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingMerge {
     /// The partition.
     pub partition: TopicPartition,

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::Arc;
 
-use ottla_wire::base::TopicId;
+use ottla_wire::base::{BrokerId, TopicId};
 
 use super::image::{MetadataImage, PartitionImage, TopicImage};
 use super::record::PartitionChangeRecord;
@@ -42,7 +43,20 @@ impl MetadataImage {
 
     /// All partitions, ordered by topic name so that decisions are deterministic.
     pub(super) fn partition_refs(&self) -> impl Iterator<Item = PartitionRef<'_>> {
-        let topics: BTreeMap<_, _> = self.topics().map(|topic| (&topic.name, &**topic)).collect();
+        self.partitions_of(self.topics())
+    }
+
+    /// The partitions that have a replica on `broker`, in the same order.
+    pub(super) fn replicas_on(&self, broker: BrokerId) -> impl Iterator<Item = PartitionRef<'_>> {
+        self.partitions_of(self.topics_on(broker)).filter(move |it| it.replicas.contains(&broker))
+    }
+
+    /// The partitions of `topics`, which may repeat, in the same order.
+    pub(super) fn partitions_of<'a>(
+        &'a self,
+        topics: impl Iterator<Item = &'a Arc<TopicImage>>,
+    ) -> impl Iterator<Item = PartitionRef<'a>> {
+        let topics: BTreeMap<_, _> = topics.map(|topic| (&topic.name, &**topic)).collect();
         topics.into_values().flat_map(move |topic| {
             let partitions = topic.partitions.iter().zip(0..);
             partitions.map(move |(state, index)| PartitionRef { image: self, topic, index, state })

@@ -1,15 +1,14 @@
-//! The write pipeline of the controller: decide on the latest state, write, commit, apply, respond.
+//! The write pipeline of the controller: decide on the latest state, write, commit.
 //!
 //! One metadata log entry is in flight at a time. The records of decisions (handled requests) made
 //! meanwhile are batched into the next entry, so a burst of requests needs only one fsync. Each
 //! decision is based on the state that all earlier entries will produce, so if an entry fails to be
 //! written, all later ones fail too.
 //!
-//! When several nodes act as controller, each on its own copy of the metadata, an entry is only
-//! written if it directly follows the entry it was based on. If another node's entry was written
-//! first, the node handles its requests again on the newer metadata.
+//! In a cluster, an entry is only written if it directly follows the entry that it was based on,
+//! because another node may have become the active controller. If another node's entry was written
+//! first, the requests are handled again on the newer metadata.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_wire::base::Offset;
@@ -24,22 +23,20 @@ use super::record::MetadataRecord;
 pub enum PipelineOutput<W> {
     /// Write these records as one entry.
     Propose(Vec<MetadataRecord>),
-    /// Send the waiter its response.
-    Release(W),
+    /// The waiter's decision holds in the image at this offset, which is committed.
+    Committed(W, Offset),
     /// Tell the waiter that the write failed.
     Fail(W),
 }
 
 /// Tracks the records of the controller's decisions, and the requests that wait for them, until the
-/// records are committed and applied.
+/// records are committed.
 #[derive(Debug)]
 pub struct Pipeline<W> {
     tip: Arc<MetadataImage>,
     pending_records: Vec<MetadataRecord>,
     pending_waiters: Vec<W>,
     in_flight: Option<Vec<W>>,
-    committed: VecDeque<(Offset, Vec<W>)>,
-    applied: Offset,
     /// The offset of the entry that the next proposal must follow.
     base: Offset,
     /// A newer image from the metadata log. It replaces `tip` once none of this node's own records
@@ -50,38 +47,27 @@ pub struct Pipeline<W> {
 }
 
 impl<W> Pipeline<W> {
-    /// Creates a pipeline that starts at `image`, which is already applied.
+    /// Creates a pipeline that starts at `image`.
     #[must_use]
     pub fn new(image: Arc<MetadataImage>) -> Self {
-        let applied = image.offset();
         Self {
-            applied,
+            base: image.offset(),
             tip: image,
             pending_records: Vec::new(),
             pending_waiters: Vec::new(),
             in_flight: None,
-            committed: VecDeque::new(),
-            base: applied,
             newer: None,
             is_shared: false,
             is_paused: false,
         }
     }
 
-    /// Like [`new`](Self::new), but decisions wait until `image` is [applied](Self::applied).
-    /// A starting broker waits on an empty decision until its logs are open.
-    #[must_use]
-    pub fn starting(image: Arc<MetadataImage>) -> Self {
-        let committed = [(image.offset(), Vec::new())].into();
-        Self { applied: Offset(i64::MIN), committed, ..Self::new(image) }
-    }
-
-    /// Like [`starting`](Self::starting), for a cluster in which several nodes make decisions.
+    /// Like [`new`](Self::new), for a cluster, in which another node may make decisions too.
     /// Even a decision without records may be based on stale metadata, so it is checked by
     /// proposing an empty entry that is never written.
     #[must_use]
     pub fn shared(image: Arc<MetadataImage>) -> Self {
-        Self { is_shared: true, ..Self::starting(image) }
+        Self { is_shared: true, ..Self::new(image) }
     }
 
     /// The offset of the metadata log entry that this node's next proposed entry is based on and
@@ -103,52 +89,37 @@ impl<W> Pipeline<W> {
         self.in_flight.is_none() && self.pending_waiters.is_empty()
     }
 
-    /// Whether the log has an entry that [`tip`](Self::tip) may lack, because this node's own
-    /// proposal is still in flight. A decision that finds nothing to change must then be submitted
-    /// nevertheless, so that it is made again if that proposal turns out to be stale.
+    /// The number of records that wait for the next entry.
     #[must_use]
-    pub fn is_behind_log(&self) -> bool {
-        self.newer.as_ref().is_some_and(|image| image.offset() > self.base)
+    pub fn pending_records(&self) -> usize {
+        self.pending_records.len()
     }
 
-    /// Submits the `records` of a decision; `waiter` gets its response once they are applied. If
-    /// there are no records, `waiter` still waits for the pending entries that the decision was
-    /// based on.
+    /// Adds the `records` of a decision to the next entry. [`await_staged`](Self::await_staged)
+    /// must follow.
     ///
     /// # Panics
     /// If the records violate an invariant of the metadata. They are then not written.
-    pub fn decided(
-        &mut self,
-        mut records: Vec<MetadataRecord>,
-        waiter: W,
-        out: &mut Vec<PipelineOutput<W>>,
-    ) -> Result<(), (ApplyError, W)> {
-        if records.is_empty() && !self.is_shared {
-            self.wait(waiter, out);
-            return Ok(());
+    pub fn stage(&mut self, mut records: Vec<MetadataRecord>) -> Result<(), ApplyError> {
+        if !records.is_empty() {
+            let (image, delta) = self.tip.apply(&records)?;
+            assert_preserved(&self.tip, &image, &delta);
+            self.tip = Arc::new(image);
+            self.pending_records.append(&mut records);
         }
-        match self.tip.apply(&records) {
-            Ok((image, delta)) => {
-                assert_preserved(&self.tip, &image, &delta);
-                self.tip = Arc::new(image);
-            }
-            Err(error) => return Err((error, waiter)),
-        }
-        self.pending_records.append(&mut records);
-        self.pending_waiters.push(waiter);
-        self.propose(out);
         Ok(())
     }
 
-    fn wait(&mut self, waiter: W, out: &mut Vec<PipelineOutput<W>>) {
-        if !self.pending_waiters.is_empty() {
+    /// Has `waiter` wait until all staged records are committed. A decision without records waits
+    /// too, for those that it was based on.
+    pub fn await_staged(&mut self, waiter: W, out: &mut Vec<PipelineOutput<W>>) {
+        if self.is_shared || !self.pending_records.is_empty() {
             self.pending_waiters.push(waiter);
+            self.propose(out);
         } else if let Some(in_flight) = &mut self.in_flight {
             in_flight.push(waiter);
-        } else if let Some((_, last)) = self.committed.back_mut() {
-            last.push(waiter);
         } else {
-            out.push(PipelineOutput::Release(waiter));
+            out.push(PipelineOutput::Committed(waiter, self.base));
         }
     }
 
@@ -173,10 +144,13 @@ impl<W> Pipeline<W> {
     /// The entry in flight is committed at `offset`.
     pub fn committed(&mut self, offset: Offset, out: &mut Vec<PipelineOutput<W>>) {
         let waiters = self.in_flight.take().unwrap_or_default();
-        self.committed.push_back((offset, waiters));
-        self.base = self.base.max(offset);
+        out.extend(waiters.into_iter().map(|waiter| PipelineOutput::Committed(waiter, offset)));
+        if offset > self.base {
+            self.base = offset;
+            // Broker epochs are derived from the offset, and must never repeat.
+            self.tip = Arc::new(MetadataImage::clone(&self.tip).at(offset, self.tip.epoch()));
+        }
         self.maybe_adopt_newer();
-        self.release(out);
         self.propose(out);
     }
 
@@ -207,22 +181,6 @@ impl<W> Pipeline<W> {
         let in_flight = self.in_flight.take().unwrap_or_default();
         let pending = std::mem::take(&mut self.pending_waiters);
         out.extend(in_flight.into_iter().chain(pending).map(PipelineOutput::Fail));
-    }
-
-    /// Everything up to `offset` has been applied on this broker.
-    pub fn applied(&mut self, offset: Offset, out: &mut Vec<PipelineOutput<W>>) {
-        self.applied = self.applied.max(offset);
-        self.release(out);
-    }
-
-    fn release(&mut self, out: &mut Vec<PipelineOutput<W>>) {
-        while let Some((offset, _)) = self.committed.front() {
-            if *offset > self.applied {
-                break;
-            }
-            let waiters = self.committed.pop_front().map(|(_, waiters)| waiters);
-            out.extend(waiters.into_iter().flatten().map(PipelineOutput::Release));
-        }
     }
 }
 

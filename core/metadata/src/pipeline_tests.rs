@@ -16,7 +16,8 @@ fn decide(
     waiter: &'static str,
 ) -> Vec<PipelineOutput<&'static str>> {
     let mut out = Vec::new();
-    pipeline.decided(records, waiter, &mut out).unwrap();
+    pipeline.stage(records).unwrap();
+    pipeline.await_staged(waiter, &mut out);
     out
 }
 
@@ -32,32 +33,25 @@ fn a_burst_becomes_two_entries() {
     let mut out = Vec::new();
     pipeline.committed(Offset(5), &mut out);
     let both = [feature("b"), feature("c")].concat();
-    assert_eq!(out, [PipelineOutput::Propose(both)]);
+    assert_eq!(out, [PipelineOutput::Committed("a", Offset(5)), PipelineOutput::Propose(both)]);
+
+    assert_eq!(pipeline.tip().offset(), Offset(5), "decisions see how far the log has come");
 
     out.clear();
-    pipeline.applied(Offset(5), &mut out);
-    assert_eq!(out, [PipelineOutput::Release("a")]);
-
-    // The entry is applied before the proposer learns that it is committed.
-    out.clear();
-    pipeline.applied(Offset(6), &mut out);
-    assert!(out.is_empty());
     pipeline.committed(Offset(6), &mut out);
-    assert_eq!(out, [PipelineOutput::Release("b"), PipelineOutput::Release("c")]);
+    assert_eq!(out, ["b", "c"].map(|waiter| PipelineOutput::Committed(waiter, Offset(6))));
 }
 
 #[test]
 fn an_empty_decision_waits_for_its_pending_base() {
     let mut pipeline = Pipeline::new(Arc::new(cluster(1)));
-    assert_eq!(decide(&mut pipeline, Vec::new(), "x"), [PipelineOutput::Release("x")]);
+    assert_eq!(decide(&mut pipeline, Vec::new(), "x"), [PipelineOutput::Committed("x", Offset(0))]);
     decide(&mut pipeline, feature("a"), "a");
     assert!(decide(&mut pipeline, Vec::new(), "y").is_empty());
     let mut out = Vec::new();
     pipeline.committed(Offset(3), &mut out);
-    assert!(decide(&mut pipeline, Vec::new(), "z").is_empty());
-    pipeline.applied(Offset(3), &mut out);
-    let released = ["a", "y", "z"].map(PipelineOutput::Release);
-    assert_eq!(out, released);
+    out.extend(decide(&mut pipeline, Vec::new(), "z"));
+    assert_eq!(out, ["a", "y", "z"].map(|waiter| PipelineOutput::Committed(waiter, Offset(3))));
 }
 
 #[test]
@@ -127,29 +121,15 @@ fn an_idle_pipeline_rebases_on_foreign_entries() {
 }
 
 #[test]
-fn a_shared_pipeline_responds_only_after_its_first_image_is_applied() {
-    let mut pipeline = Pipeline::shared(Arc::default());
-    assert_eq!(decide(&mut pipeline, Vec::new(), "a"), [PipelineOutput::Propose(Vec::new())]);
-    let mut out = Vec::new();
-    pipeline.committed(Offset(0), &mut out);
-    assert_eq!(out, []);
-    pipeline.applied(Offset(0), &mut out);
-    assert_eq!(out, [PipelineOutput::Release("a")]);
-}
-
-#[test]
 fn an_empty_decision_on_a_tip_behind_the_log_fails_with_the_stale_proposal() {
     let first = cluster(1);
     let second = Arc::new(cluster(1).at(first.offset().plus(1), first.epoch()));
     let mut pipeline = Pipeline::shared(Arc::new(first));
     decide(&mut pipeline, feature("a"), "a");
-    assert!(!pipeline.is_behind_log());
     pipeline.arrived(&second);
-    assert!(pipeline.is_behind_log());
     assert!(decide(&mut pipeline, Vec::new(), "b").is_empty());
 
     let mut out = Vec::new();
     pipeline.failed(second, &mut out);
     assert_eq!(out, [PipelineOutput::Fail("a"), PipelineOutput::Fail("b")]);
-    assert!(!pipeline.is_behind_log());
 }

@@ -139,8 +139,6 @@ impl PartitionRef<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use ottla_wire::base::{BrokerId, ProducerId};
     use uuid::Uuid;
 
@@ -176,7 +174,7 @@ mod tests {
 
     fn restart(image: &MetadataImage, id: i32, condition: LogCondition) -> MetadataImage {
         let record = RegisterBrokerRecord { broker_id: BrokerId(id), ..Default::default() };
-        let previous = Arc::new(image.clone());
+        let previous = crate::KnownPartitions::new(image, image, BrokerId(id));
         let losses =
             LossReport { previous, running: ids(&[1, 2]), ..LossReport::uniform(condition) };
         decide(image, register_with_losses(image, record, &losses, 1))

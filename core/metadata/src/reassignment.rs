@@ -2,6 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, Bug, TopicName};
+use serde::{Deserialize, Serialize};
 
 use super::api_error::ApiError;
 use super::assignment::validate_manual;
@@ -11,7 +12,7 @@ use super::partition_ref::PartitionRef;
 use super::record::{MetadataRecord, PartitionChangeRecord};
 
 /// One item of an ElectLeaders or AlterPartitionReassignments request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PartitionAlteration {
     /// The topic name.
     pub topic: TopicName,
@@ -22,7 +23,7 @@ pub struct PartitionAlteration {
 }
 
 /// An admin operation on a partition.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PartitionOperation {
     /// Elects the preferred leader.
     ElectLeader {
@@ -97,8 +98,7 @@ fn elect_leader(
         ));
     }
     if !unclean {
-        let is_ready = image.is_alive(preferred) && partition.isr.contains(&preferred);
-        record.leader = is_ready.then_some(preferred);
+        record.leader = partition.is_in_sync_and_online(preferred).then_some(preferred);
         return match record.leader {
             Some(_) => Ok(record),
             None => Err(ApiError::new(
@@ -126,6 +126,33 @@ pub(super) fn push_election(draft: &mut Draft, election: PartitionChangeRecord) 
     if let Some(record) = partition.and_then(|it| maybe_complete_reassignment(it, &it.isr)) {
         draft.push(record);
     }
+}
+
+/// Returns `records`, and those that complete the reassignments which their elections satisfy.
+pub(super) fn completing_reassignments(
+    image: &MetadataImage,
+    records: Vec<MetadataRecord>,
+) -> Vec<MetadataRecord> {
+    let is_reassigning = |change: &PartitionChangeRecord| {
+        let partition = image.partition_ref(change.topic_id, change.partition_id);
+        change.leader.is_some_and(|id| id.0 >= 0) && partition.is_some_and(|it| it.is_reassigning())
+    };
+    if !records
+        .iter()
+        .any(|it| matches!(it, MetadataRecord::PartitionChange(it) if is_reassigning(it)))
+    {
+        return records;
+    }
+    let mut draft = Draft::new(image);
+    for record in records {
+        match record {
+            MetadataRecord::PartitionChange(change) if is_reassigning(&change) => {
+                push_election(&mut draft, change);
+            }
+            other => draft.push(other),
+        }
+    }
+    draft.records
 }
 
 /// Starts reassigning a partition to `target`, preferred leader first; `None` cancels an ongoing
@@ -231,7 +258,7 @@ fn try_set_replicas(
     }
     let mut record = partition.change();
     if !target.contains(&partition.leader) {
-        let live = target.iter().filter(|id| isr.contains(id) && partition.image.is_alive(**id));
+        let live = target.iter().filter(|id| isr.contains(id) && partition.is_online(**id));
         let next = live.min_by_key(|id| damaged.contains(id));
         record.leader = Some(next.copied().unwrap_or(BrokerId(-1)));
     } else if partition.replicas.iter().any(|id| !target.contains(id)) {

@@ -18,7 +18,12 @@ fn image() -> MetadataImage {
         directories: vec![Uuid::from_u128(11), Uuid::from_u128(12)],
         ..placed(TOPIC, 0, &[1, 2])
     };
-    let mut records: Vec<_> = (1..=4).map(|id| broker(id, None)).collect();
+    let with_directory = |id: i32| {
+        let MetadataRecord::RegisterBroker(mut record) = broker(id, None) else { panic!() };
+        record.log_dirs = vec![Uuid::from_u128(10 + id as u128)];
+        MetadataRecord::RegisterBroker(record)
+    };
+    let mut records: Vec<_> = (1..=4).map(with_directory).collect();
     records.push(MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC }));
     records.push(MetadataRecord::Partition(partition));
     MetadataImage::default().apply(&records).expect("fits").0
@@ -29,7 +34,7 @@ fn after(image: &MetadataImage, record: &MetadataRecord) -> MetadataImage {
 }
 
 fn partition(image: &MetadataImage) -> PartitionImage {
-    image.topic("t").expect("there").partitions[0].clone()
+    image.partition("t", 0).expect("there").clone()
 }
 
 fn with_isr(image: &MetadataImage, to: &[i32]) -> MetadataImage {
@@ -219,4 +224,21 @@ fn a_partition_named_twice_is_decided_on_the_result_of_the_first_item() {
     assert_eq!(codes, [None, Some(ResponseError::NoReassignmentInProgress), None]);
     let state = partition(&image.apply(&decision.records).expect("fits").0);
     assert_eq!((state.leader, state.replicas), (BrokerId(2), ids(&[1, 2])));
+}
+
+#[test]
+fn a_reassignment_completes_when_a_registration_elects_its_only_target() {
+    let unclean = MetadataRecord::Config(crate::ConfigRecord {
+        resource_type: crate::ResourceType::Topic.code(),
+        resource_name: "t".to_owned(),
+        name: "unclean.leader.election.enable".to_owned(),
+        value: Some("true".to_owned()),
+    });
+    let image = after(&image(), &unclean);
+    let moving = after(&image, &reassign(&image, "t", 0, Some(&ids(&[3])), false).unwrap());
+    let down = moving.apply(&fence_brokers(&moving, &ids(&[1, 2, 3]))).unwrap().0;
+    let MetadataRecord::RegisterBroker(target) = broker(3, None) else { panic!() };
+    let back = partition(&down.apply(&crate::register_broker(&down, target, false, 1)).unwrap().0);
+    assert_eq!((back.leader, &back.replicas), (BrokerId(3), &ids(&[3])));
+    assert!(!back.is_reassigning());
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acl::Acl;
@@ -113,10 +114,12 @@ pub enum MetadataRecord {
     NoOp,
     /// A mirror or one of its topics changed (10100 to 10103, types of Ottla).
     Mirror(MirrorRecord),
+    /// The entry carries out commands that a node has forwarded (10600, an Ottla extension).
+    Receipt(super::Receipt),
 }
 
 /// A broker's registration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBrokerRecord {
     /// The broker's id.
     pub broker_id: BrokerId,
@@ -154,7 +157,7 @@ impl RegisterBrokerRecord {
 }
 
 /// One listener of a broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerEndpoint {
     /// The listener's name.
     pub name: String,
@@ -306,7 +309,7 @@ pub struct ConfigRecord {
 }
 
 /// A client quota.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClientQuotaRecord {
     /// Pairs of entity type (`user`, `client-id`, `ip`) and name; no name is the default entity.
     pub entity: Vec<(String, Option<String>)>,

@@ -18,6 +18,7 @@ use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use super::log_bound::LogBound;
 use super::log_extent::{EpochRange, EpochStart, LogExtent};
 use super::mirror::{self, MirrorRecord};
+use super::receipt::Receipt;
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
@@ -182,6 +183,10 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             head(w, r.record_type(), 0);
             r.encode(w);
         }
+        MetadataRecord::Receipt(receipt) => {
+            head(w, Receipt::API_KEY, 0);
+            receipt.encode(w);
+        }
         MetadataRecord::NoOp => {
             head(w, 20, 0);
             w.no_tagged();
@@ -195,7 +200,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         3 | 5 => 2,
         TIERED_RANGE | DAMAGED_REPLICAS | MoveMark::API_KEY => 0,
         17 => 3,
-        Timeline::API_KEY | BucketWriter::API_KEY => 0,
+        Timeline::API_KEY | BucketWriter::API_KEY | Receipt::API_KEY => 0,
         12 => 1,
         11 | 22 => 0,
         1 | 2 | 4 | 9 | 14 | 15 | 18 | 19 | 20 => 0,
@@ -264,6 +269,7 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
         19 => MetadataRecord::RemoveAcl { id: r.uuid()? },
         Timeline::API_KEY => MetadataRecord::Timeline(Timeline::decode(r)?),
         BucketWriter::API_KEY => MetadataRecord::BucketWriter(BucketWriter::decode(r)?.into()),
+        Receipt::API_KEY => MetadataRecord::Receipt(Receipt::decode(r)?),
         _ => MetadataRecord::NoOp,
     })
 }

@@ -7,6 +7,7 @@
 //! as no absent replica can be better (see `log_bound.rs`).
 
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::decision::Draft;
@@ -49,7 +50,7 @@ pub struct ReplicaReport {
 }
 
 /// A leaderless partition whose replica on some broker has yet to report.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportRequest {
     /// The partition.
     pub partition: TopicPartition,
@@ -64,7 +65,7 @@ pub struct ReportRequest {
 }
 
 /// A replica that has not reported, and that an election need not wait for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AbsentReplica {
     /// Whether it had all committed records when the last ISR member crashed.
     pub was_complete: bool,
@@ -73,7 +74,7 @@ pub struct AbsentReplica {
 }
 
 /// A broker's response to a [`ReportRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
     /// The request.
     pub request: ReportRequest,
@@ -111,7 +112,7 @@ impl MetadataImage {
             is_unreadable: partition.is_unreadable(broker),
             excludes: partition.excluded_by_report(broker),
         };
-        self.partition_refs().filter(|it| it.expects_report(broker)).map(request).collect()
+        self.replicas_on(broker).filter(|it| it.expects_report(broker)).map(request).collect()
     }
 
     /// Whether a partition is leaderless and one of its live replicas has yet to report.
@@ -204,15 +205,6 @@ impl<'a> PartitionRef<'a> {
 
     pub(super) fn is_unreadable(&self, replica: BrokerId) -> bool {
         self.report(replica).is_some_and(|report| report.log.is_none())
-    }
-
-    /// Whether the replica's broker is unfenced and its log directory is online.
-    fn is_online(&self, replica: BrokerId) -> bool {
-        let directory = self.directory_of(replica);
-        self.image.broker(replica).is_some_and(|broker| {
-            let dirs = &broker.log_dirs;
-            !broker.fenced && (directory.is_nil() || dirs.is_empty() || dirs.contains(&directory))
-        })
     }
 
     pub(super) fn is_available(&self, replica: BrokerId) -> bool {

@@ -7,6 +7,7 @@ use ottla_wire::base::Offset;
 use super::super::testing::{FixedRng, broker, cluster, context, ids, placed, restart_with};
 use super::super::*;
 use super::*;
+use crate::KnownPartitions;
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 
@@ -32,8 +33,8 @@ impl Cluster {
 
     fn decide(&mut self, records: Vec<MetadataRecord>) {
         let records = decode_records(&encode_records(&records)).unwrap();
-        let mut pipeline = Pipeline::new(Arc::clone(&self.0));
-        pipeline.decided(records, (), &mut Vec::new()).unwrap();
+        let mut pipeline = Pipeline::<()>::new(Arc::clone(&self.0));
+        pipeline.stage(records).unwrap();
         self.0 = Arc::clone(pipeline.tip());
         let snapshot = decode_records(&encode_records(&self.0.to_records())).unwrap();
         assert_eq!(MetadataImage::default().apply(&snapshot).unwrap().0, *self.0);
@@ -57,7 +58,7 @@ impl Cluster {
     /// Restarts a broker whose previous process knew the metadata of `before`.
     fn restart(&mut self, id: i32, condition: LogCondition, before: &Self) {
         let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
-        let previous = Arc::clone(&before.0);
+        let previous = KnownPartitions::new(&before.0, &self.0, BrokerId(id));
         let losses =
             LossReport { previous, running: ids(&[1, 2, 3]), ..LossReport::uniform(condition) };
         self.decide(register_with_losses(&self.0, record, &losses, 1));
@@ -630,7 +631,8 @@ fn a_crashed_replica_does_not_leave_the_partition_to_one_that_may_never_return()
     let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
     for id in [1, 2] {
         let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
-        let (previous, running) = (Arc::clone(&before.0), ids(&[1, 2]));
+        let previous = KnownPartitions::new(&before.0, &cluster.0, BrokerId(id));
+        let running = ids(&[1, 2]);
         let losses = LossReport { previous, running, ..LossReport::uniform(LogCondition::Crashed) };
         cluster.decide(register_with_losses(&cluster.0, record, &losses, 1));
     }
@@ -677,9 +679,18 @@ fn a_later_isr_member_wins_with_older_records_only_if_its_log_cannot_be_a_backup
     let lost_power = [LogCondition::Incomplete].as_slice();
     let restored = [LogCondition::Restored].as_slice();
     let restored_and_restarted = [LogCondition::Restored, LogCondition::Intact].as_slice();
-    for (starts, leader) in
-        [(crashed, 1), (lost_power, 1), (restored, 2), (restored_and_restarted, 2)]
-    {
+    let remounted = [LogCondition::MaybeRestored].as_slice();
+    let lost_power_and_remounted = [lost_power, remounted].concat();
+    let lost_power_and_restored = [lost_power, restored].concat();
+    for (starts, leader) in [
+        (crashed, 1),
+        (lost_power, 1),
+        (restored, 2),
+        (restored_and_restarted, 2),
+        (remounted, 2),
+        (lost_power_and_remounted.as_slice(), 1),
+        (lost_power_and_restored.as_slice(), 2),
+    ] {
         let mut cluster = Cluster::new(1);
         cluster.fence(&[3, 2]);
         let before = cluster.clone();

@@ -81,7 +81,9 @@ impl MetadataRestore {
         let mut records = Vec::new();
         for record in saved.to_records() {
             records.push(match record {
-                MetadataRecord::Timeline(_) | MetadataRecord::MoveMark(_) => continue,
+                MetadataRecord::Timeline(_)
+                | MetadataRecord::MoveMark(_)
+                | MetadataRecord::Receipt(_) => continue,
                 MetadataRecord::Config(setting) if self.is_obsolete(&setting) => continue,
                 MetadataRecord::RegisterBroker(_) if self.single_node.is_some() => continue,
                 MetadataRecord::RegisterBroker(broker) => self.registration(broker),

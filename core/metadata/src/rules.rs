@@ -36,24 +36,6 @@ pub trait ConfigRules {
 
     /// The default value of `key`.
     fn default_value(&self, kind: ResourceType, key: &str) -> Option<String>;
-
-    /// The effective config of a topic with these overrides, for the CreateTopics response.
-    fn effective_topic_config(&self, overrides: &BTreeMap<String, String>) -> Vec<EffectiveConfig>;
-}
-
-/// The effective value of one setting.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EffectiveConfig {
-    /// The setting's key.
-    pub name: String,
-    /// The setting's value; `None` if it is sensitive.
-    pub value: Option<String>,
-    /// Whether the setting is read-only.
-    pub read_only: bool,
-    /// Kafka's code for the source of the value (`ConfigEntry.ConfigSource`).
-    pub source: i8,
-    /// Whether the value is secret.
-    pub sensitive: bool,
 }
 
 /// The defaults for topic parameters that a request omits.

@@ -33,7 +33,7 @@ impl MetadataImage {
     #[must_use]
     pub fn with_saved_topic_defaults(&self, defaults: BTreeMap<String, String>) -> Self {
         let mut image = self.clone();
-        Arc::make_mut(&mut image.configs).insert(defaults_resource(), Arc::new(defaults));
+        image.configs.insert_mut(defaults_resource(), Arc::new(defaults));
         image
     }
 

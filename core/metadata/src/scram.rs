@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use serde::{Deserialize, Serialize};
 
 use super::api_error::ApiError;
 use super::codec::{CodecError, Reader, Writer};
@@ -22,7 +23,7 @@ const INITIALIZED_FEATURE: &str = "ottla.scram.initialized";
 pub type ScramUser = BTreeMap<i8, StoredCredential>;
 
 /// What is stored of a password.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredCredential {
     /// The salt.
     pub salt: Vec<u8>,
@@ -42,7 +43,7 @@ impl fmt::Debug for StoredCredential {
 }
 
 /// A change of one credential.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramChange {
     /// The user name.
     pub user: String,
@@ -95,14 +96,17 @@ impl MetadataImage {
     }
 
     pub(super) fn apply_scram(&mut self, change: &ScramChange) {
-        let users = Arc::make_mut(&mut self.scram_users);
-        let mut user = Arc::unwrap_or_clone(users.remove(change.user.as_str()).unwrap_or_default());
+        let users = &mut self.scram_users;
+        let mut user =
+            users.get(change.user.as_str()).map(|it| ScramUser::clone(it)).unwrap_or_default();
         match &change.credential {
             Some(credential) => user.insert(change.mechanism, credential.clone()),
             None => user.remove(&change.mechanism),
         };
-        if !user.is_empty() {
-            users.insert(change.user.as_str().into(), Arc::new(user));
+        if user.is_empty() {
+            users.remove_mut(change.user.as_str());
+        } else {
+            users.insert_mut(change.user.as_str().into(), Arc::new(user));
         }
     }
 

@@ -40,6 +40,7 @@ impl MetadataImage {
         out.extend(self.move_mark_records());
         out.extend(self.tiered_records());
         out.extend(self.mirror_records());
+        out.extend(self.receipts.values().cloned().map(MetadataRecord::Receipt));
         let acls = self.acls().sorted().into_iter();
         out.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id, acl: acl.clone() }));
         for (entity, keys) in self.quotas().iter() {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acl::Acl;
@@ -30,7 +31,7 @@ const PLACEHOLDER: &str = "ottla.awaits.takeover";
 const BEFORE_TAKEOVER: i32 = -1;
 
 /// The metadata of a Kafka cluster.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KafkaCluster {
     /// The topics.
     pub topics: Vec<KafkaTopic>,
@@ -47,7 +48,7 @@ pub struct KafkaCluster {
 }
 
 /// A topic of a Kafka cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaTopic {
     /// Its name.
     pub name: TopicName,
@@ -58,7 +59,7 @@ pub struct KafkaTopic {
 }
 
 /// A partition of a Kafka cluster. All lists are subsets of `replicas`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaPartition {
     /// The replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::super::testing::ids;
 use super::super::*;
 use super::*;
+use crate::KnownPartitions;
 
 const NONE: i32 = -1;
 
@@ -37,14 +38,15 @@ impl Cluster {
 
     fn decide(&mut self, records: Vec<MetadataRecord>) {
         let records = decode_records(&encode_records(&records)).unwrap();
-        let mut pipeline = Pipeline::new(Arc::clone(&self.0));
-        pipeline.decided(records, (), &mut Vec::new()).unwrap();
+        let mut pipeline = Pipeline::<()>::new(Arc::clone(&self.0));
+        pipeline.stage(records).unwrap();
         self.0 = Arc::clone(pipeline.tip());
     }
 
     fn start(&mut self, id: i32, condition: LogCondition) {
         let record = RegisterBrokerRecord { broker_id: BrokerId(id), ..Default::default() };
-        let losses = LossReport { previous: Arc::clone(&self.0), ..LossReport::uniform(condition) };
+        let previous = KnownPartitions::new(&self.0, &self.0, BrokerId(id));
+        let losses = LossReport { previous, ..LossReport::uniform(condition) };
         self.decide(register_with_losses(&self.0, record, &losses, 1));
     }
 

@@ -86,17 +86,6 @@ impl ConfigRules for FewRules {
     fn default_value(&self, _kind: ResourceType, key: &str) -> Option<String> {
         (key == "cleanup.policy").then(|| "delete".to_owned())
     }
-
-    fn effective_topic_config(&self, overrides: &BTreeMap<String, String>) -> Vec<EffectiveConfig> {
-        let config = |(name, value): (&String, &String)| EffectiveConfig {
-            name: name.clone(),
-            value: Some(value.clone()),
-            read_only: false,
-            source: 1,
-            sensitive: false,
-        };
-        overrides.iter().map(config).collect()
-    }
 }
 
 pub(super) fn broker(id: i32, rack: Option<&str>) -> MetadataRecord {

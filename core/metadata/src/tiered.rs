@@ -3,18 +3,17 @@
 //! The bucket's catalog says where records are stored. The offsets that count are metadata, so that
 //! every replica knows them without the bucket, and no election brings back a stale start offset.
 
-use std::sync::Arc;
-
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId};
+use serde::{Deserialize, Serialize};
 
 use super::apply::{ApplyError, ImageDelta};
-use super::image::{ConfigResource, MetadataImage, PartitionKey, ResourceType};
+use super::image::{ConfigResource, MetadataImage, PartitionKey, ResourceType, TopicImage};
 use super::level::MetadataLevel;
 use super::record::MetadataRecord;
 
 /// The offsets of a partition that can be read from the bucket. Both bounds only rise, unless a
 /// mirror adopts the topic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TieredRange {
     /// The records below this offset are deleted from both tiers.
     pub start: Offset,
@@ -44,7 +43,7 @@ impl TieredRange {
 }
 
 /// A leader's proposal to raise the bounds of a tiered range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TieredChange {
     /// The topic id.
     pub topic_id: TopicId,
@@ -114,7 +113,7 @@ impl MetadataImage {
         let PartitionKey { topic_id, partition } = key;
         let topic = self.topic_by_id(topic_id).ok_or(ApplyError::UnknownTopic { topic_id })?;
         delta.changed_partitions.entry(topic.name.clone()).or_default().insert(partition);
-        Arc::make_mut(&mut self.tiered).insert(key, range);
+        self.tiered.insert_mut(key, range);
         Ok(())
     }
 
@@ -123,16 +122,15 @@ impl MetadataImage {
         if changed.kind == ResourceType::Topic
             && self.has_tiered_logs()
             && !self.asks_for_tiering(&changed.name)
-            && let Some(topic_id) = self.topic(&changed.name).map(|topic| topic.id)
+            && let Some(topic) = self.topic(&changed.name).cloned()
         {
-            self.remove_tiered_ranges(topic_id);
+            self.remove_tiered_ranges(&topic);
         }
     }
 
-    pub(super) fn remove_tiered_ranges(&mut self, topic_id: TopicId) {
-        let key = |partition| PartitionKey { topic_id, partition };
-        if self.tiered.range(key(0)..=key(i32::MAX)).next().is_some() {
-            Arc::make_mut(&mut self.tiered).retain(|it, _| it.topic_id != topic_id);
+    pub(super) fn remove_tiered_ranges(&mut self, topic: &TopicImage) {
+        for partition in (0..).take(topic.partitions.len()) {
+            self.tiered.remove_mut(&PartitionKey { topic_id: topic.id, partition });
         }
     }
 

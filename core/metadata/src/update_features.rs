@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;
+use serde::{Deserialize, Serialize};
 
 use super::api_error::ApiError;
 use super::decision::Decision;
@@ -23,8 +24,11 @@ struct Implied {
     since: MetadataLevel,
 }
 
-const IMPLIED: [Implied; 4] = [
+const IMPLIED: [Implied; 6] = [
+    Implied { name: "eligible.leader.replicas.version", level: 1, since: MetadataLevel::INITIAL },
     Implied { name: "group.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
+    // Voters can be added and removed (KIP-853), also where `controller.quorum.voters` lists them.
+    Implied { name: "kraft.version", level: 1, since: MetadataLevel::INITIAL },
     Implied { name: "share.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
     Implied { name: "streams.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
     Implied { name: "transaction.version", level: 2, since: MetadataLevel::TRANSACTIONS },
@@ -46,24 +50,24 @@ pub struct Feature {
 impl MetadataImage {
     /// The features that clients can describe, sorted by name.
     #[must_use]
-    pub fn versioned_features(&self) -> [Feature; 6] {
+    pub fn versioned_features(&self) -> [Feature; 8] {
         let level = Feature {
             name: METADATA_LEVEL_FEATURE,
             min: MetadataLevel::INITIAL.0,
             max: MetadataLevel::LATEST.0,
             finalized: self.metadata_level().0,
         };
-        let [group, share, streams, transactions] =
+        let [elr, group, kraft, share, streams, transactions] =
             IMPLIED.map(|Implied { name, level, since }| {
                 let finalized = if self.metadata_level() >= since { level } else { 0 };
                 Feature { name, min: 0, max: level, finalized }
             });
-        [group, KAFKA_METADATA_VERSION, level, share, streams, transactions]
+        [elr, group, kraft, KAFKA_METADATA_VERSION, level, share, streams, transactions]
     }
 }
 
 /// The direction in which a request intends to change a level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpgradeType {
     /// The level may only rise.
     Upgrade,
@@ -74,7 +78,7 @@ pub enum UpgradeType {
 }
 
 /// The requested level of one feature.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     /// The feature's name.
     pub name: String,
@@ -85,7 +89,7 @@ pub struct FeatureUpdate {
 }
 
 /// The updates of one request, which succeed or fail together.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdates {
     /// The updates, in the order of the request.
     pub updates: Vec<FeatureUpdate>,
@@ -141,6 +145,9 @@ fn check(
         return Ok(None);
     }
     if let Some(Implied { since, .. }) = IMPLIED.iter().find(|it| it.name == name) {
+        if *since == MetadataLevel::INITIAL {
+            return Err(format!("it is always {max}"));
+        }
         return Err(format!(
             "it cannot be set, and is {max} once {METADATA_LEVEL_FEATURE} is at least {since}; \
              all that the feature covers is then enabled"

@@ -68,8 +68,7 @@ pub(super) async fn kafka_broker(
         rules: Box::new(SettingsRules {
             settings: Arc::clone(settings),
             dynamic,
-            validation: None,
-            ignores_case: false,
+            ..SettingsRules::default()
         }),
         new_id: fresh_id,
     }))

@@ -1,52 +1,121 @@
-//! The commands of clients that wait to be decided again after a lost race.
+//! Where a command is decided, and in which order.
 //!
-//! The quorum leader reserves a turn only briefly. Deciding a long backlog at once would miss that
-//! turn each time, and hold up the fencing and the ISR changes in the same entry.
+//! Fencing and the nodes' own commands, such as ISR changes, go into the next entry at once. The
+//! commands of clients fill that entry only up to a size and a decision time, and the others wait in
+//! the backlog, so that no burst of them delays a failover.
 
 use actix::Context;
+use ottla_metadata::{Decision, MetadataRecord, replace_ids_after_election};
 use ottla_runtime::monotonic_ms;
 
-use super::commands::refuse;
-use super::messages::Command;
+use super::commands::{Basis, Command, Origin};
+use super::encoding::Encoded;
+use super::forwarding::ReceivedBatch;
+use super::outputs::Waiter;
+use super::submission::Submission;
 use super::{ControllerActor, ControllerError};
 
 /// The most commands that wait. Further ones are refused with a retriable error.
-const MAX_BACKLOG: usize = 65_536;
+pub(super) const MAX_BACKLOG: usize = 65_536;
 
-/// How many commands of the backlog go into one entry, and for how long more are decided.
-const MAX_COMMANDS_PER_ENTRY: usize = 64;
+/// An entry with this many records gets no further command of a client.
+const MAX_ENTRY_RECORDS: usize = 5_000;
+
+/// Nor does one whose decisions have taken this long. The core must also run the quorum.
 const DECISION_BUDGET_MS: u64 = 50;
 
+/// Commands of clients that are not decided yet.
+pub(super) enum Undecided {
+    Own(Submission),
+    Forwarded(ReceivedBatch),
+}
+
 impl ControllerActor {
-    /// Decides a new command, unless it must wait behind the earlier ones of clients.
-    pub(super) fn admit(&mut self, command: Command, ctx: &mut Context<Self>) {
-        if self.backlog.is_empty() || !command.is_from_client() {
-            self.decide(command, ctx);
+    /// Forwards a command of this node, or decides it as soon as its turn has come.
+    pub(super) fn admit(&mut self, submission: Submission, ctx: &mut Context<Self>) {
+        if self.consensus.is_none() {
+            submission.fail(ControllerError::Unavailable);
+        } else if self.forwards(&submission.command) {
+            self.forward(submission, ctx);
+        } else if !submission.command.is_from_client() || self.may_decide_for_client() {
+            self.decide_own(submission, ctx);
         } else if self.backlog.len() < MAX_BACKLOG {
-            self.backlog.push_back(command);
+            self.backlog.push_back(Undecided::Own(submission));
         } else {
-            refuse(command, ControllerError::Busy);
+            submission.fail(ControllerError::Busy);
         }
+    }
+
+    /// Whether a new command of a client may be decided at once.
+    pub(super) fn may_decide_for_client(&self) -> bool {
+        self.backlog.is_empty() && (self.pipeline.is_idle() || self.has_room_in_entry())
+    }
+
+    pub(super) fn has_room_in_entry(&self) -> bool {
+        self.pipeline.pending_records() < MAX_ENTRY_RECORDS && self.deciding_ms < DECISION_BUDGET_MS
     }
 
     /// Adds the oldest commands of the backlog to the next entry, and proposes that. If any are
     /// left, a proposal is in flight, and its outcome leads here again.
     pub(super) fn decide_backlog(&mut self, ctx: &mut Context<Self>) {
-        // If a retry was stale too, a single command may take longer than a turn.
-        let limit = if self.stale_proposals > 1 { 0 } else { MAX_COMMANDS_PER_ENTRY };
-        let deadline_ms = monotonic_ms() + DECISION_BUDGET_MS;
-        let mut decided = 0;
+        // Where nodes take turns, even a single command may take longer than a turn.
+        self.deciding_ms = if self.stale_proposals > 1 { DECISION_BUDGET_MS } else { 0 };
         self.pipeline.pause();
-        while self.pipeline.is_idle() || (decided < limit && monotonic_ms() < deadline_ms) {
-            let Some(command) = self.backlog.pop_front() else { break };
-            // An abandoned command could undo what its client has since done through another node.
-            if !command.is_abandoned() {
-                self.decide(command, ctx);
-                decided += 1;
+        while self.pipeline.is_idle() || self.has_room_in_entry() {
+            match self.backlog.pop_front() {
+                Some(Undecided::Own(submission)) if submission.is_abandoned() => {}
+                Some(Undecided::Own(submission)) if self.forwards(&submission.command) => {
+                    self.forward(submission, ctx)
+                }
+                Some(Undecided::Own(submission)) => self.decide_own(submission, ctx),
+                Some(Undecided::Forwarded(batch)) => self.decide_forwarded(batch, ctx),
+                None => break,
             }
         }
         let mut out = Vec::new();
         self.pipeline.resume(&mut out);
+        self.run(out, ctx);
+    }
+
+    fn decide_own(&mut self, submission: Submission, ctx: &mut Context<Self>) {
+        self.correct_registrations(ctx);
+        let started_ms = monotonic_ms();
+        let Decision { records, response } = self.decide(&submission.command, &self.context.origin);
+        self.submit(records, Waiter::Own(submission, response), ctx);
+        self.deciding_ms += monotonic_ms() - started_ms;
+    }
+
+    /// Decides `command` on the newest image, including pending records.
+    pub(super) fn decide(&self, command: &Command, origin: &Origin) -> Decision<Encoded> {
+        let (image, voters) = (self.pipeline.tip(), &self.quorum_voters());
+        let basis = Basis { image, voters, active_controller: self.quorum_leader() };
+        let mut decision = command.decide(origin, basis);
+        self.append_due_records(&mut decision.records, origin);
+        decision
+    }
+
+    /// Adds `records` to the next entry. Returns false if they conflict with the metadata.
+    pub(super) fn stage(&mut self, mut records: Vec<MetadataRecord>) -> bool {
+        records.extend(replace_ids_after_election(self.pipeline.tip(), &records));
+        let staged = self.pipeline.stage(records);
+        if let Err(error) = &staged {
+            tracing::error!(%error, "a decision conflicts with the metadata it was based on");
+        }
+        staged.is_ok()
+    }
+
+    /// Submits `records` to the pipeline; `waiter` learns the outcome.
+    pub(super) fn submit(
+        &mut self,
+        records: Vec<MetadataRecord>,
+        waiter: Waiter,
+        ctx: &mut Context<Self>,
+    ) {
+        if !self.stage(records) {
+            return waiter.fail();
+        }
+        let mut out = Vec::new();
+        self.pipeline.await_staged(waiter, &mut out);
         self.run(out, ctx);
     }
 }

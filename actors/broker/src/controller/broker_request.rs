@@ -10,15 +10,14 @@ use ottla_metadata::{
     resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::{BrokerId, TopicPartition};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// A request of this broker to the controller. Each is safe to repeat.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum BrokerRequest {
     /// Changes the ISR of partitions that this broker leads.
     AlterIsr(Vec<IsrChange>),
-    /// Changes nothing; completes when this broker has applied all committed metadata.
-    CatchUp,
     /// Reports the logs of leaderless partitions, and runs the elections that are due.
     ReportLogs {
         /// The incarnation id of the reporting process.
@@ -86,7 +85,6 @@ impl BrokerRequest {
     ) -> Vec<MetadataRecord> {
         match self {
             Self::AlterIsr(changes) => alter_isr(image, broker, changes),
-            Self::CatchUp => Vec::new(),
             Self::ReportLogs { incarnation, reports } => {
                 recover_replicas(image, broker, *incarnation, reports)
             }

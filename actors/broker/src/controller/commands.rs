@@ -1,242 +1,208 @@
-//! Turns each command into metadata records and a response, with the decisions of `ottla-metadata`.
+//! The commands of the controller, and the decision that turns each into metadata records and a
+//! response.
+//!
+//! A command is plain data, so that it can be forwarded and decided again. Its serialized form, with
+//! that of all types in it, is part of the protocol between nodes: a change of it needs a new
+//! metadata level.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use actix::Context;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
+};
 use kafka_protocol::protocol::StrBytes;
-use ottla_metadata::acl::{create_acls, delete_acls};
-use ottla_metadata::mirror::change_mirror;
+use ottla_metadata::acl::{Acl, AclFilter, create_acls, delete_acls};
+use ottla_metadata::mirror::{MirrorChange, change_mirror};
 use ottla_metadata::quota::alter_quotas;
 use ottla_metadata::{
-    ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
-    MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
-    alter_partitions, alter_scram, create_partitions, create_topics, delete_topics,
-    import_metadata, initial_balancer_mode, is_internal_topic, log_dirs_failed,
-    register_with_losses, replace_ids_after_election, skip_past_producer_ids, take_over,
-    too_many_partitions, unregister_broker, update_features,
+    ApiError, ClientQuotaRecord, ConfigRecord, Decision, DecisionContext, FeatureUpdates,
+    KafkaCluster, LossReport, MAX_PARTITIONS_PER_REQUEST, MetadataImage, MetadataImport,
+    MetadataRecord, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ResourceType,
+    ScramChange, allocate_producer_ids, alter_configs, alter_partitions, alter_scram,
+    bootstrap_scram, create_partitions, create_topics, delete_topics, import_metadata,
+    initial_balancer_mode, is_internal_topic, log_dirs_failed, register_with_losses,
+    skip_past_producer_ids, take_over, too_many_partitions, unregister_broker, update_features,
 };
 use ottla_runtime::now;
-use ottla_wire::base::{ProducerId, TopicName};
+use ottla_wire::base::{BrokerId, TopicName};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::messages::{AutoCreated, Command, ProducerIdBlock, Registration, Reply};
-use super::outputs::{Outcome, Retry, Waiter};
-use super::{ControllerActor, ControllerError, ControllerRules};
+use super::encoding::{Encoded, Kafka};
+use super::{AutoCreated, BrokerRequest, RuntimeRandom, SettingsRules};
 
-/// A waiter that replies with `response` once the records are applied. If another entry wins the
-/// race, `retry` rebuilds the command so that it is decided on the newer image.
-fn waiter<T: Send + 'static>(
-    reply: Reply<T>,
-    response: T,
-    retry: impl FnOnce(Reply<T>) -> Command + Send + 'static,
-) -> Waiter {
-    // A failed send is ignored: the change is committed even if the sender has given up.
-    Waiter::new(move |outcome| {
-        let result = match outcome {
-            Outcome::Done => Ok(response),
-            Outcome::Failed(error) => Err(error),
-            Outcome::Stale if reply.is_closed() => return None,
-            Outcome::Stale => return Some(Retry::Command(retry(reply))),
-        };
-        drop(reply.send(result));
-        None
-    })
+/// A change of the metadata that a node asks for.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// Create topics; with validate-only, only report the outcome.
+    CreateTopics(Kafka<CreateTopicsRequest>),
+    /// Create topics with the broker's defaults; one that exists is no error.
+    AutoCreate(Vec<TopicName>),
+    /// Delete topics by name or id.
+    DeleteTopics(Kafka<DeleteTopicsRequest>),
+    /// Add partitions to topics.
+    CreatePartitions(Kafka<CreatePartitionsRequest>),
+    /// Change dynamic settings of resources.
+    AlterConfigs { resources: Vec<ResourceAlteration>, validate_only: bool },
+    /// Elect leaders of partitions, or start or cancel their reassignment.
+    AlterPartitions(Arc<[PartitionAlteration]>),
+    /// Set and remove SCRAM credentials.
+    AlterScram(Arc<[ScramChange]>),
+    /// Change the finalized levels of features.
+    UpdateFeatures(FeatureUpdates),
+    /// Create the ACLs that do not exist.
+    CreateAcls(Arc<[Acl]>),
+    /// Delete the ACLs that the filters select.
+    DeleteAcls(Arc<[AclFilter]>),
+    /// Set or remove client quotas.
+    AlterQuotas { changes: Arc<[ClientQuotaRecord]>, validate_only: bool },
+    /// Remove the registration of a decommissioned broker.
+    UnregisterBroker(BrokerId),
+    /// Change a mirror or its topics.
+    Mirror(Arc<MirrorChange>),
+    /// Execute what a tool has written to ZooKeeper.
+    Bridge(Box<ottla_bridge::Command>),
+    /// Apply a request that the broker makes for itself.
+    Broker(BrokerRequest),
+    /// Allocate a block of producer ids.
+    AllocateProducerIds,
+    /// Register a node, and demote its replicas that may have lost records.
+    RegisterBroker { record: Box<RegisterBrokerRecord>, losses: Box<LossReport> },
+    /// Create the node's first SCRAM users, unless the cluster has ever had any.
+    CreateBootstrapUsers,
+    /// Import topics that were found on disk without metadata.
+    TakeIn(Box<MetadataImport>),
+    /// Initialize a new cluster with the metadata of a Kafka cluster.
+    TakeOver(Box<KafkaCluster>),
+    /// Record that log directories of a broker have failed; the listed ones remain.
+    LogDirsFailed(BrokerId, Vec<Uuid>),
+}
+
+/// The node that a command comes from. Its settings count, whichever node decides.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) broker: BrokerId,
+    pub(crate) rules: SettingsRules,
+    /// The first SCRAM users of a cluster that has never had any.
+    pub(crate) bootstrap_users: Arc<[ScramChange]>,
+}
+
+/// The state of the cluster on which a command is decided.
+#[derive(Clone, Copy)]
+pub(super) struct Basis<'a> {
+    /// The newest image, including pending records.
+    pub(super) image: &'a MetadataImage,
+    /// The voters of the metadata quorum.
+    pub(super) voters: &'a [BrokerId],
+    pub(super) active_controller: Option<BrokerId>,
+}
+
+fn respond<T: Serialize>(Decision { records, response }: Decision<T>) -> Decision<Encoded> {
+    Decision { records, response: Encoded::new(&response) }
+}
+
+fn respond_in_kafka_format<T>(Decision { records, response }: Decision<T>) -> Decision<Encoded>
+where
+    Kafka<T>: Serialize,
+{
+    respond(Decision { records, response: Kafka(response) })
+}
+
+fn confirm(records: Vec<MetadataRecord>) -> Decision<Encoded> {
+    respond(Decision { records, response: () })
 }
 
 impl Command {
-    /// Whether its sender has stopped waiting for the response.
-    pub(super) fn is_abandoned(&self) -> bool {
-        match self {
-            Self::CreateTopics(_, reply) => reply.is_closed(),
-            Self::AutoCreate(_, reply) => reply.is_closed(),
-            Self::DeleteTopics(_, reply) => reply.is_closed(),
-            Self::CreatePartitions(_, reply) => reply.is_closed(),
-            Self::AlterConfigs(_, reply) | Self::AlterPartitions(_, reply) => reply.is_closed(),
-            Self::UnregisterBroker(_, reply) | Self::UpdateFeatures(_, reply) => reply.is_closed(),
-            Self::AlterScram(_, reply) => reply.is_closed(),
-            Self::CreateAcls(_, reply) | Self::AlterQuotas(_, reply) => reply.is_closed(),
-            Self::DeleteAcls(_, reply) => reply.is_closed(),
-            Self::Mirror(_, reply) => reply.is_closed(),
-            Self::Bridge(_, reply) => reply.is_closed(),
-            Self::AllocateProducerIds(reply) => reply.is_closed(),
-            Self::Broker(_, reply)
-            | Self::RegisterBroker(_, reply)
-            | Self::TakeIn(_, reply)
-            | Self::TakeOver(_, reply)
-            | Self::LogDirsFailed(_, _, reply)
-            | Self::Shutdown(reply) => reply.is_closed(),
-        }
-    }
-
-    /// Whether the command comes from a client, which can retry after an error.
+    /// Whether the command comes from a client. Such a command must take effect only once, and
+    /// waits for the nodes' own commands, which are all safe to repeat.
     pub(super) fn is_from_client(&self) -> bool {
         !matches!(
             self,
-            Self::Broker(..)
-                | Self::RegisterBroker(..)
-                | Self::TakeIn(..)
-                | Self::TakeOver(..)
+            Self::Broker(_)
+                | Self::AllocateProducerIds
+                | Self::RegisterBroker { .. }
+                | Self::CreateBootstrapUsers
+                | Self::TakeIn(_)
+                | Self::TakeOver(_)
                 | Self::LogDirsFailed(..)
-                | Self::Shutdown(..)
         )
     }
-}
 
-impl ControllerActor {
-    /// Decides `command` on the newest image, including pending records, and submits the result.
-    pub(super) fn decide(&mut self, command: Command, ctx: &mut Context<Self>) {
-        if let Command::Shutdown(reply) = command {
-            return self.shut_down(reply, ctx);
+    /// Whether the decision may validate the settings of a broker.
+    pub(super) fn may_configure_brokers(&self) -> bool {
+        match self {
+            Self::AlterConfigs { resources, .. } => {
+                resources.iter().any(|it| it.kind == ResourceType::Broker.code())
+            }
+            Self::Bridge(_) => true,
+            _ => false,
         }
-        if self.consensus.is_some() {
-            self.correct_registrations(ctx);
-        }
-        let Some(consensus) = &self.consensus else {
-            return refuse(command, ControllerError::Unavailable);
-        };
-        let image = std::sync::Arc::clone(self.pipeline.tip());
-        let rules = std::sync::Arc::clone(&self.context.rules);
-        let mut context = DecisionContext {
-            image: &image,
-            broker: self.context.broker,
-            rules: &*rules,
-            defaults: rules.topic_defaults(&image),
-            rng: &mut self.rng,
-        };
-        let (mut records, waiter) = match command {
-            Command::CreateTopics(request, reply) => {
-                let decision = create_topics(&mut context, &request);
-                let retry = move |reply| Command::CreateTopics(request, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::AutoCreate(names, reply) => {
-                let (records, created) = auto_create(&mut context, &*rules, names.clone());
-                self.creation_failures.log(&created, now());
-                (records, waiter(reply, created, move |reply| Command::AutoCreate(names, reply)))
-            }
-            Command::DeleteTopics(request, reply) => {
-                let decision = delete_topics(&image, &request);
-                let retry = move |reply| Command::DeleteTopics(request, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::CreatePartitions(request, reply) => {
-                let decision = create_partitions(&mut context, &request);
-                let retry = move |reply| Command::CreatePartitions(request, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::AlterConfigs(change, reply) => {
-                let decision = alter_configs(&context, &change.resources, change.validate_only);
-                let retry = move |reply| Command::AlterConfigs(change, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::AlterPartitions(alterations, reply) => {
-                let decision = alter_partitions(&image, &alterations);
-                let retry = move |reply| Command::AlterPartitions(alterations, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::AlterScram(changes, reply) => {
-                let decision = alter_scram(&image, &changes);
-                let retry = move |reply| Command::AlterScram(changes, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::UpdateFeatures(updates, reply) => {
-                let Some(voters) = self.quorum_voters() else {
-                    return drop(reply.send(Err(ControllerError::Unavailable)));
-                };
-                let decision = update_features(&image, &voters, &updates);
-                let retry = move |reply| Command::UpdateFeatures(updates, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::CreateAcls(acls, reply) => {
-                let decision = create_acls(&image, &acls, context.rng);
-                let retry = move |reply| Command::CreateAcls(acls, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::DeleteAcls(filters, reply) => {
-                let decision = delete_acls(&image, &filters);
-                let retry = move |reply| Command::DeleteAcls(filters, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::AlterQuotas(change, reply) => {
-                let decision = alter_quotas(&image, &change.changes, change.validate_only);
-                let retry = move |reply| Command::AlterQuotas(change, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::UnregisterBroker(broker, reply) => {
-                let decision = unregister_broker(&image, broker);
-                let retry = move |reply| Command::UnregisterBroker(broker, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::Mirror(change, reply) => {
-                let decision = change_mirror(&mut context, &change, now().wall_ms);
-                let retry = move |reply| Command::Mirror(change, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::Bridge(command, reply) => {
-                let decision = command.decide(&mut context);
-                let retry = move |reply| Command::Bridge(command, reply);
-                (decision.records, waiter(reply, decision.response, retry))
-            }
-            Command::Broker(request, reply) => {
-                let records = request.decide(&image, self.context.broker, consensus.leader());
-                (records, waiter(reply, (), move |reply| Command::Broker(request, reply)))
-            }
-            Command::AllocateProducerIds(reply) => {
-                let (first, record) = allocate_producer_ids(&image, self.context.broker);
-                let block = ProducerIdBlock { first: ProducerId(first), count: PRODUCER_ID_BLOCK };
-                (vec![record], waiter(reply, block, Command::AllocateProducerIds))
-            }
-            Command::RegisterBroker(registration, reply) => {
-                let min_isr = rules.min_insync_replicas();
-                let Registration { record, losses } = &registration;
-                let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
-                records.extend(skip_past_producer_ids(&image, record.broker_id, now().wall_ms));
-                records.extend(initial_balancer_mode(&image));
-                records.extend(initial_unclean_election(&image, &*rules));
-                records.extend(rules.keep_restored_settings(&image, record.broker_id));
-                let retry = move |reply| Command::RegisterBroker(registration, reply);
-                (records, waiter(reply, (), retry))
-            }
-            Command::TakeIn(found, reply) => {
-                let configs = |name: &TopicName| imported_topic_settings(name, &*rules, &image);
-                let broker = self.context.broker;
-                let records = import_metadata(&image, broker, &found, &configs, &mut self.rng);
-                (records, waiter(reply, (), move |reply| Command::TakeIn(found, reply)))
-            }
-            Command::TakeOver(kafka, reply) => {
-                // Kafka's dynamic settings come later, and so take precedence.
-                let mut records = Vec::from_iter(initial_unclean_election(&image, &*rules));
-                let (broker, min_isr) = (self.context.broker, rules.min_insync_replicas());
-                records.extend(take_over(&image, broker, &kafka, min_isr));
-                (records, waiter(reply, (), move |reply| Command::TakeOver(kafka, reply)))
-            }
-            Command::LogDirsFailed(broker, usable, reply) => {
-                let records = log_dirs_failed(&image, broker, usable.clone());
-                let retry = move |reply| Command::LogDirsFailed(broker, usable, reply);
-                (records, waiter(reply, (), retry))
-            }
-            Command::Shutdown(reply) => (Vec::new(), waiter(reply, (), Command::Shutdown)),
-        };
-        self.append_due_records(&mut records);
-        self.submit(records, waiter, ctx);
     }
 
-    /// Submits `records` to the pipeline; `waiter` learns the outcome.
-    pub(super) fn submit(
-        &mut self,
-        mut records: Vec<MetadataRecord>,
-        waiter: Waiter,
-        ctx: &mut Context<Self>,
-    ) {
-        records.extend(replace_ids_after_election(self.pipeline.tip(), &records));
-        let mut out = Vec::new();
-        if let Err((error, waiter)) = self.pipeline.decided(records, waiter, &mut out) {
-            tracing::error!(%error, "a decision conflicts with the metadata it was based on");
-            waiter.fail(ControllerError::Lost);
+    /// Returns the records that carry out this command of `origin`, and its response.
+    pub(super) fn decide(&self, origin: &Origin, basis: Basis<'_>) -> Decision<Encoded> {
+        let (Origin { broker, rules, bootstrap_users }, image) = (origin, basis.image);
+        let (broker, defaults, rng) = (*broker, rules.topic_defaults(), &mut RuntimeRandom);
+        let context = &mut DecisionContext { image, broker, rules, defaults, rng };
+        match self {
+            Self::CreateTopics(Kafka(request)) => {
+                respond_in_kafka_format(create_topics(context, request))
+            }
+            Self::AutoCreate(names) => respond(auto_create(context, rules, names.clone())),
+            Self::DeleteTopics(Kafka(request)) => {
+                respond_in_kafka_format(delete_topics(image, request))
+            }
+            Self::CreatePartitions(Kafka(request)) => {
+                respond_in_kafka_format(create_partitions(context, request))
+            }
+            Self::AlterConfigs { resources, validate_only } => {
+                respond(alter_configs(context, resources, *validate_only))
+            }
+            Self::AlterPartitions(alterations) => respond(alter_partitions(image, alterations)),
+            Self::AlterScram(changes) => respond(alter_scram(image, changes)),
+            Self::UpdateFeatures(updates) => respond(update_features(image, basis.voters, updates)),
+            Self::CreateAcls(acls) => respond(create_acls(image, acls, context.rng)),
+            Self::DeleteAcls(filters) => respond(delete_acls(image, filters)),
+            Self::AlterQuotas { changes, validate_only } => {
+                respond(alter_quotas(image, changes, *validate_only))
+            }
+            Self::UnregisterBroker(broker) => respond(unregister_broker(image, *broker)),
+            Self::Mirror(change) => respond(change_mirror(context, change, now().wall_ms)),
+            Self::Bridge(command) => respond(command.decide(context)),
+            Self::Broker(request) => {
+                confirm(request.decide(image, broker, basis.active_controller))
+            }
+            Self::AllocateProducerIds => {
+                let (first, record) = allocate_producer_ids(image, broker);
+                respond(Decision { records: vec![record], response: first })
+            }
+            Self::RegisterBroker { record, losses } => {
+                let min_isr = rules.min_insync_replicas();
+                let mut records = register_with_losses(image, (**record).clone(), losses, min_isr);
+                records.extend(skip_past_producer_ids(image, record.broker_id, now().wall_ms));
+                records.extend(initial_balancer_mode(image));
+                records.extend(initial_unclean_election(image, rules));
+                records.extend(rules.keep_restored_settings(image, record.broker_id));
+                confirm(records)
+            }
+            Self::CreateBootstrapUsers => confirm(bootstrap_scram(image, bootstrap_users)),
+            Self::TakeIn(found) => {
+                let configs = |name: &TopicName| imported_topic_settings(name, rules, image);
+                confirm(import_metadata(image, broker, found, &configs, context.rng))
+            }
+            Self::TakeOver(kafka) => {
+                // Kafka's dynamic settings come later, and so take precedence.
+                let mut records = Vec::from_iter(initial_unclean_election(image, rules));
+                records.extend(take_over(image, broker, kafka, rules.min_insync_replicas()));
+                confirm(records)
+            }
+            Self::LogDirsFailed(broker, usable) => {
+                confirm(log_dirs_failed(image, *broker, usable.clone()))
+            }
         }
-        self.run(out, ctx);
     }
 }
 
@@ -244,7 +210,7 @@ impl ControllerActor {
 /// `min.insync.replicas`, this must not depend on which node decides.
 fn initial_unclean_election(
     image: &MetadataImage,
-    rules: &dyn ControllerRules,
+    rules: &SettingsRules,
 ) -> Option<MetadataRecord> {
     (image.features().is_empty() && rules.unclean_election_enabled()).then(|| {
         MetadataRecord::Config(ConfigRecord {
@@ -256,59 +222,30 @@ fn initial_unclean_election(
     })
 }
 
-/// Replies to `command` with `error`.
-pub(super) fn refuse(command: Command, error: ControllerError) {
-    fn fail<T>(reply: Reply<T>, error: ControllerError) {
-        drop(reply.send(Err(error)));
-    }
-    match command {
-        Command::CreateTopics(_, reply) => fail(reply, error),
-        Command::AutoCreate(_, reply) => fail(reply, error),
-        Command::DeleteTopics(_, reply) => fail(reply, error),
-        Command::CreatePartitions(_, reply) => fail(reply, error),
-        Command::AlterConfigs(_, reply) | Command::AlterPartitions(_, reply) => fail(reply, error),
-        Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => {
-            fail(reply, error)
-        }
-        Command::AlterScram(_, reply) => fail(reply, error),
-        Command::CreateAcls(_, reply) | Command::AlterQuotas(_, reply) => fail(reply, error),
-        Command::DeleteAcls(_, reply) => fail(reply, error),
-        Command::Mirror(_, reply) => fail(reply, error),
-        Command::Bridge(_, reply) => fail(reply, error),
-        Command::AllocateProducerIds(reply) => fail(reply, error),
-        Command::Broker(_, reply)
-        | Command::RegisterBroker(_, reply)
-        | Command::TakeIn(_, reply)
-        | Command::TakeOver(_, reply)
-        | Command::LogDirsFailed(_, _, reply)
-        | Command::Shutdown(reply) => fail(reply, error),
-    }
-}
-
 /// Creates the topics that do not exist. Too many names are rejected as a whole, before any of
 /// them is validated.
 fn auto_create(
     context: &mut DecisionContext<'_>,
-    rules: &dyn ControllerRules,
+    rules: &SettingsRules,
     names: Vec<TopicName>,
-) -> (Vec<MetadataRecord>, Vec<AutoCreated>) {
+) -> Decision<Vec<AutoCreated>> {
     if names.len() > MAX_PARTITIONS_PER_REQUEST {
         let refused = names.into_iter().map(|name| (name, Err(too_many_partitions())));
-        return (Vec::new(), refused.collect());
+        return Decision { records: Vec::new(), response: refused.collect() };
     }
     let image = context.image;
     let auto = |name: &TopicName| auto_topic(name, &rules.auto_topic(image, name));
     let topics = names.iter().filter(|n| image.topic(n).is_none()).map(auto).collect();
     let request = CreateTopicsRequest::default().with_topics(topics);
     let decision = create_topics(context, &request);
-    (decision.records, auto_created(names, &decision.response))
+    Decision { records: decision.records, response: auto_created(names, &decision.response) }
 }
 
 /// The settings of an imported topic whose own are lost. Retention is unlimited, so that no record
 /// is deleted before an operator has reviewed them.
 fn imported_topic_settings(
     name: &TopicName,
-    rules: &dyn ControllerRules,
+    rules: &SettingsRules,
     image: &MetadataImage,
 ) -> Vec<(String, String)> {
     if is_internal_topic(name) {

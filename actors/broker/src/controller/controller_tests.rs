@@ -50,15 +50,9 @@ pub(super) fn context(
     image: &Arc<ArcSwap<MetadataImage>>,
 ) -> ControllerContext {
     let published = Arc::clone(image);
-    let rules = SettingsRules {
-        settings: Arc::default(),
-        dynamic: Arc::default(),
-        validation: None,
-        ignores_case: false,
-    };
+    let (rules, bootstrap_users) = (SettingsRules::default(), Arc::default());
     ControllerContext {
-        bootstrap_users: Arc::default(),
-        broker: BrokerId(1),
+        origin: Origin { broker: BrokerId(1), rules, bootstrap_users },
         raft: RaftSettings {
             node: BrokerId(1),
             env: LogEnv { disk, health: DirHealth::new(dir) },
@@ -66,7 +60,6 @@ pub(super) fn context(
             entries_per_snapshot,
             lock: LogLock::default(),
         },
-        rules: Arc::new(rules),
         publish: Arc::new(move |image| published.store(image)),
         replicas: {
             let nobody = Nobody.start();

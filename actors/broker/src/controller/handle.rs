@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
@@ -16,19 +17,21 @@ use ottla_metadata::acl::{Acl, AclFilter};
 use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
 use ottla_metadata::{
     ApiError, ClientQuotaRecord, FeatureUpdates, KafkaCluster, LossReport, MetadataImport,
-    PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ScramChange,
+    PRODUCER_ID_BLOCK, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ScramChange,
 };
-use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
-use ottla_wire::base::{BrokerId, TopicName};
+use ottla_runtime::{FatalError, OfferError, now, offer_to, sleep, tell_to, timeout};
+use ottla_wire::base::{BrokerId, ProducerId, TopicName};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::BrokerRequest;
 use super::cluster::Cluster;
-use super::messages::{
-    AutoCreated, Command, ConfigChange, DeletedAcls, ProducerIdBlock, QuotaChange, Registration,
-    Reply,
-};
+use super::commands::Command;
+use super::encoding::{Encoded, Kafka};
+use super::messages::{AutoCreated, ControllerRequest, DeletedAcls, ProducerIdBlock, Reply};
+use super::refusals::CreationFailureLog;
 
 /// How long a controlled shutdown may take. It takes a few round trips.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -106,11 +109,12 @@ impl Failure {
 /// this broker: a produce right after `create_topics` finds its partition.
 #[derive(Clone, Debug, Default)]
 pub struct ControllerHandle {
-    inbox: Arc<ArcSwapOption<Recipient<Command>>>,
+    inbox: Arc<ArcSwapOption<Recipient<ControllerRequest>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     /// The broker that was last seen to hold `/controller` in ZooKeeper.
     elected: Arc<ArcSwapOption<BrokerId>>,
     fatal_error: FatalError,
+    creation_failures: Arc<Mutex<CreationFailureLog>>,
     pub(crate) failure: Failure,
     pub(crate) event_counts: Arc<super::event_counts::EventCounts>,
 }
@@ -138,17 +142,19 @@ impl ControllerHandle {
         self.failure.0.get().cloned().or_else(|| self.fatal_error.reason())
     }
 
-    /// Makes a request of this broker and gives up after a few stale proposals; returns whether it
+    /// Makes a request of this broker and gives up after a few attempts; returns whether it
     /// is known to be applied. After `false` it may still have been written.
     pub(crate) async fn try_request(&self, request: BrokerRequest) -> bool {
+        let response =
+            self.tell(|reply| ControllerRequest::Decide(Command::Broker(request), reply));
+        response.await.and_then(|it| it.decode::<()>()).is_some()
+    }
+
+    /// Bypasses the mailbox limit: load from clients must not hold up ISR changes or reads.
+    async fn tell(&self, request: impl FnOnce(Reply) -> ControllerRequest) -> Option<Encoded> {
         let (reply, response) = oneshot::channel();
-        if let Some(inbox) = &*self.inbox.load() {
-            // Bypasses the mailbox limit: load from clients must not hold up ISR changes.
-            tell_to(inbox, Command::Broker(request, reply));
-        } else {
-            return false;
-        }
-        matches!(response.await, Ok(Ok(())))
+        tell_to(&*self.inbox.load_full()?, request(reply));
+        response.await.ok()?.ok()
     }
 
     /// Repeats a request of this broker until it is applied; `false` after a fatal error.
@@ -165,8 +171,18 @@ impl ControllerHandle {
     /// Waits until this broker has applied all metadata that was committed before the call; returns
     /// whether it did so in time. The lease alone allows a broker to be seconds behind.
     pub(crate) async fn catch_up(&self) -> bool {
-        let command = |reply| Command::Broker(BrokerRequest::CatchUp, reply);
-        self.ask_within(CATCH_UP_TIMEOUT, command).await.is_ok()
+        timeout(CATCH_UP_TIMEOUT, self.await_catch_up()).await == Some(true)
+    }
+
+    /// As [`catch_up`](Self::catch_up), without a time limit; `false` after a fatal error.
+    pub(crate) async fn await_catch_up(&self) -> bool {
+        while self.tell(ControllerRequest::CatchUp).await.is_none() {
+            if self.fatal_error.reason().is_some() {
+                return false;
+            }
+            sleep(RETRY_BACKOFF).await;
+        }
+        true
     }
 
     /// Transfers this broker's leaderships before it stops.
@@ -198,19 +214,18 @@ impl ControllerHandle {
     }
 
     /// Sends further commands to `inbox`; `None` while there is no controller.
-    pub(crate) fn direct_to(&self, inbox: Option<Recipient<Command>>) {
+    pub(crate) fn direct_to(&self, inbox: Option<Recipient<ControllerRequest>>) {
         self.inbox.store(inbox.map(Arc::new));
     }
 
-    async fn ask<T>(
-        &self,
-        command: impl FnOnce(Reply<T>) -> Command,
-    ) -> Result<T, ControllerError> {
+    /// Has `command` decided. `T` must be the type of the response that its decision gives.
+    async fn ask<T: DeserializeOwned>(&self, command: Command) -> Result<T, ControllerError> {
         let response = tokio::select! {
             biased;
-            response = self.offer(command) => response,
+            response = self.offer(|reply| ControllerRequest::Decide(command, reply)) => response,
             _ = self.fatal_error.wait() => Err(ControllerError::StorageFailed),
         };
+        let response = response.and_then(|it| it.decode().ok_or(ControllerError::Lost));
         response.map_err(|error| match error {
             // The controller will not be restarted.
             ControllerError::Unavailable | ControllerError::Lost
@@ -223,14 +238,14 @@ impl ControllerHandle {
     }
 
     /// Repeats a command while it is certain to have had no effect, for at most `limit`.
-    async fn ask_within<T>(
+    async fn ask_within<T: DeserializeOwned>(
         &self,
         limit: Duration,
-        command: impl Fn(Reply<T>) -> Command,
+        command: impl Fn() -> Command,
     ) -> Result<T, ApiError> {
         let attempts = async {
             loop {
-                match self.ask(&command).await {
+                match self.ask(command()).await {
                     Ok(response) => return Ok(response),
                     Err(ControllerError::Unavailable | ControllerError::Busy) => {
                         sleep(RETRY_BACKOFF).await;
@@ -243,15 +258,15 @@ impl ControllerHandle {
         response.unwrap_or_else(|| Err(ApiError::bare(ResponseError::RequestTimedOut)))
     }
 
-    async fn offer<T>(
+    async fn offer(
         &self,
-        command: impl FnOnce(Reply<T>) -> Command,
-    ) -> Result<T, ControllerError> {
+        request: impl FnOnce(Reply) -> ControllerRequest,
+    ) -> Result<Encoded, ControllerError> {
         let (reply, response) = oneshot::channel();
         {
             let inbox = self.inbox.load();
             let inbox = inbox.as_ref().ok_or(ControllerError::Unavailable)?;
-            offer_to(inbox, command(reply)).map_err(|refused| match refused {
+            offer_to(inbox, request(reply)).map_err(|refused| match refused {
                 OfferError::Full(_) => ControllerError::Busy,
                 OfferError::Closed(_) => ControllerError::Unavailable,
             })?;
@@ -259,12 +274,13 @@ impl ControllerHandle {
         response.await.map_err(|_| ControllerError::Lost)?
     }
 
-    /// Creates topics, or with validate-only only reports the outcome.
+    /// Creates topics, or with validate-only only reports the outcome. The results lack the topics'
+    /// settings.
     pub async fn create_topics(
         &self,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ControllerError> {
-        self.ask(|reply| Command::CreateTopics(request, reply)).await
+        self.ask(Command::CreateTopics(Kafka(request))).await.map(|Kafka(response)| response)
     }
 
     /// Creates the topics that do not exist, with the broker's defaults (internal topics: with
@@ -273,7 +289,9 @@ impl ControllerHandle {
         &self,
         topics: Vec<TopicName>,
     ) -> Result<Vec<AutoCreated>, ControllerError> {
-        self.ask(|reply| Command::AutoCreate(topics, reply)).await
+        let created: Vec<AutoCreated> = self.ask(Command::AutoCreate(topics)).await?;
+        self.creation_failures.lock().log(&created, now());
+        Ok(created)
     }
 
     /// Creates a coordinator's topic, and logs a failure. One that may pass is reported as
@@ -295,9 +313,12 @@ impl ControllerHandle {
     /// Deletes topics by name or id.
     pub async fn delete_topics(
         &self,
-        request: DeleteTopicsRequest,
+        mut request: DeleteTopicsRequest,
     ) -> Result<DeleteTopicsResponse, ControllerError> {
-        self.ask(|reply| Command::DeleteTopics(request, reply)).await
+        // The latest version has only one list.
+        let by_name = std::mem::take(&mut request.topic_names).into_iter();
+        request.topics.extend(by_name.map(|it| DeleteTopicState::default().with_name(Some(it))));
+        self.ask(Command::DeleteTopics(Kafka(request))).await.map(|Kafka(response)| response)
     }
 
     /// Adds partitions to topics.
@@ -305,7 +326,7 @@ impl ControllerHandle {
         &self,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, ControllerError> {
-        self.ask(|reply| Command::CreatePartitions(request, reply)).await
+        self.ask(Command::CreatePartitions(Kafka(request))).await.map(|Kafka(response)| response)
     }
 
     /// Changes dynamic settings; the results are in the order of `resources`.
@@ -314,8 +335,7 @@ impl ControllerHandle {
         resources: Vec<ResourceAlteration>,
         validate_only: bool,
     ) -> Result<Vec<Result<(), ApiError>>, ControllerError> {
-        let change = ConfigChange { resources, validate_only };
-        self.ask(|reply| Command::AlterConfigs(change, reply)).await
+        self.ask(Command::AlterConfigs { resources, validate_only }).await
     }
 
     /// Elects leaders or reassigns partitions; the results are in the order of `alterations`.
@@ -324,8 +344,7 @@ impl ControllerHandle {
         alterations: &Arc<[PartitionAlteration]>,
         limit: Duration,
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-        self.ask_within(limit, |reply| Command::AlterPartitions(Arc::clone(alterations), reply))
-            .await
+        self.ask_within(limit, || Command::AlterPartitions(Arc::clone(alterations))).await
     }
 
     /// Sets and removes SCRAM credentials; the results are in the order of `changes`.
@@ -334,7 +353,7 @@ impl ControllerHandle {
         changes: &Arc<[ScramChange]>,
         limit: Duration,
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-        self.ask_within(limit, |reply| Command::AlterScram(Arc::clone(changes), reply)).await
+        self.ask_within(limit, || Command::AlterScram(Arc::clone(changes))).await
     }
 
     /// Changes the finalized levels of features.
@@ -343,7 +362,7 @@ impl ControllerHandle {
         updates: FeatureUpdates,
         limit: Duration,
     ) -> Result<(), ApiError> {
-        self.ask_within(limit, |reply| Command::UpdateFeatures(updates.clone(), reply)).await?
+        self.ask_within(limit, || Command::UpdateFeatures(updates.clone())).await?
     }
 
     /// Creates the ACLs that do not exist.
@@ -352,7 +371,7 @@ impl ControllerHandle {
         acls: &Arc<[Acl]>,
         limit: Duration,
     ) -> Result<(), ApiError> {
-        self.ask_within(limit, |reply| Command::CreateAcls(Arc::clone(acls), reply)).await?
+        self.ask_within(limit, || Command::CreateAcls(Arc::clone(acls))).await?
     }
 
     /// Deletes the ACLs that the filters select.
@@ -361,7 +380,7 @@ impl ControllerHandle {
         filters: &Arc<[AclFilter]>,
         limit: Duration,
     ) -> Result<DeletedAcls, ApiError> {
-        self.ask_within(limit, |reply| Command::DeleteAcls(Arc::clone(filters), reply)).await?
+        self.ask_within(limit, || Command::DeleteAcls(Arc::clone(filters))).await?
     }
 
     /// Sets or removes client quotas.
@@ -371,8 +390,8 @@ impl ControllerHandle {
         validate_only: bool,
         limit: Duration,
     ) -> Result<(), ApiError> {
-        let change = QuotaChange { changes: Arc::clone(changes), validate_only };
-        self.ask_within(limit, |reply| Command::AlterQuotas(change.clone(), reply)).await?
+        let command = || Command::AlterQuotas { changes: Arc::clone(changes), validate_only };
+        self.ask_within(limit, command).await?
     }
 
     /// Removes the registration of a decommissioned broker.
@@ -381,7 +400,7 @@ impl ControllerHandle {
         broker: BrokerId,
         limit: Duration,
     ) -> Result<(), ApiError> {
-        self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
+        self.ask_within(limit, || Command::UnregisterBroker(broker)).await?
     }
 
     /// Changes a mirror or its topics.
@@ -390,7 +409,7 @@ impl ControllerHandle {
         change: MirrorChange,
     ) -> Result<MirrorOutcome, ApiError> {
         let change = Arc::new(change);
-        self.ask_within(MIRROR_TIMEOUT, |reply| Command::Mirror(Arc::clone(&change), reply)).await?
+        self.ask_within(MIRROR_TIMEOUT, || Command::Mirror(Arc::clone(&change))).await?
     }
 
     /// Records the broker that holds `/controller` in ZooKeeper.
@@ -411,7 +430,7 @@ impl ControllerHandle {
         &self,
         command: ottla_bridge::Command,
     ) -> Result<Option<Vec<String>>, ControllerError> {
-        self.ask(|reply| Command::Bridge(Box::new(command), reply)).await
+        self.ask(Command::Bridge(Box::new(command))).await
     }
 
     /// Registers a starting broker, and demotes its replicas that may have lost records.
@@ -420,18 +439,17 @@ impl ControllerHandle {
         record: RegisterBrokerRecord,
         losses: LossReport,
     ) -> Result<(), ControllerError> {
-        let registration = Registration { record, losses };
-        self.ask(|reply| Command::RegisterBroker(registration, reply)).await
+        self.ask(Command::RegisterBroker { record: record.into(), losses: losses.into() }).await
     }
 
     /// Imports state that was found on disk but is missing from the metadata.
     pub(crate) async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
-        self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
+        self.ask(Command::TakeIn(Box::new(found))).await
     }
 
     /// Initializes a new cluster with the metadata of a Kafka cluster.
     pub(crate) async fn take_over(&self, kafka: KafkaCluster) -> Result<(), ControllerError> {
-        self.ask(|reply| Command::TakeOver(Box::new(kafka), reply)).await
+        self.ask(Command::TakeOver(Box::new(kafka))).await
     }
 
     /// Reports failed log directories; `usable` are the ids of the remaining ones.
@@ -440,18 +458,19 @@ impl ControllerHandle {
         broker: BrokerId,
         usable: Vec<Uuid>,
     ) -> Result<(), ControllerError> {
-        self.ask(|reply| Command::LogDirsFailed(broker, usable, reply)).await
+        self.ask(Command::LogDirsFailed(broker, usable)).await
     }
 
     /// Allocates a block of producer ids.
     pub(crate) async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
-        self.ask(Command::AllocateProducerIds).await
+        let first = ProducerId(self.ask(Command::AllocateProducerIds).await?);
+        Ok(ProducerIdBlock { first, count: PRODUCER_ID_BLOCK })
     }
 
     /// Closes the metadata log; the controller has stopped when this returns.
     pub(crate) async fn shutdown(&self) -> Result<(), ControllerError> {
         // This must work after a fatal error too.
-        let closed = self.offer(Command::Shutdown).await;
+        let closed = self.offer(ControllerRequest::Shutdown).await.map(drop);
         self.direct_to(None);
         closed
     }

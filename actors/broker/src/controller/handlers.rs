@@ -4,13 +4,20 @@ use actix::prelude::*;
 
 use super::ControllerActor;
 use super::events::Change;
-use super::messages::{Command, Next};
+use super::messages::{ControllerRequest, Next};
+use super::submission::Submission;
 
-impl Handler<Command> for ControllerActor {
+impl Handler<ControllerRequest> for ControllerActor {
     type Result = ();
 
-    fn handle(&mut self, command: Command, ctx: &mut Context<Self>) {
-        self.admit(command, ctx);
+    fn handle(&mut self, request: ControllerRequest, ctx: &mut Context<Self>) {
+        match request {
+            ControllerRequest::Decide(command, reply) => {
+                self.admit(Submission::new(command, Some(reply)), ctx);
+            }
+            ControllerRequest::CatchUp(reply) => self.catch_up(reply, ctx),
+            ControllerRequest::Shutdown(reply) => self.shut_down(reply, ctx),
+        }
     }
 }
 
@@ -22,16 +29,15 @@ impl StreamHandler<Next> for ControllerActor {
         if let Some(cluster) = &self.cluster {
             cluster
                 .contacts
-                .update(|it, now_ms| it.on_image(now_ms, &self.last_image, &committed.image));
+                .update(|it, now_ms| it.on_image(now_ms, &self.images.latest, &committed.image));
         }
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
-            let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
-            let leads = leader == Some(self.context.broker);
-            let change = Change { before: &self.last_image, after: &committed.image, delta };
+            let leads = self.quorum_leader() == Some(self.context.origin.broker);
+            let change = Change { before: &self.images.latest, after: &committed.image, delta };
             change.log(leads, &self.event_counts);
-            super::shared_address::warn(change, self.context.broker, leads);
+            super::shared_address::warn(change, self.context.origin.broker, leads);
         }
-        self.apply_image(committed.image, committed.delta, ctx);
+        self.publish_image(committed.image, committed.delta, ctx);
     }
 
     fn finished(&mut self, ctx: &mut Context<Self>) {

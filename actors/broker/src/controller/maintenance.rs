@@ -15,7 +15,9 @@ use ottla_wire::base::BrokerId;
 
 use super::ControllerActor;
 use super::cluster_defaults::update_agreement;
-use super::outputs::{Outcome, Retry, Waiter};
+use super::commands::{Command, Origin};
+use super::outputs::Waiter;
+use super::submission::Submission;
 
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,38 +41,39 @@ impl ControllerActor {
         let mut reported = Reported::default();
         run_interval(ctx, CHECK_INTERVAL, move |controller, ctx| {
             controller.submit_due_changes(ctx);
-            if controller.quorum_leader() == Some(controller.context.broker) {
+            if controller.quorum_leader() == Some(controller.context.origin.broker) {
                 controller.warn_of_missing_replicas(&mut reported);
             }
         });
     }
 
-    fn quorum_leader(&self) -> Option<BrokerId> {
+    pub(super) fn quorum_leader(&self) -> Option<BrokerId> {
         self.consensus.as_ref()?.leader()
     }
 
-    fn submit_due_changes(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn submit_due_changes(&mut self, ctx: &mut Context<Self>) {
         let Some(leader) = self.quorum_leader() else { return };
-        if leader == self.context.broker {
+        if leader == self.context.origin.broker {
             self.correct_registrations(ctx);
-            let upgrade = self.level_upgrade(self.pipeline.tip());
+            let upgrade = self.level_upgrade(self.pipeline.tip(), &self.context.origin);
             self.submit_change(upgrade.into_iter().collect(), ctx);
         }
         // Any node may be the only one that was given the users.
-        let users = bootstrap_scram(self.pipeline.tip(), &self.context.bootstrap_users);
-        self.submit_change(users, ctx);
+        if !bootstrap_scram(self.pipeline.tip(), &self.context.origin.bootstrap_users).is_empty() {
+            self.admit(Submission::new(Command::CreateBootstrapUsers, None), ctx);
+        }
     }
 
     /// Marks the controller-only nodes of the first release, so that the decisions that follow do
     /// not take them for brokers.
     pub(super) fn correct_registrations(&mut self, ctx: &mut Context<Self>) {
-        if let Some(listener) = self.context.rules.controller_listener() {
+        if let Some(listener) = self.context.origin.rules.controller_listener() {
             self.submit_change(mark_controller_only_nodes(self.pipeline.tip(), listener), ctx);
         }
     }
 
     /// Appends the changes that become due through `records`, if they add or remove a node.
-    pub(super) fn append_due_records(&self, records: &mut Vec<MetadataRecord>) {
+    pub(super) fn append_due_records(&self, records: &mut Vec<MetadataRecord>, origin: &Origin) {
         let registered = records.iter().find_map(|record| match record {
             MetadataRecord::RegisterBroker(registration) => Some(registration.broker_id),
             _ => None,
@@ -82,47 +85,43 @@ impl ControllerActor {
         // Submitting the records reports a conflict with the image.
         let Ok((image, _)) = self.pipeline.tip().apply(&*records) else { return };
         if let Some(broker) = registered {
-            let rules = &self.context.rules;
+            let rules = &origin.rules;
             let internal = INTERNAL_TOPICS.iter().map(|it| (it.name, rules.internal_replicas(it)));
             for (topic, replicas) in internal.chain(SERVICE_TOPICS.map(|it| (it, SERVICE_REPLICAS)))
             {
                 records.extend(grow_internal_topic(&image, topic, replicas, broker));
             }
         }
-        let upgrade = self.level_upgrade(&image);
+        let upgrade = self.level_upgrade(&image, origin);
         if let Ok((upgraded, _)) = image.apply(&upgrade) {
             records.extend(upgrade);
             records.extend(update_agreement(self.pipeline.tip(), &upgraded, registered));
-            records.extend(bootstrap_scram(&upgraded, &self.context.bootstrap_users));
+            records.extend(bootstrap_scram(&upgraded, &origin.bootstrap_users));
         }
     }
 
-    /// The voters of the metadata quorum; `None` while this node does not know them.
-    pub(super) fn quorum_voters(&self) -> Option<Vec<BrokerId>> {
-        match &self.cluster {
-            Some(cluster) => Some(cluster.voters()).filter(|voters| !voters.is_empty()),
-            None => Some(vec![self.context.broker]),
-        }
+    /// The voters of the metadata quorum.
+    pub(super) fn quorum_voters(&self) -> Vec<BrokerId> {
+        self.cluster.as_ref().map_or_else(|| vec![self.context.origin.broker], |it| it.voters())
     }
 
-    fn level_upgrade(&self, image: &MetadataImage) -> Option<MetadataRecord> {
-        let voters = self.quorum_voters().filter(|_| self.context.rules.auto_upgrades_level())?;
+    fn level_upgrade(&self, image: &MetadataImage, origin: &Origin) -> Option<MetadataRecord> {
+        let voters = self.quorum_voters();
         upgrade_level(image, &voters)
+            .filter(|_| origin.rules.auto_upgrades_level() && !voters.is_empty())
     }
 
     /// Submits `records`, if there are any. If another entry wins the race, the check is repeated.
     fn submit_change(&mut self, records: Vec<MetadataRecord>, ctx: &mut Context<Self>) {
         if !records.is_empty() {
-            let check = Retry::Check(Self::submit_due_changes);
-            let retry = |outcome| (outcome == Outcome::Stale).then_some(check);
-            self.submit(records, Waiter::new(retry), ctx);
+            self.submit(records, Waiter::Maintenance, ctx);
         }
     }
 
     fn warn_of_missing_replicas(&self, reported: &mut Reported) {
         for topic in &INTERNAL_TOPICS {
             let (name, setting) = (topic.name, topic.setting("replication.factor"));
-            let configured = self.context.rules.internal_replicas(topic);
+            let configured = self.context.origin.rules.internal_replicas(topic);
             let replicas = self.pipeline.tip().target_replication_factor(name);
             let replicas = replicas.filter(|replicas| *replicas < configured);
             if reported.replicas.insert(name, replicas).flatten() != replicas

@@ -1,30 +1,37 @@
 //! The controller actor: one metadata log, one image.
 //!
-//! A command is validated against the newest image and written to the metadata log, in one entry
-//! with the other commands that arrived meanwhile. Its response is sent when the entry is committed
-//! and this broker's replica manager has applied the resulting image.
+//! The active controller validates a command against the newest image, and writes it to the metadata
+//! log in one entry with the other commands that arrived meanwhile. The other nodes forward their
+//! commands to it. The response is sent when the entry is committed, and the replica manager of the
+//! node that has asked has applied the resulting image.
 //!
 //! An entry that conflicts with earlier ones changes nothing on any node, and its proposer gets an
 //! error.
 
 mod backlog;
 mod broker_request;
+mod catch_up;
 pub(crate) mod cluster;
 mod cluster_defaults;
 mod commands;
 pub(crate) mod config_entries;
+mod encoding;
 mod event_counts;
 mod events;
+mod forwarding;
 mod handle;
 mod handlers;
+mod images;
 mod liveness;
 mod maintenance;
 mod messages;
 mod outputs;
 mod producer_ids;
+mod profile;
 mod refusals;
 mod rules;
 mod shared_address;
+mod submission;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,20 +40,21 @@ use actix::prelude::*;
 pub(crate) use broker_request::BrokerRequest;
 pub(crate) use cluster::{Cluster, is_responsive};
 pub(crate) use cluster_defaults::imposed_defaults;
+#[cfg(test)]
+pub(crate) use commands::Command;
+pub(crate) use commands::Origin;
 pub use config_entries::topic_settings;
+#[cfg(test)]
+pub(crate) use encoding::Encoded;
 pub(crate) use event_counts::EventTotals;
 pub use handle::{ControllerError, ControllerHandle};
 pub use messages::AutoCreated;
 #[cfg(test)]
-pub(crate) use messages::Command;
+pub(crate) use messages::ControllerRequest;
 pub(crate) use messages::{ApplyImage, ImageApplied};
-use ottla_metadata::{
-    ConfigRules, InternalTopic, MetadataImage, MetadataRecord, Pipeline, RandomSource,
-    TopicDefaults,
-};
+use ottla_metadata::{MetadataImage, Pipeline, RandomSource};
 use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
-use ottla_wire::base::{BrokerId, TopicName};
 pub use producer_ids::ProducerIds;
 pub(crate) use rules::{SettingsRules, overrides_on, settings_under};
 use tokio::sync::mpsc;
@@ -71,44 +79,13 @@ pub(crate) struct AutoTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// What the controller looks up outside the metadata: settings and their definitions.
-pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
-    /// The defaults for what a request leaves unspecified.
-    fn topic_defaults(&self, image: &MetadataImage) -> TopicDefaults;
-    /// How `name` is created automatically.
-    fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic;
-    /// `min.insync.replicas` of a new cluster.
-    fn min_insync_replicas(&self) -> i32;
-    /// `ottla.metadata.level.auto.upgrade`.
-    fn auto_upgrades_level(&self) -> bool;
-    /// The configured replication factor of a coordinator's topic.
-    fn internal_replicas(&self, topic: &InternalTopic) -> usize;
-    /// The name of the controller listener; `None` on a standalone node.
-    fn controller_listener(&self) -> Option<&str>;
-    /// The records that keep the topics' settings as they were at the restore point, if `broker`
-    /// is about to register for the first time since a restore.
-    fn keep_restored_settings(
-        &self,
-        image: &MetadataImage,
-        broker: BrokerId,
-    ) -> Vec<MetadataRecord>;
-    /// `unclean.leader.election.enable` of a new cluster.
-    fn unclean_election_enabled(&self) -> bool {
-        false
-    }
-}
-
 /// What the controller is started with.
 #[derive(Clone)]
 pub(crate) struct ControllerContext {
-    /// This broker.
-    pub broker: BrokerId,
+    /// This node, with its settings.
+    pub origin: Origin,
     /// The settings of this node's member of the metadata quorum.
     pub raft: RaftSettings,
-    /// Settings and their definitions.
-    pub rules: Arc<dyn ControllerRules>,
-    /// The first SCRAM users of a cluster that has never had any.
-    pub bootstrap_users: Arc<[ottla_metadata::ScramChange]>,
     /// Publishes the newest image.
     pub publish: Arc<dyn Fn(Arc<MetadataImage>) + Send + Sync>,
     /// Sends an image to the current replica manager.
@@ -125,20 +102,18 @@ pub(crate) struct ControllerActor {
     exit_notice: ExitNotice,
     consensus: Option<Arc<dyn Consensus>>,
     pipeline: Pipeline<outputs::Waiter>,
-    /// The last image that was sent to the replica manager.
-    last_image: Arc<MetadataImage>,
-    /// Whether that image will be sent again, because the manager died while applying it.
-    is_retrying_apply: bool,
-    rng: RuntimeRandom,
-    creation_failures: refusals::CreationFailureLog,
+    images: images::Images,
+    readers: catch_up::Readers,
+    lanes: forwarding::Lanes,
+    senders: forwarding::Senders,
     /// `None` on a standalone node.
     cluster: Option<Arc<Cluster>>,
-    /// Since when every proposal has been based on a stale image.
-    stale_since_ms: Option<u64>,
-    /// The number of stale proposals since then.
+    /// The number of stale proposals in a row.
     stale_proposals: u64,
+    /// The time that the decisions for the next entry have taken.
+    deciding_ms: u64,
     /// The commands of clients that are not decided yet, the oldest first.
-    backlog: VecDeque<messages::Command>,
+    backlog: VecDeque<backlog::Undecided>,
     /// Whether this broker is registering again, after it was fenced.
     is_registering: bool,
     /// Records why the metadata log cannot be opened.
@@ -150,22 +125,18 @@ impl ControllerActor {
     /// A controller that opens its log when it starts.
     #[must_use]
     pub(crate) fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
-        let last_image = Arc::new(MetadataImage::default());
-        let pipeline = Pipeline::new(Arc::clone(&last_image));
-        let (consensus, is_retrying_apply, rng) = (None, false, RuntimeRandom);
-        let creation_failures = refusals::CreationFailureLog::default();
         Self {
             context,
             exit_notice,
-            consensus,
-            pipeline,
-            last_image,
-            is_retrying_apply,
-            rng,
-            creation_failures,
+            consensus: None,
+            pipeline: Pipeline::new(Arc::default()),
+            images: images::Images::default(),
+            readers: catch_up::Readers::default(),
+            lanes: forwarding::Lanes::default(),
+            senders: forwarding::Senders::default(),
             cluster: None,
-            stale_since_ms: None,
             stale_proposals: 0,
+            deciding_ms: 0,
             backlog: VecDeque::new(),
             is_registering: false,
             failure: handle::Failure::default(),
@@ -239,6 +210,7 @@ impl Drop for ControllerActor {
         // The restarted actor can open the log only when nothing else holds it.
         if let Some(cluster) = &self.cluster {
             cluster.publish(None);
+            cluster.direct_commands_to(None);
         }
     }
 }
@@ -301,9 +273,6 @@ impl RandomSource for RuntimeRandom {
         }
     }
 }
-
-/// Records that the controller writes without a request.
-type OwnRecords = Vec<MetadataRecord>;
 
 #[cfg(test)]
 #[path = "controller_tests.rs"]

@@ -1,69 +1,40 @@
-//! Executes the outputs of the controller's pipeline: proposes entries, applies images on this
-//! broker, and responds to waiters.
+//! Executes the outputs of the controller's pipeline: proposes entries, and tells the waiters their
+//! outcome.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::prelude::*;
-use ottla_metadata::{
-    ImageDelta, MetadataImage, MetadataRecord, Pipeline, PipelineOutput, assign_directories,
-};
+use ottla_cluster::liveness::Fence;
+use ottla_metadata::{MetadataImage, MetadataRecord, Pipeline, PipelineOutput};
 use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed};
-use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
+use ottla_runtime::ExitReason;
+use ottla_wire::base::{BrokerId, Offset};
 
-use super::commands::refuse;
-use super::messages::{ApplyImage, Command, ImageApplied, Reply};
-use super::{ControllerActor, ControllerError, OwnRecords};
+use super::backlog::Undecided;
+use super::encoding::Encoded;
+use super::forwarding::DecidedBatch;
+use super::messages::Reply;
+use super::submission::Submission;
+use super::{ControllerActor, ControllerError};
 
-/// The pause before an image is sent to a replica manager that is restarting.
-const APPLY_RETRY_BACKOFF: Duration = Duration::from_millis(20);
-
-/// How long a client's command is retried while no proposal succeeds.
-const CLIENT_TIMEOUT_MS: u64 = 15_000;
-
-/// The stale proposals in a row after which the broker's requests fail, so that periodic ones do
-/// not block their senders without a quorum. A turn at the quorum leader allows as many attempts.
-const BROKER_ATTEMPTS: u64 = 3;
-
-/// The outcome of a decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    /// It is committed, and applied on this broker.
-    Done,
-    /// It was not committed.
-    Failed(ControllerError),
-    /// It was based on an outdated image, and must be made again.
-    Stale,
+/// What waits for the outcome of a decision.
+pub(super) enum Waiter {
+    /// A command of this node, with its response.
+    Own(Submission, Encoded),
+    /// Commands of another node.
+    Forwarded(DecidedBatch),
+    /// The fencing of unresponsive brokers.
+    Fencing(Vec<Fence>),
+    /// A change that the controller makes without a request.
+    Maintenance,
 }
-
-/// The input of a decision that must be made again.
-pub(super) enum Retry {
-    /// A command.
-    Command(Command),
-    /// The log directories that this broker has chosen for new replicas.
-    Directories(ImageApplied),
-    /// A periodic check, which submits its records again if they are still due.
-    Check(fn(&mut ControllerActor, &mut Context<ControllerActor>)),
-}
-
-/// Receives the outcome of a decision. If that is stale, it may return the input for a retry.
-pub(super) struct Waiter(Box<dyn FnOnce(Outcome) -> Option<Retry> + Send>);
 
 impl Waiter {
-    pub(super) fn new(f: impl FnOnce(Outcome) -> Option<Retry> + Send + 'static) -> Self {
-        Self(Box::new(f))
-    }
-
-    fn release(self) {
-        drop((self.0)(Outcome::Done));
-    }
-
-    pub(super) fn fail(self, error: ControllerError) {
-        drop((self.0)(Outcome::Failed(error)));
-    }
-
-    fn stale(self) -> Option<Retry> {
-        (self.0)(Outcome::Stale)
+    /// The decision was not committed. A node that has forwarded commands sends them again.
+    pub(super) fn fail(self) {
+        if let Self::Own(submission, _) = self {
+            submission.fail(ControllerError::Lost);
+        }
     }
 }
 
@@ -78,7 +49,7 @@ impl ControllerActor {
         self.consensus = Some(consensus);
         self.pipeline = match self.cluster {
             Some(_) => Pipeline::shared(Arc::clone(&image)),
-            None => Pipeline::starting(Arc::clone(&image)),
+            None => Pipeline::new(Arc::clone(&image)),
         };
         tracing::debug!(
             offset = image.offset().0,
@@ -86,7 +57,10 @@ impl ControllerActor {
             partitions = image.partition_count(),
             "metadata log applied"
         );
-        self.apply_image(image, None, ctx);
+        if let Some(cluster) = &self.cluster {
+            cluster.direct_commands_to(Some(ctx.address().recipient()));
+        }
+        self.publish_image(image, None, ctx);
         self.watch_brokers(ctx);
         self.start_maintenance(ctx);
     }
@@ -95,9 +69,24 @@ impl ControllerActor {
         for output in out {
             match output {
                 PipelineOutput::Propose(records) => self.propose(records, ctx),
-                PipelineOutput::Release(waiter) => waiter.release(),
-                PipelineOutput::Fail(waiter) => waiter.fail(ControllerError::Lost),
+                PipelineOutput::Committed(waiter, offset) => self.on_committed(waiter, offset),
+                PipelineOutput::Fail(waiter) => waiter.fail(),
             }
+        }
+    }
+
+    fn on_committed(&mut self, waiter: Waiter, offset: Offset) {
+        match waiter {
+            Waiter::Own(submission, response) => {
+                self.images.reply_after(offset, submission.reply, response);
+            }
+            Waiter::Forwarded(batch) => batch.on_committed(offset),
+            Waiter::Fencing(fences) => {
+                for Fence { broker: BrokerId(broker), reason } in fences {
+                    tracing::warn!(broker, reason, "unresponsive broker fenced");
+                }
+            }
+            Waiter::Maintenance => {}
         }
     }
 
@@ -111,33 +100,14 @@ impl ControllerActor {
         let mut out = Vec::new();
         match outcome {
             Ok(proposed) => {
-                self.stale_since_ms = None;
                 self.stale_proposals = 0;
                 self.pipeline.committed(proposed.offset, &mut out);
             }
             Err(ProposeError::Stale) => {
-                let now_ms = monotonic_ms();
-                let stale_ms = now_ms - *self.stale_since_ms.get_or_insert(now_ms);
                 self.stale_proposals += 1;
-                let is_last_attempt = self.stale_proposals.is_multiple_of(BROKER_ATTEMPTS);
-                let refusal = |command: &Command| {
-                    let gives_up = match command {
-                        Command::Broker(..) => is_last_attempt,
-                        _ => command.is_from_client() && stale_ms >= CLIENT_TIMEOUT_MS,
-                    };
-                    gives_up.then_some(ControllerError::Unavailable)
-                };
-                return self.decide_again(refusal, ctx);
+                self.decide_again(false, ctx);
             }
-            Err(ProposeError::OutcomeUnknown) => {
-                // A client's command is not safe to repeat. A broker's request is, but its sender
-                // has waited long enough and decides that itself.
-                let refusal = |command: &Command| match command {
-                    Command::Broker(..) => Some(ControllerError::Unavailable),
-                    _ => command.is_from_client().then_some(ControllerError::TimedOut),
-                };
-                return self.decide_again(refusal, ctx);
-            }
+            Err(ProposeError::OutcomeUnknown) => self.decide_again(true, ctx),
             Err(ProposeError::Failed(ConsensusError::Stopped)) => {
                 return self.on_quorum_stopped(ctx);
             }
@@ -150,85 +120,40 @@ impl ControllerActor {
         self.decide_backlog(ctx);
     }
 
-    /// Repeats all uncommitted decisions on the latest image, except the commands with a `refusal`.
+    /// Repeats the uncommitted decisions on the latest image, for the next entry. If they
+    /// `may_have_effect`, the commands of clients fail instead.
     ///
-    /// The quorum leader reserves one entry for this node. While other nodes keep proposing, every
-    /// later proposal is stale again, so a decision that waited for its next check would starve.
-    fn decide_again(
-        &mut self,
-        refusal: impl Fn(&Command) -> Option<ControllerError>,
-        ctx: &mut Context<Self>,
-    ) {
+    /// Where nodes take turns, the quorum leader reserves one entry for this node. Every later
+    /// proposal is stale again, so a decision that waited for its next check would starve.
+    fn decide_again(&mut self, may_have_effect: bool, ctx: &mut Context<Self>) {
         let mut failed = Vec::new();
         self.pipeline.failed(self.newest(), &mut failed);
         self.pipeline.pause();
-        let retries = failed.into_iter().filter_map(|output| match output {
-            PipelineOutput::Fail(waiter) => waiter.stale(),
-            PipelineOutput::Propose(_) | PipelineOutput::Release(_) => None,
-        });
-        let undecided = std::mem::take(&mut self.backlog).into_iter().map(Retry::Command);
-        for retry in retries.chain(undecided) {
-            match retry {
-                Retry::Command(command) => match refusal(&command) {
-                    Some(error) => refuse(command, error),
-                    None if command.is_from_client() => self.backlog.push_back(command),
-                    None => self.decide(command, ctx),
-                },
-                Retry::Directories(carried) => self.record_directories(carried, ctx),
-                Retry::Check(check) => check(self, ctx),
+        let mut of_clients = Vec::new();
+        for output in failed {
+            let PipelineOutput::Fail(waiter) = output else { continue };
+            match waiter {
+                Waiter::Own(submission, _) if !submission.command.is_from_client() => {
+                    submission.retry(false).into_iter().for_each(|it| self.admit(it, ctx));
+                }
+                Waiter::Own(submission, _) if may_have_effect => {
+                    submission.fail(ControllerError::TimedOut);
+                }
+                Waiter::Own(submission, _) => of_clients.push(Undecided::Own(submission)),
+                Waiter::Forwarded(_) => {}
+                Waiter::Fencing(_) => self.check_liveness(ctx),
+                Waiter::Maintenance => self.submit_due_changes(ctx),
             }
         }
-        self.decide_backlog(ctx);
-    }
-
-    /// Publishes an image and sends it to the replica manager.
-    pub(super) fn apply_image(
-        &mut self,
-        image: Arc<MetadataImage>,
-        delta: Option<ImageDelta>,
-        ctx: &mut Context<Self>,
-    ) {
-        self.last_image = Arc::clone(&image);
-        (self.context.publish)(Arc::clone(&image));
-        let (done, applied) = ReplyPort::oneshot();
-        let offset = image.offset();
-        (self.context.replicas)(ApplyImage { image, delta, done });
-        let applied = applied.into_actor(self).map(move |carried, controller, ctx| {
-            let Some(carried) = carried else { return controller.retry_apply(ctx) };
-            let mut out = Vec::new();
-            controller.pipeline.applied(offset, &mut out);
-            controller.run(out, ctx);
-            controller.record_directories(carried, ctx);
-        });
-        ctx.spawn(applied);
-    }
-
-    /// The replica manager died while it applied an image, so its successor gets the latest one
-    /// without a delta. Waiters are released only when that is applied.
-    fn retry_apply(&mut self, ctx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.is_retrying_apply, true) {
-            ctx.run_later(APPLY_RETRY_BACKOFF, |controller, ctx| {
-                controller.is_retrying_apply = false;
-                controller.apply_image(Arc::clone(&controller.last_image), None, ctx);
-            });
-        }
-    }
-
-    /// Records the log directories of this broker's new replicas, in the background.
-    fn record_directories(&mut self, carried: ImageApplied, ctx: &mut Context<Self>) {
-        let records: OwnRecords =
-            assign_directories(self.pipeline.tip(), self.context.broker, &carried.directories);
-        // The replica manager may have seen an assignment that the tip lacks, and reports it once.
-        let may_differ = !carried.directories.is_empty() && self.pipeline.is_behind_log();
-        if !records.is_empty() || may_differ {
-            let retry =
-                |outcome| (outcome == Outcome::Stale).then_some(Retry::Directories(carried));
-            self.submit(records, Waiter::new(retry), ctx);
-        }
+        let undecided = of_clients.into_iter().chain(std::mem::take(&mut self.backlog));
+        self.backlog.extend(undecided.filter_map(|undecided| match undecided {
+            Undecided::Own(submission) => submission.retry(false).map(Undecided::Own),
+            forwarded @ Undecided::Forwarded(_) => Some(forwarded),
+        }));
     }
 
     /// The image to decide on after a failed proposal. The replica manager may not have it yet.
-    fn newest(&self) -> Arc<MetadataImage> {
+    pub(super) fn newest(&self) -> Arc<MetadataImage> {
         match &self.consensus {
             Some(consensus) => consensus.newest(),
             None => Arc::clone(self.pipeline.tip()),
@@ -245,7 +170,7 @@ impl ControllerActor {
     }
 
     /// Closes the log, replies, and stops the actor.
-    pub(super) fn shut_down(&mut self, reply: Reply<()>, ctx: &mut Context<Self>) {
+    pub(super) fn shut_down(&mut self, reply: Reply, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
         self.run(out, ctx);
@@ -259,7 +184,7 @@ impl ControllerActor {
         #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(closed.into_actor(self).map(move |(), _, ctx| {
             // The caller may have stopped waiting.
-            _ = reply.send(Ok(()));
+            _ = reply.send(Ok(Encoded::default()));
             ctx.stop();
         }));
     }

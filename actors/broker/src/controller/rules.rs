@@ -9,20 +9,20 @@ use ottla_config::{
     Kind, SchemaRules, Scope, SettingError, Settings, Update, definition_of, lookup,
 };
 use ottla_metadata::{
-    ApiError, BACKUP_EXCLUDE, ConfigResource, ConfigRules, EffectiveConfig, InternalTopic,
-    MetadataImage, MetadataLevel, MetadataRecord, ResourceType, SERVICE_TOPICS, TopicDefaults,
+    ApiError, BACKUP_EXCLUDE, ConfigResource, ConfigRules, InternalTopic, MetadataImage,
+    MetadataLevel, MetadataRecord, ResourceType, SERVICE_TOPICS, TopicDefaults,
     excludes_from_backup,
 };
 use ottla_wire::base::{BrokerId, TopicName};
 
-use super::config_entries::topic_entries;
-use super::{AutoTopic, ControllerRules, imposed_defaults};
+use super::profile::{RulesOwner, Verdict};
+use super::{AutoTopic, imposed_defaults};
 use crate::access::DEAD_LETTER_OWNER;
 use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
 use crate::validation::{UNSUPPORTED, Validation};
 
-/// The controller's rules, backed by this node's settings.
-#[derive(Clone, Debug)]
+/// The controller's rules, backed by a node's settings.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SettingsRules {
     /// The static settings.
     pub settings: Arc<Settings>,
@@ -32,6 +32,8 @@ pub(crate) struct SettingsRules {
     pub validation: Option<Arc<Validation>>,
     /// Whether one of this node's log directories ignores case.
     pub ignores_case: bool,
+    /// The node whose settings these are.
+    pub owner: RulesOwner,
 }
 
 /// The effective settings of `broker` under `image`. A dynamic setting that conflicts with the
@@ -111,7 +113,25 @@ impl ConfigRules for SettingsRules {
             ResourceType::Group => validate_group(&effective_settings, settings),
             ResourceType::ClientMetrics => validate_client_metrics(settings),
             ResourceType::Broker | ResourceType::BrokerLogger => {
-                validate_broker(&self.settings, &resource.name, settings, existing)
+                let validate =
+                    || validate_broker(&self.settings, &resource.name, settings, existing);
+                match &self.owner {
+                    RulesOwner::Local => validate(),
+                    RulesOwner::Recording(verdicts) => {
+                        let verdict = Verdict { existing: existing.clone(), result: validate() };
+                        let result = verdict.result.clone();
+                        verdicts.lock().0.insert(resource.name.clone(), verdict);
+                        result
+                    }
+                    RulesOwner::Remote { verdicts, .. } => {
+                        verdicts.0.get(&resource.name).map(|it| it.result.clone()).unwrap_or_else(
+                            || {
+                                let text = "the settings were changed concurrently: try again";
+                                Err(ApiError::new(ResponseError::NotController, text))
+                            },
+                        )
+                    }
+                }
             }
         }
     }
@@ -133,9 +153,7 @@ impl ConfigRules for SettingsRules {
             check_exclusion(image, &resource.name, settings)?;
         }
         let reason = match SchemaRules::of(settings) {
-            Some(_) if self.validation.as_ref().is_some_and(|it| it.is_unsupported()) => {
-                UNSUPPORTED
-            }
+            Some(_) if self.lacks_schema_validation() => UNSUPPORTED,
             Some(_) if resource.name == "_schemas" => "the registry's own records have no schema",
             _ => return Ok(()),
         };
@@ -156,18 +174,6 @@ impl ConfigRules for SettingsRules {
 
     fn default_value(&self, kind: ResourceType, key: &str) -> Option<String> {
         lookup(scope_of(kind), key)?.default.map(str::to_owned)
-    }
-
-    fn effective_topic_config(&self, overrides: &BTreeMap<String, String>) -> Vec<EffectiveConfig> {
-        let entries = topic_entries(&self.dynamic.load_full(), overrides).into_iter();
-        let effective = entries.map(|entry| EffectiveConfig {
-            name: entry.name,
-            value: entry.value,
-            read_only: entry.read_only,
-            source: entry.source,
-            sensitive: entry.sensitive,
-        });
-        effective.collect()
     }
 }
 
@@ -221,8 +227,17 @@ fn internal_setting(settings: &Settings, topic: &InternalTopic, suffix: &str) ->
     value.expect("the settings of internal topics are validated numbers with defaults")
 }
 
-impl ControllerRules for SettingsRules {
-    fn topic_defaults(&self, _image: &MetadataImage) -> TopicDefaults {
+impl SettingsRules {
+    /// Whether the node was built without the validation of schemas.
+    pub(super) fn lacks_schema_validation(&self) -> bool {
+        match self.owner {
+            RulesOwner::Remote { lacks_schema_validation, .. } => lacks_schema_validation,
+            _ => self.validation.as_ref().is_some_and(|it| it.is_unsupported()),
+        }
+    }
+
+    /// The defaults for what a request leaves unspecified.
+    pub(super) fn topic_defaults(&self) -> TopicDefaults {
         let settings = self.dynamic.load_full();
         TopicDefaults {
             partitions: settings.num_partitions,
@@ -231,7 +246,9 @@ impl ControllerRules for SettingsRules {
         }
     }
 
-    fn keep_restored_settings(
+    /// The records that keep the topics' settings as they were at the restore point, if `broker`
+    /// is about to register for the first time since a restore.
+    pub(super) fn keep_restored_settings(
         &self,
         image: &MetadataImage,
         broker: BrokerId,
@@ -240,11 +257,16 @@ impl ControllerRules for SettingsRules {
         if !hosts_replicas || !image.awaits_restore_of(broker) {
             return Vec::new();
         }
-        let settings = settings_under(&self.settings, image, broker);
+        let settings = match self.owner {
+            RulesOwner::Remote { .. } => Settings::clone(&self.settings),
+            // A single broker registers before its dynamic settings are in effect.
+            _ => settings_under(&self.settings, image, broker),
+        };
         let kept = ottla_config::restored_topic_defaults(&settings, &image.saved_topic_defaults());
         let records = image.override_topic_defaults(&kept);
         if !records.is_empty() {
             tracing::warn!(
+                %broker,
                 settings = ?kept,
                 "this broker has other topic defaults than the restore point: existing topics keep \
                  the saved values as overrides"
@@ -253,7 +275,8 @@ impl ControllerRules for SettingsRules {
         records
     }
 
-    fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic {
+    /// How `name` is created automatically.
+    pub(super) fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic {
         let settings = self.dynamic.load_full();
         let Some(topic) = InternalTopic::find(name) else {
             return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() };
@@ -280,23 +303,28 @@ impl ControllerRules for SettingsRules {
         AutoTopic { partitions: number("num.partitions"), replication_factor, configs }
     }
 
-    fn min_insync_replicas(&self) -> i32 {
+    /// `min.insync.replicas` of a new cluster.
+    pub(super) fn min_insync_replicas(&self) -> i32 {
         self.settings.min_insync_replicas
     }
 
-    fn auto_upgrades_level(&self) -> bool {
+    /// `ottla.metadata.level.auto.upgrade`.
+    pub(super) fn auto_upgrades_level(&self) -> bool {
         self.dynamic.load().ottla_metadata_level_auto_upgrade
     }
 
-    fn internal_replicas(&self, topic: &InternalTopic) -> usize {
+    /// The configured replication factor of a coordinator's topic.
+    pub(super) fn internal_replicas(&self, topic: &InternalTopic) -> usize {
         usize::try_from(internal_setting(&self.settings, topic, "replication.factor")).unwrap_or(1)
     }
 
-    fn controller_listener(&self) -> Option<&str> {
+    /// The name of the controller listener; `None` on a standalone node.
+    pub(super) fn controller_listener(&self) -> Option<&str> {
         self.settings.quorum.as_ref().map(|quorum| quorum.name.as_str())
     }
 
-    fn unclean_election_enabled(&self) -> bool {
+    /// `unclean.leader.election.enable` of a new cluster.
+    pub(super) fn unclean_election_enabled(&self) -> bool {
         self.settings.unclean_leader_election_enable
     }
 }
@@ -370,10 +398,9 @@ fn validate_broker(
         return Err(ApiError::new(ResponseError::InvalidConfig, text));
     }
     // A cluster-wide default is accepted despite an override: it still applies to other brokers.
-    match known
-        .iter()
-        .find(|(key, ..)| !broker.is_empty() && static_settings.values().is_pinned(key))
-    {
+    match known.iter().find(|(key, ..)| {
+        broker.parse() == Ok(static_settings.node_id) && static_settings.values().is_pinned(key)
+    }) {
         None => Ok(()),
         Some((key, ..)) => Err(invalid_request(format!(
             "{key} is set by --override on the command line of broker {broker}, which takes \

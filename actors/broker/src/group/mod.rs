@@ -42,10 +42,11 @@ impl Default for GroupsHandle {
 }
 
 /// A delta does not tell new partitions from changed ones, but new ones include their topic's last.
+/// That goes for a new topic too, which may have grown since the groups first saw it.
 fn may_add_partitions(image: &MetadataImage, delta: &ImageDelta) -> bool {
     delta.changed_partitions.iter().any(|(name, indexes)| {
         let is_last = |index: &i32| *index > 0 && image.partition(name, index + 1).is_none();
-        !delta.created_topics.contains(name) && indexes.last().is_some_and(is_last)
+        indexes.last().is_some_and(is_last)
     })
 }
 

@@ -104,8 +104,7 @@ impl LifecycleActor {
     /// Every node logs each new active controller, so that any log shows where to look for the
     /// cluster's events.
     fn log_election(&mut self) {
-        let voter = self.handles.cluster.voter.load_full();
-        if let Some((leader, epoch)) = voter.and_then(|voter| voter.leader_and_epoch())
+        if let Some((leader, epoch)) = self.handles.cluster.leader_and_epoch()
             && std::mem::replace(&mut self.logged_epoch, epoch) != epoch
         {
             tracing::info!(controller = leader.0, epoch, "active controller elected");

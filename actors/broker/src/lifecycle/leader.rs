@@ -151,20 +151,20 @@ mod tests {
     use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
     use super::*;
-    use crate::controller::{Command, ControllerError};
+    use crate::controller::{Command, ControllerError, ControllerRequest, Encoded};
     use crate::test_kit::node_with_clock;
 
     /// A controller that leaves the responses to the test.
-    struct Controller(mpsc::Sender<Command>);
+    struct Controller(mpsc::Sender<ControllerRequest>);
 
     impl Actor for Controller {
         type Context = Context<Self>;
     }
 
-    impl Handler<Command> for Controller {
+    impl Handler<ControllerRequest> for Controller {
         type Result = ();
 
-        fn handle(&mut self, command: Command, _: &mut Context<Self>) {
+        fn handle(&mut self, command: ControllerRequest, _: &mut Context<Self>) {
             assert!(self.0.try_send(command).is_ok(), "only one command is in flight at a time");
         }
     }
@@ -195,7 +195,7 @@ mod tests {
         let proposal = PendingIsrChange { partition, change: change.clone() };
         let mut next = async || {
             let asked = timeout(Duration::from_secs(30), commands.recv()).await.flatten();
-            let Some(Command::Broker(request, reply)) = asked else {
+            let Some(ControllerRequest::Decide(Command::Broker(request), reply)) = asked else {
                 panic!("the proposal is not sent: {asked:?}");
             };
             assert!(matches!(request, BrokerRequest::AlterIsr(all) if all == [change.clone()]));
@@ -208,7 +208,7 @@ mod tests {
         let children = node.supervisor.children();
         let name = children.iter().find(|name| &***name == "leader").expect("the actor");
         fault::inject(name, FaultKind::Panic(Moment::Before));
-        next().await.send(Ok(())).expect("the restarted actor waits");
+        next().await.send(Ok(Encoded::new(&()))).expect("the restarted actor waits");
         assert!(node.partitions.proposals().put(proposal));
         drop(next().await);
         node.supervisor.close();

@@ -8,6 +8,7 @@ use actix::prelude::*;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_cluster::lifecycle::Fault;
 use ottla_config::Settings;
+use ottla_log::storage::LogEnv;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Child, ExitNotice, FatalError, LastResort, Route, Supervisor, blocking, run_later, tell,
@@ -34,6 +35,8 @@ pub(super) struct LogDirHandles {
     /// `log.dirs`, including those that could not be opened.
     pub(super) configured: Vec<PathBuf>,
     pub(super) metadata_dir: PathBuf,
+    /// The disk and the health of that directory, which need not be a log directory.
+    pub(super) metadata_env: LogEnv,
     pub(super) storage: Arc<Storage>,
     pub(super) controller: ControllerHandle,
     /// `None` for a standalone broker, which has nobody to hand its partitions to.
@@ -187,7 +190,8 @@ impl LogDirHandles {
             let list = if dir.log_dir().health().is_full() { &mut full } else { &mut low };
             list.push(dir.id());
         }
-        let is_writable = full.is_empty() || self.can_write_metadata().await;
+        let is_writable = !self.metadata_env.health.is_full() && full.is_empty()
+            || self.can_write_metadata().await;
         let is_new = status.update(|it| it.on_fault(Fault::MetadataUnwritable, !is_writable));
         if is_new && !is_writable {
             tracing::warn!(
@@ -210,8 +214,7 @@ impl LogDirHandles {
     }
 
     async fn can_write_metadata(&self) -> bool {
-        let Some(home) = self.metadata_home() else { return true };
-        let env = home.log_dir().env().clone();
+        let env = self.metadata_env.clone();
         blocking(move || env.health.probe_write(&*env.disk)).await.unwrap_or(false)
     }
 }

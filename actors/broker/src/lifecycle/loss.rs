@@ -9,13 +9,13 @@ use futures_util::future::join_all;
 use ottla_cluster::timing::ran_standalone;
 use ottla_log::storage::{Incarnation, LogDir, ReplicaEvidence, ReplicaHistory, RunState};
 use ottla_metadata::{
-    BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel, PartitionImage,
+    BrokerImage, KnownPartitions, LogCondition, LossReport, MetadataImage, MetadataLevel,
+    PartitionImage,
 };
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
 use crate::capped_list::CappedList;
-use crate::controller::BrokerRequest;
 use crate::node::Node;
 
 /// A node counts as running if it was heard this recently. Missing one only costs a comparison of
@@ -72,7 +72,7 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
     let outdated = &outdated_dirs(node, &image, &previous);
     let mut has_lost_dirs = node.lost_dirs.is_fresh_start || !node.lost_dirs.ids.is_empty();
     let (mut judged, mut sole_replicas) = (Vec::new(), Vec::new());
-    for topic in image.topics() {
+    for topic in image.topics_on(node.broker_id) {
         let partitions = topic.partitions.iter().zip(0..);
         for (state, index) in partitions.filter(|(it, _)| it.replicas.contains(&node.broker_id)) {
             let partition = TopicPartition::new(Arc::clone(&topic.name), index);
@@ -96,6 +96,7 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
     }
     let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
     let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
+    let previous = KnownPartitions::new(&previous, &image, node.broker_id);
     LossReport { logs, others, pending: unreported_pending(node), previous, running }
 }
 
@@ -103,7 +104,7 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
 pub(super) async fn assess_standalone(node: &Node) -> LossReport {
     if node.storage.may_have_pending() {
         // Applying the metadata opens the logs.
-        node.controller.request(BrokerRequest::CatchUp).await;
+        node.controller.await_catch_up().await;
     }
     let worst = worst_condition(node, &BTreeSet::new());
     LossReport { pending: unreported_pending(node), ..LossReport::uniform(worst) }

@@ -10,7 +10,7 @@ use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
 use super::loss;
-use crate::controller::{BrokerRequest, ControllerError};
+use crate::controller::ControllerError;
 use crate::node::Node;
 
 /// How long a merge may delay the start. It goes on afterwards, with its partition offline.
@@ -27,7 +27,7 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
         return Ok(());
     }
     // The logs are judged against all committed metadata, which this also opens.
-    node.controller.request(BrokerRequest::CatchUp).await;
+    node.controller.await_catch_up().await;
     // Until now the image may have lacked ACLs, so the authorizer has used the one from the disk.
     let previous = node.previous_image.swap(None).unwrap_or_default();
     let losses = loss::assess(node, previous).await;
@@ -52,7 +52,7 @@ pub(super) async fn await_merges(node: &Node) {
     }
     timeout(MAX_MERGE_WAIT, node.image_changes.subscribe().wait_for(|()| !is_merging())).await;
     // An image is published before the partitions have applied it.
-    node.controller.request(BrokerRequest::CatchUp).await;
+    node.controller.await_catch_up().await;
 }
 
 async fn finish_takeover(node: &Node) {

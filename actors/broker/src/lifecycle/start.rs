@@ -17,8 +17,8 @@ use super::log_dirs::{self, LogDirHandles};
 use super::{legacy_loss, registration, take_in};
 use crate::controller::cluster::{Cluster, ClusterParts, StartupProgress};
 use crate::controller::{
-    BrokerRequest, CONTROL_CORE, ControllerActor, ControllerContext, ControllerError,
-    SettingsRules, imposed_defaults,
+    CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, Origin, SettingsRules,
+    imposed_defaults,
 };
 use crate::node::Node;
 use crate::protocol::Listener;
@@ -64,16 +64,22 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     });
     let publish = move |route: Route<ReplicaManager>| current.store(Some(route.addr));
     supervisor.start(child.publish(publish));
+    let rules = SettingsRules {
+        settings: Arc::clone(&node.settings),
+        dynamic: Arc::clone(&node.dynamic),
+        validation: Some(Arc::clone(node.partitions.validation())),
+        ignores_case: node.storage.dirs().iter().any(|dir| dir.log_dir().ignores_case()),
+        owner: Default::default(),
+    };
+    let raft = raft_settings(node);
+    let metadata_env = raft.env.clone();
     let context = ControllerContext {
-        broker: node.broker_id,
-        raft: raft_settings(node),
-        rules: Arc::new(SettingsRules {
-            settings: Arc::clone(&node.settings),
-            dynamic: Arc::clone(&node.dynamic),
-            validation: Some(Arc::clone(node.partitions.validation())),
-            ignores_case: node.storage.dirs().iter().any(|dir| dir.log_dir().ignores_case()),
-        }),
-        bootstrap_users: node.logins.bootstrap_users(),
+        origin: Origin {
+            broker: node.broker_id,
+            rules,
+            bootstrap_users: node.logins.bootstrap_users(),
+        },
+        raft,
         publish: {
             let (current, changes) = (Arc::clone(&node.image), node.image_changes.clone());
             Arc::new(move |image| {
@@ -106,7 +112,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
         Some(Import::Kafka(kafka)) => node.controller.take_over(kafka).await.map(|()| None)?,
         Some(Import::Logs { found, is_metadata_new }) => {
             if node.controller.cluster().is_some() {
-                node.controller.request(BrokerRequest::CatchUp).await;
+                node.controller.await_catch_up().await;
             }
             // An earlier registration in a new metadata log can only have come from other nodes.
             Some((found, is_metadata_new && take_in::knows_directories(node)))
@@ -120,13 +126,14 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     if let Some((found, has_survived)) = found {
         take_in::take_in(node, found, has_survived).await?;
     }
-    watch_log_dirs(node);
+    watch_log_dirs(node, metadata_env);
     legacy_loss::start(node);
     crate::tier::start(node.tier_handles(), &node.image.load(), supervisor);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
     crate::balancer::start(node.balancer_handles(), supervisor);
     node.backup.start(supervisor);
+    warn_of_changed_roles(node);
     compare_min_in_sync(node);
     log_imposed_defaults(node);
     crate::access::warn_of_gaps(node.access.as_ref(), &node.dynamic.load(), &node.image.load());
@@ -173,7 +180,7 @@ fn activate(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
     Ok(())
 }
 
-fn watch_log_dirs(node: &Node) {
+fn watch_log_dirs(node: &Node, metadata_env: LogEnv) {
     let handles = LogDirHandles {
         broker_id: node.broker_id,
         incarnation: node.incarnation_id,
@@ -181,12 +188,32 @@ fn watch_log_dirs(node: &Node) {
         dynamic: Arc::clone(&node.dynamic),
         configured: node.settings.log_dirs.clone(),
         metadata_dir: node.metadata_dir.clone(),
+        metadata_env,
         storage: Arc::clone(&node.storage),
         controller: node.controller.clone(),
         status: node.controller.cluster().map(|cluster| Arc::clone(&cluster.status)),
         fatal_error: node.supervisor.fatal_error().clone(),
     };
     log_dirs::start(handles, &node.supervisor);
+}
+
+/// Warns if `process.roles` has lost a role that the cluster still counts on.
+fn warn_of_changed_roles(node: &Node) {
+    let Some(cluster) = node.controller.cluster() else { return };
+    let (id, image) = (node.broker_id, node.image.load());
+    let is_controller = node.settings.quorum.as_ref().is_some_and(|quorum| quorum.votes());
+    if !is_controller && cluster.voters().contains(&id) {
+        tracing::warn!(
+            "this node is a quorum voter without the controller role: add that to process.roles, \
+             or run `ottla metadata-quorum remove-controller --controller-id {id}`"
+        );
+    }
+    if node.settings.listeners.is_empty() && image.topics_on(id).next().is_some() {
+        tracing::warn!(
+            "this node has replicas, but serves none without the broker role: add that to \
+             process.roles, or move them with `ottla cluster balance --execute`"
+        );
+    }
 }
 
 /// Warns if the settings promise another durability than is in effect. A cluster keeps the value

@@ -74,7 +74,7 @@ impl Planner<'_> {
     /// Plans every replica of this broker, given the partitions that are `running`.
     pub(super) fn everything(&self, running: impl Iterator<Item = Arc<PartitionSpec>>) -> Plan {
         let mut host = Vec::new();
-        for topic in self.image.topics() {
+        for topic in self.image.topics_on(self.broker) {
             self.topic(topic, None, &mut host);
         }
         let wanted: BTreeMap<_, _> =
@@ -99,11 +99,7 @@ impl Planner<'_> {
                 if !reconfigured.contains(name) {
                     self.topic(topic, Some(partitions), &mut plan.host);
                 }
-                let is_ours = |index: &&i32| {
-                    let partition = topic.partitions.get(usize::try_from(**index).unwrap_or(0));
-                    partition.is_some_and(|it| it.replicas.contains(&self.broker))
-                };
-                let others = partitions.iter().filter(|index| !is_ours(index));
+                let others = partitions.iter().filter(|index| !self.hosts(topic, **index));
                 plan.delete.extend(others.map(|index| partition(topic, *index)));
             }
         }
@@ -119,7 +115,11 @@ impl Planner<'_> {
     fn reconfigured(&self, delta: &ImageDelta) -> BTreeSet<TopicName> {
         let changed = &delta.changed_configs;
         if changed.iter().any(|resource| resource.kind == ResourceType::Broker) {
-            return self.image.topics().map(|topic| Arc::clone(&topic.name)).collect();
+            return self
+                .image
+                .topics_on(self.broker)
+                .map(|topic| Arc::clone(&topic.name))
+                .collect();
         }
         let topics = changed.iter().filter(|resource| resource.kind == ResourceType::Topic);
         let new = |name: &str| delta.created_topics.contains(name);
@@ -130,14 +130,23 @@ impl Planner<'_> {
     }
 
     fn topic(&self, topic: &TopicImage, only: Option<&BTreeSet<i32>>, out: &mut Vec<Hosted>) {
+        let mut indexes: Vec<i32> = match only {
+            Some(only) => only.iter().copied().collect(),
+            None => (0..).take(topic.partitions.len()).collect(),
+        };
+        indexes.retain(|index| self.hosts(topic, *index));
+        if indexes.is_empty() {
+            return;
+        }
         let overrides = overrides_on(self.settings, self.image, self.broker, &topic.name);
         let config = topic_config(self.settings, &overrides);
         let spec = TopicSpec::new(&topic.name, topic.id, &config, &overrides, self.settings);
-        for index in 0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) {
-            if only.is_none_or(|only| only.contains(&index)) {
-                out.extend(self.hosted(topic, index, &spec));
-            }
-        }
+        out.extend(indexes.into_iter().filter_map(|index| self.hosted(topic, index, &spec)));
+    }
+
+    fn hosts(&self, topic: &TopicImage, index: i32) -> bool {
+        let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
+        partition.is_some_and(|it| it.replicas.contains(&self.broker))
     }
 
     fn hosted(&self, topic: &TopicImage, index: i32, spec: &TopicSpec) -> Option<Hosted> {

@@ -114,7 +114,7 @@ fn respond(request: Request, body: MetadataRequest) {
 fn estimate(request: &Request, body: &MetadataRequest) -> usize {
     let image = request.node.image.load();
     let topic = |topic: &TopicImage| {
-        let partition = |partition: &PartitionImage| 32 + 8 * partition.replicas.len();
+        let partition = |partition: &Arc<PartitionImage>| 32 + 8 * partition.replicas.len();
         64 + topic.name.len() + topic.partitions.iter().map(partition).sum::<usize>()
     };
     if is_all_topics(body, request.header.version) {

@@ -6,16 +6,22 @@
 //! | 5 | flexible; the response has partitions, replicas and settings (KIP-525) |
 //! | 7 | topic ids (KIP-516) |
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::{Operation, Resource};
 
 use super::admin::{message, text};
 use super::throttling::Mutations;
 use super::{Request, denied};
+use crate::controller::config_entries::topic_entries;
 
 /// The first version whose response has the topic's settings.
 const SETTINGS: i16 = 5;
@@ -41,6 +47,9 @@ pub(crate) fn handle(mut request: Request) {
         return request.respond(&response.with_topics(rejected));
     }
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();
+    let described = body.topics.iter().filter(|_| request.header.version >= SETTINGS);
+    let overrides: BTreeMap<_, _> =
+        described.map(|it| (it.name.clone(), overrides_of(it))).collect();
     ottla_runtime::spawn(async move {
         response.topics = match request.node.controller.create_topics(body).await {
             Ok(created) => {
@@ -56,10 +65,38 @@ pub(crate) fn handle(mut request: Request) {
                 names.into_iter().map(|name| failed(name, error.clone())).collect()
             }
         };
-        response.topics.iter_mut().for_each(|result| hide_unauthorized(&request, result));
+        for result in &mut response.topics {
+            if let Some(overrides) = overrides.get(&result.name).filter(|_| result.error_code == 0)
+            {
+                result.configs = Some(effective_settings(&request, overrides));
+            }
+            hide_unauthorized(&request, result);
+        }
         response.topics.extend(rejected);
         request.respond(&response);
     });
+}
+
+fn overrides_of(topic: &CreatableTopic) -> BTreeMap<String, String> {
+    let configs = topic.configs.iter();
+    configs.filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))).collect()
+}
+
+/// The settings of a topic with these overrides, on this broker.
+fn effective_settings(
+    request: &Request,
+    overrides: &BTreeMap<String, String>,
+) -> Vec<CreatableTopicConfigs> {
+    let entries = topic_entries(&request.node.dynamic.load(), overrides).into_iter();
+    let configs = entries.map(|entry| {
+        CreatableTopicConfigs::default()
+            .with_name(StrBytes::from_string(entry.name))
+            .with_value(entry.value.map(StrBytes::from_string))
+            .with_read_only(entry.read_only)
+            .with_config_source(entry.source)
+            .with_is_sensitive(entry.sensitive)
+    });
+    configs.collect()
 }
 
 /// How many partitions the creation of `topic` adds to the cluster.

@@ -111,7 +111,8 @@ fn needs_other_node(request: &Request, resource: &ResourceAlteration) -> Option<
     if !request.is_at_controller_listener() {
         return Some(format!("this is broker {own}, not {id}"));
     }
-    let is_local = |key: &str| is_tls(key) || LOCAL_KEYS.contains(&key);
+    let is_local =
+        |key: &str| is_tls(key) || LOCAL_KEYS.contains(&key) || key.ends_with(".max.connections");
     let key = match alteration {
         ConfigAlteration::Replace(settings) => settings.keys().find(|key| is_local(key)),
         ConfigAlteration::Incremental(changes) => {

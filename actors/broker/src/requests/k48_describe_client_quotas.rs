@@ -16,7 +16,7 @@ const ENTITY_BYTES: usize = 512;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeClientQuotasRequest>() else { return };
     let image = request.node.image.load_full();
-    let steps = image.quotas().len();
+    let steps = image.quotas().size();
     let Some(request) = request.reserve(ENTITY_BYTES * steps) else { return };
     request.offload_if_long(steps, move |request| {
         let found = match describe_quotas(&image, &body) {

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_metadata::QuotaEntity;
-use ottla_metadata::quota::{QuotaKind, QuotaValues};
+use ottla_metadata::quota::QuotaKind;
 use ottla_wire::codec::ApiKey;
 use tokio::time::Instant;
 
@@ -25,7 +24,7 @@ use crate::request_time::{fetched_seconds, received_seconds};
 pub(super) struct QuotaCache(RefCell<Option<Cached>>);
 
 struct Cached {
-    source: Arc<BTreeMap<QuotaEntity, QuotaValues>>,
+    source: Arc<ottla_metadata::Quotas>,
     client_id: String,
     may_be_replication: bool,
     quotas: Option<Arc<ClientQuotas>>,

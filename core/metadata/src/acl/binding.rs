@@ -7,6 +7,7 @@ use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::base::Principal;
+use serde::{Deserialize, Serialize};
 
 use super::terms::{Operation, PatternType, Permission, ResourceKind};
 use crate::ApiError;
@@ -60,7 +61,7 @@ impl<'a> Resource<'a> {
 }
 
 /// One access control entry, with the resources that it applies to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Acl {
     /// The type of the resources.
     pub kind: ResourceKind,
@@ -161,7 +162,7 @@ impl fmt::Display for Acl {
 }
 
 /// How a filter selects ACLs by their pattern.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PatternFilter {
     /// Those with the filter's name, of either pattern type.
     #[default]
@@ -190,7 +191,7 @@ impl PatternFilter {
 }
 
 /// Selects ACLs. A field that is `None` matches every value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclFilter {
     /// The resource type.
     pub kind: Option<ResourceKind>,

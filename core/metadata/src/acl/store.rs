@@ -76,7 +76,7 @@ impl Acls {
     /// The number of ACLs.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.by_id.len()
+        self.by_id.size()
     }
 
     pub(crate) fn contains(&self, id: Uuid) -> bool {
@@ -87,7 +87,7 @@ impl Acls {
         self.remove(id);
         let patterns = Arc::make_mut(self.index.entry((acl.kind, acl.pattern)).or_default());
         if patterns.by_name.get(acl.name.as_str()).is_none() {
-            patterns.by_name.insert(acl.name.as_str().into(), Arc::default());
+            patterns.by_name.insert_mut(acl.name.as_str().into(), Arc::default());
             *patterns.lengths.entry(acl.name.len()).or_default() += 1;
         }
         let rules = patterns.by_name.get_mut(acl.name.as_str()).expect("the name is indexed");
@@ -95,12 +95,13 @@ impl Acls {
         let rule = Rule { id, acl: Arc::clone(&acl), hosts: Hosts::parse(&acl.host) };
         let at = own.partition_point(|it| it.id < id);
         Arc::make_mut(own).insert(at, rule);
-        self.by_id.insert(id, acl);
+        self.by_id.insert_mut(id, acl);
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) {
         const INDEXED: &str = "every ACL is indexed";
-        let Some(acl) = self.by_id.remove(&id) else { return };
+        let Some(acl) = self.by_id.get(&id).cloned() else { return };
+        self.by_id.remove_mut(&id);
         let (name, key) = (acl.name.as_str(), (acl.kind, acl.pattern));
         let patterns = Arc::make_mut(self.index.get_mut(&key).expect(INDEXED));
         let rules = Arc::make_mut(patterns.by_name.get_mut(name).expect(INDEXED));
@@ -110,7 +111,7 @@ impl Acls {
             rules.remove(acl.principal.as_str());
         }
         if rules.is_empty() {
-            patterns.by_name.remove(name);
+            patterns.by_name.remove_mut(name);
             let count = patterns.lengths.get_mut(&name.len()).expect(INDEXED);
             *count -= 1;
             if *count == 0 {

@@ -3,11 +3,13 @@
 use std::fmt;
 
 use kafka_protocol::error::ResponseError;
+use serde::{Deserialize, Serialize};
 
 macro_rules! term {
     ($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident = $code:literal,)+ }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize)]
         pub enum $name {
             $($(#[$about])* $variant = $code,)+
         }

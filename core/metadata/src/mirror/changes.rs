@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, ProducerId, TopicId};
+use serde::{Deserialize, Serialize};
 
 use super::acls::sync_acls;
 use super::adoption::{self, AdoptionStep};
@@ -29,7 +30,7 @@ const EPOCH_HEADROOM: i32 = 1_000;
 const MAX_MIRRORS: usize = 100;
 
 /// A leader epoch that the source of a partition has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceEpoch {
     /// The topic's id in this cluster.
     pub topic_id: TopicId,
@@ -40,7 +41,7 @@ pub struct SourceEpoch {
 }
 
 /// A change of the metadata about mirrors. Each is safe to repeat.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MirrorChange {
     /// Creates a mirror without topics.
     Create(Arc<Mirror>),
@@ -127,7 +128,7 @@ pub enum MirrorChange {
 
 /// What [`MirrorChange::SyncTopics`] or [`MirrorChange::BeginRecovery`] has done with each topic;
 /// empty for other changes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorOutcome {
     /// The topics that are copied.
     pub topics: Vec<PlannedTopic>,

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::{MirrorOutcome, MirrorRecord, SkippedTopic};
 use crate::alter_configs::check_values;
 use crate::codec::{CodecError, Reader, Writer};
@@ -17,7 +19,7 @@ pub const DEAD_LETTER_OWNER: &str = "ottla.share.dead.letter.owner";
 
 /// The settings of a share group in a mirror's source. Only their changes are applied, so local
 /// ones last.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSettings {
     /// The mirror's name.
     pub mirror: String,

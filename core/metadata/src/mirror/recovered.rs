@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 
 use super::changes::{invalid, with_headroom};
 use super::state::MAX_DELETED_IDS;
@@ -24,7 +25,7 @@ use crate::{
 const MAX_RECOVERIES: usize = 100;
 
 /// Where a recovered topic comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSource {
     /// The topic's name at the restore point.
     pub topic: String,
@@ -35,7 +36,7 @@ pub struct BackupSource {
 }
 
 /// A topic of a restore point, to be created again.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedTopic {
     /// The name of the new topic.
     pub name: TopicName,
@@ -50,7 +51,7 @@ pub struct SavedTopic {
 }
 
 /// A partition at a restore point.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SavedPartition {
     /// Its replicas.
     pub replicas: Vec<BrokerId>,

@@ -68,7 +68,7 @@ pub enum MirrorState {
 }
 
 /// A mirror of another cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
     /// Its name.
     pub name: String,
@@ -128,7 +128,7 @@ pub struct CutOver {
 }
 
 /// A topic that a mirror, or a recovery from the backup, has created.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirroredTopic {
     /// Its id in this cluster: the source's, unless that is nil or has been used here before.
     pub id: TopicId,

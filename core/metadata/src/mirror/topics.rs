@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::base::{LeaderEpoch, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
 
 use super::changes::{invalid, stay_above, with_headroom};
 use super::{
@@ -22,7 +23,7 @@ use crate::{
 const RETENTION: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 /// A topic as its source describes it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceTopic {
     /// Its name.
     pub name: TopicName,

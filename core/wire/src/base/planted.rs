@@ -123,11 +123,23 @@ pub enum Bug {
     TimeIndexTrusted,
     /// Recovery applies a batch header to the producer state before it checks the batch.
     UnverifiedHeaderReplayed,
+    /// A consumer whose polls always find records never takes part in a rebalance.
+    BusyMemberNeverRejoins,
+    /// An asynchronous commit takes the positions when it is sent, not when it is called.
+    AsyncCommitRunsAhead,
+    /// A consumer that was evicted from its group commits without a generation.
+    EvictedMemberCommits,
+    /// A coordinator reloads its partition, and forgets the sessions, when a write times out.
+    SlowWriteReloadsCoordinator,
+    /// A broker that has fenced itself keeps its session by polling the quorum leader.
+    SelfFencedObserverPolls,
+    /// A process that has not registered yet renews the session of its predecessor.
+    SuccessorRenewsSession,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 58] = [
+    pub const ALL: [Self; 64] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -186,6 +198,12 @@ impl Bug {
         Self::OldMetadataApplied,
         Self::TimeIndexTrusted,
         Self::UnverifiedHeaderReplayed,
+        Self::BusyMemberNeverRejoins,
+        Self::AsyncCommitRunsAhead,
+        Self::EvictedMemberCommits,
+        Self::SlowWriteReloadsCoordinator,
+        Self::SelfFencedObserverPolls,
+        Self::SuccessorRenewsSession,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 use ottla_sim::{
-    Coverage, DEFAULT_WORKLOADS, FAULTS, Fault, Options, Outcome, WORKLOADS, Workload,
+    Coverage, DEFAULT_WORKLOADS, FAULTS, Fault, MAX_BROKERS, Options, Outcome, WORKLOADS, Workload,
 };
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ pub(crate) struct Arguments {
     /// controller-only, bootstrap-servers, metadata-dir, late-names, slow-link and distant-link;
     /// with --zookeeper also zk-down, zk-expire, zk-lose, zk-wipe and kill-bridge; with --backup
     /// also stale-copy. The list may also have those that all leaves out: panic, hang,
-    /// damage-indexes, elect, flip-headers, bad-sector and lose-metadata
+    /// damage-indexes, elect, flip-headers, bad-sector, lose-metadata and old-level
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// The workloads to run: all, or a comma-separated list of records, compaction, transactions,
@@ -79,10 +79,9 @@ fn minutes(text: &str) -> Result<f64, String> {
     minutes.ok_or_else(|| format!("expected a number above 0 and at most {MAX_MINUTES}"))
 }
 
-/// Parses the broker count. The limit of 5 is the largest useful number of Raft voters.
 fn brokers(text: &str) -> Result<u8, String> {
-    let brokers = text.parse().ok().filter(|brokers| (1..=5).contains(brokers));
-    brokers.ok_or_else(|| "1 to 5 brokers can be simulated".to_owned())
+    let brokers = text.parse().ok().filter(|brokers| (1..=MAX_BROKERS).contains(brokers));
+    brokers.ok_or_else(|| format!("1 to {MAX_BROKERS} brokers can be simulated"))
 }
 
 #[derive(Clone, Debug)]

@@ -13,6 +13,7 @@ pub use api::{
     AdoptAction, AdoptRequest, AdoptedPartition, AdoptedTopic, AdoptionPlan, TruncatedReplica,
 };
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
+use serde::{Deserialize, Serialize};
 
 use super::changes::{invalid, with_headroom};
 use super::{AbortedTransaction, MirrorState, MirroredTopic, TopicState};
@@ -26,7 +27,7 @@ use crate::{
 pub const BEING_ADOPTED: &str = "it is being adopted";
 
 /// Where a local partition and its source have diverged.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fork {
     /// The offset below which both have the same batches.
     pub common_end: Offset,
@@ -39,7 +40,7 @@ pub struct Fork {
 }
 
 /// An adoption that has not finished.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
     /// One for each local partition.
     pub forks: Vec<Fork>,
@@ -56,7 +57,7 @@ pub struct Adoption {
 }
 
 /// A step of an adoption. One that comes late or twice changes nothing.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum AdoptionStep {
     /// Ends all writes to the topic.
     Begin,
