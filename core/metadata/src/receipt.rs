@@ -35,9 +35,7 @@ impl Receipt {
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, CodecError> {
         let (broker, batch, length) = (BrokerId(r.i32()?), r.uuid()?, r.count()?);
-        let responses = r.take(length)?.into();
-        r.no_tagged()?;
-        Ok(Self { broker, batch, responses })
+        Ok(Self { broker, batch, responses: r.take(length)?.into() })
     }
 }
 
@@ -46,5 +44,22 @@ impl MetadataImage {
     #[must_use]
     pub fn receipt(&self, broker: BrokerId, batch: Uuid) -> Option<&Receipt> {
         self.receipts.get(&broker).filter(|receipt| receipt.batch == batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{MetadataRecord, decode_records, encode_records};
+
+    #[test]
+    fn only_the_last_receipt_of_a_node_is_kept_also_in_a_snapshot() {
+        let (broker, batches) = (BrokerId(2), [1, 2].map(Uuid::from_u128));
+        let receipts = batches.map(|batch| Receipt { broker, batch, responses: [7].into() });
+        let logged =
+            decode_records(&encode_records(&receipts.clone().map(MetadataRecord::Receipt)));
+        let image = MetadataImage::default().apply(&logged.unwrap()).unwrap().0;
+        let restored = MetadataImage::default().apply(&image.to_records()).unwrap().0;
+        assert_eq!(batches.map(|it| restored.receipt(broker, it)), [None, Some(&receipts[1])]);
     }
 }

@@ -213,8 +213,9 @@ impl Cluster {
 
     /// Makes this node's member of the quorum respond to the others; `None` while it has none.
     pub(crate) fn publish(&self, voter: Option<Arc<RaftConsensus>>) {
-        let is_voter = voter.as_ref().is_some_and(|it| it.members().is_voter());
-        if is_voter && !self.directory.settings.votes() {
+        let own = [self.identity.node_id];
+        let is_alone = voter.as_ref().is_some_and(|it| it.members().voters() == own);
+        if is_alone && !self.directory.settings.votes() {
             tracing::warn!(
                 "the local metadata belongs to a single-node cluster, so this node stays \
                  standalone; {HOW_TO_JOIN}"
