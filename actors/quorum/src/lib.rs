@@ -126,8 +126,8 @@ pub trait Consensus: Send + Sync {
 
     /// Waits until this node has applied all entries that were committed before the call, and
     /// returns the offset of an image that includes them. `None` if no leader confirms that in
-    /// time; a leader does so for as long as it counts as [working](Self::leader). It writes nothing,
-    /// and no proposal waits for it.
+    /// time; a leader does so for as long as it counts as [working](Self::leader). It writes
+    /// nothing, and no proposal waits for it.
     fn read_barrier(&self) -> BoxFuture<Option<Offset>>;
 
     /// Waits until this node has applied the committed entry at `offset`, and returns the offset of

@@ -165,7 +165,8 @@ impl Liveness {
         }
     }
 
-    /// A voter has responded to a request of the quorum. Older releases do not tell their `incarnation`.
+    /// A voter has responded to a request of the quorum. Older releases do not tell their
+    /// `incarnation`.
     pub fn on_response(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
         let contact = self.contact(node);
         contact.hear(now_ms, incarnation);

@@ -76,7 +76,10 @@ pub fn alter_configs(
         response.push(outcome);
     }
     let Draft { image, mut records } = draft;
-    let sets_min_isr = |record: &MetadataRecord| matches!(record, MetadataRecord::Config(it) if it.name == MIN_ISR);
+    let sets_min_isr = |record: &MetadataRecord| match record {
+        MetadataRecord::Config(config) => config.name == MIN_ISR,
+        _ => false,
+    };
     if validate_only {
         records.clear();
     } else if records.iter().any(sets_min_isr) && !Bug::StaleElr.is_planted() {

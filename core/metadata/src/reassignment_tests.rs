@@ -12,16 +12,17 @@ use super::*;
 
 const TOPIC: Uuid = Uuid::from_u128(1);
 
+fn with_directory(id: i32) -> MetadataRecord {
+    let MetadataRecord::RegisterBroker(mut record) = broker(id, None) else { panic!() };
+    record.log_dirs = vec![Uuid::from_u128(10 + id as u128)];
+    MetadataRecord::RegisterBroker(record)
+}
+
 /// Four brokers; the partition is on 1 and 2.
 fn image() -> MetadataImage {
     let partition = PartitionRecord {
         directories: vec![Uuid::from_u128(11), Uuid::from_u128(12)],
         ..placed(TOPIC, 0, &[1, 2])
-    };
-    let with_directory = |id: i32| {
-        let MetadataRecord::RegisterBroker(mut record) = broker(id, None) else { panic!() };
-        record.log_dirs = vec![Uuid::from_u128(10 + id as u128)];
-        MetadataRecord::RegisterBroker(record)
     };
     let mut records: Vec<_> = (1..=4).map(with_directory).collect();
     records.push(MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC }));
@@ -164,7 +165,7 @@ fn leaders_are_chosen_by_hand() {
     assert_eq!(code(&all, true), ResponseError::EligibleLeadersNotAvailable);
     // Broker 1 is back but lacks what 2 wrote alone: only an explicit unclean election makes it
     // lead.
-    let back = after(&all, &broker(1, None));
+    let back = after(&all, &with_directory(1));
     assert_eq!(partition(&back).leader, BrokerId(-1));
     let election = elect_leader(&back, "t", 0, true).expect("broker 1 is alive");
     let led = partition(&after(&back, &MetadataRecord::PartitionChange(election)));

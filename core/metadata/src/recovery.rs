@@ -128,10 +128,12 @@ impl MetadataImage {
         self.recovering().next().is_some()
     }
 
-    /// Whether [`recover_replicas`] would elect a leader without any further report.
+    /// Whether [`recover_replicas`] would elect a leader without any further report, for a
+    /// partition with a replica on `broker`.
     #[must_use]
-    pub fn has_due_recovery(&self) -> bool {
-        self.recovering().any(|partition| partition.recovery_election().is_some())
+    pub fn has_due_recovery(&self, broker: BrokerId) -> bool {
+        let mut own = self.recovering().filter(|partition| partition.replicas.contains(&broker));
+        own.any(|partition| partition.recovery_election().is_some())
     }
 
     fn recovering(&self) -> impl Iterator<Item = PartitionRef<'_>> {
@@ -316,6 +318,11 @@ impl<'a> PartitionRef<'a> {
 
     /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR.
     fn recovery_election(&self) -> Option<PartitionChangeRecord> {
+        // After a crash of all brokers, this is asked of every partition after each report.
+        let owes_report = |id: &BrokerId| self.report(*id).is_none() && self.is_online(*id);
+        if self.image.compares_logs() && self.replicas.iter().any(owes_report) {
+            return None;
+        }
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
         let mut isr = self.most_recent_available(&[]);

@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     fn elect_due(&mut self) {
-        assert!(self.0.has_due_recovery());
+        assert!(self.0.has_due_recovery(BrokerId(1)));
         self.decide(recover_replicas(&self.0, BrokerId(1), Uuid::nil(), &[]));
     }
 
@@ -150,7 +150,7 @@ fn waiting_for_2() -> Cluster {
     cluster.report(1, -1, 0);
     cluster.report(3, 0, 10);
     assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[2])));
-    assert!(!cluster.0.has_due_recovery());
+    assert!(!cluster.0.has_due_recovery(BrokerId(1)));
     cluster
 }
 
@@ -377,7 +377,7 @@ fn a_merge_delays_a_reassignment_and_an_unclean_election_drops_its_sources() {
 fn with_unclean_elections_a_merge_uses_the_live_replicas() {
     let mut cluster = merging();
     cluster.configure("unclean.leader.election.enable", "true");
-    assert!(!cluster.0.has_due_recovery());
+    assert!(!cluster.0.has_due_recovery(BrokerId(1)));
     cluster.fence(&[1]);
     cluster.report(2, 0, 200);
     cluster.report_log(3, with_hole(100, 0, 110..250));
@@ -803,7 +803,10 @@ fn after_a_power_loss_at_the_initial_level_the_logs_are_compared_once_it_rises()
         forwarded.decide(records);
     }
     for mut cluster in [live, loaded, forwarded] {
-        assert!(cluster.0.report_requests(BrokerId(1)).is_empty() && !cluster.0.has_due_recovery());
+        assert!(
+            cluster.0.report_requests(BrokerId(1)).is_empty()
+                && !cluster.0.has_due_recovery(BrokerId(1))
+        );
         cluster.decide(vec![MetadataLevel::LATEST.record()]);
         let (epoch, start, end) = (LeaderEpoch(0), Offset(12), Offset(20));
         let pending = vec![EpochRange { epoch, start, end }];

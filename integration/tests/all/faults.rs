@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::channel;
@@ -162,10 +163,18 @@ fn assert_nothing_lost(address: SocketAddr, seen: &[Seen]) {
     }
 }
 
-/// All cases are in a single test, because injected panics are armed for the whole process and
-/// would hit tests that run in parallel.
+/// Injected panics are armed for the whole process, and would hit the engines of other tests. All
+/// cases are therefore in one test, which runs in a process of its own.
 #[test]
 fn every_kind_of_actor_may_panic_under_load() {
+    const IS_ALONE: &str = "OTTLA_TEST_IS_ALONE";
+    if std::env::var_os(IS_ALONE).is_none() {
+        let mut alone = Command::new(std::env::current_exe().expect("the test program"));
+        alone.args(["faults::every_kind_of_actor_may_panic_under_load", "--exact"]);
+        let output = alone.env(IS_ALONE, "1").output().expect("it starts");
+        let report = String::from_utf8_lossy(&output.stdout);
+        return assert!(report.contains("ok. 1 passed"), "{report}");
+    }
     // Set RUST_LOG to see the broker's log.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();

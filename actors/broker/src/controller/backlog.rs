@@ -1,8 +1,8 @@
 //! Where a command is decided, and in which order.
 //!
 //! Fencing and the nodes' own commands, such as ISR changes, go into the next entry at once. The
-//! commands of clients fill that entry only up to a size and a decision time, and the others wait in
-//! the backlog, so that no burst of them delays a failover.
+//! commands of clients fill that entry only up to a size and a decision time, and the others wait
+//! in the backlog, so that no burst of them delays a failover.
 
 use actix::Context;
 use ottla_metadata::{Decision, MetadataRecord, replace_ids_after_election};

@@ -1,8 +1,8 @@
 //! The commands of the controller, and the decision that turns each into metadata records and a
 //! response.
 //!
-//! A command is plain data, so that it can be forwarded and decided again. Its serialized form, with
-//! that of all types in it, is part of the protocol between nodes: a change of it needs a new
+//! A command is plain data, so that it can be forwarded and decided again. Its serialized form,
+//! with that of all types in it, is part of the protocol between nodes: a change of it needs a new
 //! metadata level.
 
 use std::collections::BTreeMap;

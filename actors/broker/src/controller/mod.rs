@@ -1,9 +1,9 @@
 //! The controller actor: one metadata log, one image.
 //!
-//! The active controller validates a command against the newest image, and writes it to the metadata
-//! log in one entry with the other commands that arrived meanwhile. The other nodes forward their
-//! commands to it. The response is sent when the entry is committed, and the replica manager of the
-//! node that has asked has applied the resulting image.
+//! The active controller validates a command against the newest image, and writes it to the
+//! metadata log in one entry with the other commands that arrived meanwhile. The other nodes
+//! forward their commands to it. The response is sent when the entry is committed, and the replica
+//! manager of the node that has asked has applied the resulting image.
 //!
 //! An entry that conflicts with earlier ones changes nothing on any node, and its proposer gets an
 //! error.

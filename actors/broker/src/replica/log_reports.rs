@@ -45,6 +45,22 @@ pub(super) struct LogReporter {
     has_logged_level: Rc<Cell<bool>>,
 }
 
+/// What an image needs from one broker.
+struct Owed {
+    image: Arc<MetadataImage>,
+    requests: Vec<ReportRequest>,
+    bounds: Vec<BoundRequest>,
+    /// Whether an election is due.
+    is_due: bool,
+}
+
+impl Owed {
+    fn by(broker: BrokerId, image: Arc<MetadataImage>) -> Self {
+        let (requests, bounds) = (image.report_requests(broker), image.bound_requests(broker));
+        Self { is_due: image.has_due_recovery(broker), image, requests, bounds }
+    }
+}
+
 impl LogReporter {
     pub(super) fn new(handles: &super::ReplicaHandles) -> Self {
         Self {
@@ -76,38 +92,41 @@ impl LogReporter {
             return None;
         }
         self.registered_ms.get_or_insert_with(monotonic_ms);
-        if !image.compares_logs() && !image.has_due_recovery() {
+        if !image.compares_logs() && !image.has_due_recovery(self.broker) {
             image.recovering_partitions().take(1).for_each(|it| self.log_level_wait(&it));
         }
-        let has_work = may_owe_reports || image.has_due_recovery();
+        let has_work = may_owe_reports || image.has_due_recovery(self.broker);
         (has_work && !self.is_running.replace(true)).then(|| self.clone().run())
     }
 
     /// Reports until the newest image needs nothing more from this broker.
     async fn run(self) {
         let mut logged = BTreeSet::new();
+        let mut owed = Owed::by(self.broker, self.image.load_full());
         loop {
-            let image = self.image.load_full();
-            let mut requests = image.report_requests(self.broker);
-            let bounds = image.bound_requests(self.broker);
-            let is_due = image.has_due_recovery();
-            if !self.is_registered_in(&image) || requests.is_empty() && bounds.is_empty() && !is_due
+            // Most rounds only wait for an absent replica, and must not scan the partitions.
+            if self.image.load().offset() != owed.image.offset() {
+                owed = Owed::by(self.broker, self.image.load_full());
+            }
+            let Owed { image, requests, bounds, is_due } = &owed;
+            if !self.is_registered_in(image) || requests.is_empty() && bounds.is_empty() && !is_due
             {
                 return self.is_running.set(false);
             }
-            requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
+            let ready = requests.iter().filter(|it| !self.waits_for(it.excludes, &mut logged));
+            let requests = ready.cloned().collect();
             let mut reports = self.read_logs(requests).await;
-            let held = reports.extract_if(.., |report| needs_level(&image, report)).last();
+            let held = reports.extract_if(.., |report| needs_level(image, report)).last();
             if let Some(report) = held.filter(|_| self.waited_ms() >= GRACE_MS) {
                 self.log_level_wait(&report.request.partition);
             }
-            let has_news = is_due || !reports.is_empty();
+            let has_news = *is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
             if has_news {
                 // After a failure, the next round finds the same work again.
                 self.controller.try_request(request).await;
             }
-            self.record_bounds(bounds).await;
+            self.record_bounds(bounds.clone()).await;
             if self.image.load().offset() == image.offset() {
                 sleep(BACKOFF).await;
             }

@@ -1,27 +1,21 @@
 //! The message handlers of the consumer actor.
 
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
 
-use actix::{ActorContext, Context, Handler};
+use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
 use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicName, TopicPartition};
 
 use super::commit::{Committer, Offsets};
-use super::group::{self, Group};
-use super::listener::Rebalance;
-use super::messages::{Answered, Commit, Completion, End, RunLookup, StateChanged, Stop};
+use super::group;
+use super::messages::{Answered, Commit, Completion, RunLookup, StateChanged};
 use super::{ConsumerActor, ConsumerError};
 use crate::ClientError;
-use crate::cluster::{Cluster, Lane, Route};
+use crate::cluster::Cluster;
 use crate::machine::fetcher::{Output, Outputs};
 use crate::machine::{LeaderHint, membership};
-
-/// The time that a closing consumer has to commit and to leave its group.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Handler<StateChanged> for ConsumerActor {
     type Result = ();
@@ -59,79 +53,6 @@ impl Handler<Commit> for ConsumerActor {
             };
             Completion::CommitDone { generation: committer.identity.generation, result, done }
         });
-    }
-}
-
-impl Handler<Stop> for ConsumerActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
-        ctx.stop();
-    }
-}
-
-impl Handler<End> for ConsumerActor {
-    type Result = ();
-
-    fn handle(&mut self, End(done): End, ctx: &mut Context<Self>) {
-        let (cluster, rebalance) = (Rc::clone(&self.cluster), self.committer().map(Rebalance));
-        let (group, shared) = (self.group.take(), Arc::clone(&self.hold.0));
-        let offsets = match &*shared.lock() {
-            state if state.is_transactional => Offsets::new(),
-            state => group::offsets(state.fetcher.positions()),
-        };
-        ottla_runtime::spawn(async move {
-            if let (Some(group), Some(rebalance)) = (group, rebalance) {
-                let goodbye = commit_and_leave(&cluster, group, &rebalance, offsets);
-                if tokio::time::timeout(CLOSE_TIMEOUT, goodbye).await.is_err() {
-                    tracing::warn!("timed out leaving the group while closing the consumer");
-                }
-            }
-            let sessions = shared.lock().fetcher.close();
-            for (node, request) in sessions {
-                let (route, build) = (Route::Broker(node), |_| request.clone());
-                // Closing the fetch session is best effort, with a short timeout: the broker evicts
-                // the session eventually anyway.
-                let timeout = Duration::from_secs(1);
-                let said = cluster.call_on(Lane::Main, &route, 12, timeout, build);
-                if let Ok(Err(error)) = tokio::time::timeout(timeout, said).await {
-                    tracing::debug!(%error, "failed to close fetch session");
-                }
-            }
-            // Ignore a failed notification: the caller of `close` may have been cancelled.
-            _ = done.send(());
-        });
-        ctx.stop();
-    }
-}
-
-/// Auto-commits the final offsets, notifies the listener, and leaves the group.
-async fn commit_and_leave(
-    cluster: &Cluster,
-    mut group: Group,
-    rebalance: &Rebalance,
-    offsets: Offsets,
-) {
-    let (id, identity) = (&rebalance.0.group, rebalance.identity());
-    if group.auto_commit.is_some() {
-        let committed = rebalance.commit(&offsets).await;
-        if let Err(error) = committed {
-            tracing::warn!(%error, "offset commit on close failed");
-        }
-    }
-    let owned = group.membership.owned().clone();
-    if let Some(listener) = group.listener.as_mut().filter(|_| !owned.is_empty()) {
-        match identity.generation {
-            -1 => listener.lost(rebalance, &owned).await,
-            _ => listener.revoked(rebalance, &owned).await,
-        }
-    }
-    let mut outputs = membership::Outputs::new();
-    group.membership.leave(&mut outputs);
-    for output in outputs {
-        if let membership::Output::Leave(identity) = output {
-            group::leave(cluster, id, &identity, group.membership.is_classic()).await;
-        }
     }
 }
 

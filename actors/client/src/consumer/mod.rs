@@ -3,6 +3,7 @@
 
 mod batches;
 mod by_id;
+mod close;
 mod commit;
 mod config;
 mod error;
@@ -51,6 +52,7 @@ pub struct ConsumerActor {
     group: Option<Group>,
     metadata: RefreshSchedule,
     deadlines: DeadlineDriver,
+    closing: Option<close::Closing>,
 }
 
 impl Actor for ConsumerActor {
@@ -61,7 +63,7 @@ impl ConsumerActor {
     fn new(shared: Arc<Shared>, cluster: Rc<Cluster>, group: Option<Group>) -> Self {
         let metadata = cluster.refresh_schedule();
         let deadlines = DeadlineDriver::new();
-        Self { hold: CloseGuard(shared), cluster, group, metadata, deadlines }
+        Self { hold: CloseGuard(shared), cluster, group, metadata, deadlines, closing: None }
     }
 
     /// Polls the group membership and fetch state machines, performs the actions that they output,
@@ -77,6 +79,9 @@ impl ConsumerActor {
         self.hold.0.lock().wake_pending = false;
         self.take_subscription();
         self.poll_group(group_outputs, ctx);
+        if self.close_if_ready(ctx) {
+            return;
+        }
         self.look_up_assigned_topics();
         self.commit_if_due(ctx);
         let (tick, group_deadline) = (now(), self.group_deadline());
@@ -88,7 +93,8 @@ impl ConsumerActor {
         };
         self.apply_outputs(outputs, ctx);
         self.refresh_if_due(ctx);
-        let next = [next, self.metadata.next_deadline(), group_deadline];
+        let close_deadline = self.closing.as_ref().map(|closing| closing.deadline);
+        let next = [next, self.metadata.next_deadline(), group_deadline, close_deadline];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }

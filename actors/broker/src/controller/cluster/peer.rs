@@ -73,7 +73,8 @@ impl From<ClientError> for ConnectError {
 /// flight fail, the quorum retries them, and the restarted actor reconnects.
 pub(super) struct PeerActor {
     node: BrokerId,
-    /// The lane of forwarded commands that this connection is for, instead of the quorum's requests.
+    /// The lane of forwarded commands that this connection is for, instead of the quorum's
+    /// requests.
     lane: Option<Lane>,
     handles: PeerHandles,
     link: Option<Link>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use ottla_metadata::{MetadataLevel, bootstrap_scram};
 use ottla_runtime::{new_id, sleep};
+use ottla_wire::base::Bug;
 use uuid::Uuid;
 
 use super::wire::{Lane, Request, Response, decode_responses};
@@ -156,6 +157,9 @@ impl ControllerActor {
 
     /// The outcome of the batch in flight, if this node's own metadata shows it.
     fn receipt(&mut self, lane: Lane) -> Option<Response> {
+        if Bug::UnansweredProposalRepeated.is_planted() {
+            return None;
+        }
         let (image, id) = (self.newest(), self.lanes.get(lane).batch.as_ref()?.id);
         let responses = decode_responses(&image.receipt(self.context.origin.broker, id)?.responses);
         Some(Response { offset: image.offset(), responses: responses.ok()? })

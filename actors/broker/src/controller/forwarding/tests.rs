@@ -127,6 +127,7 @@ fn the_encoding_of_a_command_is_stable() {
         joining_epoch: Some(9),
     };
     let encoded = Encoded::new(&Command::Broker(BrokerRequest::AlterIsr(vec![change])));
-    let expected = b"\x81\xa6Broker\x81\xa8AlterIsr\x91\x96\xc4\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x07\x03\x04\x91\x01\x92\x01\x02\x09";
+    let expected = b"\x81\xa6Broker\x81\xa8AlterIsr\x91\x96\xc4\x10\
+        \0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x07\x03\x04\x91\x01\x92\x01\x02\x09";
     assert_eq!(encoded.0, expected[..]);
 }

@@ -247,6 +247,13 @@ impl Membership {
         matches!(self.stage, Stage::Revoking(..) | Stage::Assigning(_))
     }
 
+    /// Whether the member awaits a JoinGroup or SyncGroup response while it keeps partitions, as
+    /// with a cooperative assignor.
+    pub(crate) fn rejoins_as_owner(&self) -> bool {
+        matches!(self.stage, Stage::Joining(_) | Stage::Choosing { .. } | Stage::Syncing(_))
+            && !self.owned().is_empty()
+    }
+
     /// Replaces the subscription. With no topics, the member leaves its group.
     pub(crate) fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
         self.failed &= topics == self.topics;
