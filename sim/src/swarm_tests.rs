@@ -105,8 +105,8 @@ fn the_first_seeds_hold() {
     }
 }
 
-/// A fault without which the swarm seldom finds `bug`, and the seed that last found it. It has yet
-/// to find the others, which need equal batch sizes or a few particular bits.
+/// A fault that narrows the search for `bug`, and the seed that last found it. The swarm has yet to
+/// find the others.
 #[cfg(debug_assertions)]
 fn lead(bug: Bug) -> Option<(Fault, u64)> {
     Some(match bug {
@@ -117,6 +117,10 @@ fn lead(bug: Bug) -> Option<(Fault, u64)> {
         Bug::MoveOutlivesTopic => (Fault::Restart, 11),
         Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
         Bug::TimeIndexTrusted => (Fault::DamageIndexes, 731),
+        Bug::BusyMemberNeverRejoins => (Fault::Power, 17),
+        Bug::AsyncCommitRunsAhead => (Fault::Kill, 39),
+        Bug::EvictedMemberCommits => (Fault::Restart, 65),
+        Bug::SuccessorRenewsSession => (Fault::Kill, 176),
         _ => return None,
     })
 }
