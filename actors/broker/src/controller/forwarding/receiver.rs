@@ -95,7 +95,8 @@ impl Handler<ForwardedBatch> for ControllerActor {
         if !self.senders.accept(sender, request.lane, request.attempt) {
             return;
         }
-        if let Some(outcome) = self.senders.outcome(sender.node_id, &request) {
+        let outcome = self.senders.outcome(sender.node_id, &request);
+        if let Some(outcome) = outcome.filter(|_| !Bug::UnansweredProposalRepeated.is_planted()) {
             return self.respond(outcome, reply, ctx);
         }
         let batch = ReceivedBatch { sender, request, reply };
