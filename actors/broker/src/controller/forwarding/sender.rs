@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use ottla_metadata::{MetadataLevel, bootstrap_scram};
+use ottla_metadata::{MetadataImage, MetadataLevel, bootstrap_scram};
 use ottla_runtime::{new_id, sleep};
 use ottla_wire::base::Bug;
 use uuid::Uuid;
 
 use super::wire::{Lane, Request, Response, decode_responses};
 use crate::controller::backlog::MAX_BACKLOG;
-use crate::controller::commands::{Command, Origin};
+use crate::controller::commands::{Basis, Command, Origin};
 use crate::controller::encoding::Encoded;
 use crate::controller::profile::{Profile, Verdicts};
 use crate::controller::submission::Submission;
@@ -84,14 +84,14 @@ impl ControllerActor {
     }
 
     fn send_next_batch(&mut self, lane: Lane, ctx: &mut Context<Self>) {
-        let (mut commands, mut bytes) = (Vec::new(), 0);
+        let (mut commands, mut bytes, mut expected) = (Vec::new(), 0, None);
         while commands.len() < MAX_BATCH_COMMANDS
             && bytes < MAX_BATCH_BYTES
             && let Some(submission) = self.lanes.get(lane).queue.pop_front()
         {
             if !submission.is_abandoned() {
-                let encoded =
-                    Encoded::new(&(&submission.command, self.verdicts(&submission.command)));
+                let verdicts = self.verdicts(&submission.command, &mut expected);
+                let encoded = Encoded::new(&(&submission.command, verdicts));
                 bytes += encoded.0.len();
                 commands.push(Some((submission, encoded)));
             }
@@ -104,13 +104,22 @@ impl ControllerActor {
 
     /// Validates the broker settings that `command` changes, by deciding it without effect. That
     /// takes all of this node's own settings, which never leave it.
-    fn verdicts(&self, command: &Command) -> Verdicts {
+    ///
+    /// `expected` is the image with the earlier changes of the batch. Without them, the controller
+    /// would find all verdicts on a broker outdated but the first.
+    fn verdicts(&self, command: &Command, expected: &mut Option<MetadataImage>) -> Verdicts {
         if !command.may_configure_brokers() {
             return Verdicts::default();
         }
-        let own = &self.context.origin;
-        own.rules
-            .record_verdicts(|rules| drop(self.decide(command, &Origin { rules, ..own.clone() })))
+        let (own, voters) = (&self.context.origin, &self.quorum_voters());
+        own.rules.record_verdicts(|rules| {
+            let image = expected.get_or_insert_with(|| MetadataImage::clone(self.pipeline.tip()));
+            let basis = Basis { image, voters, active_controller: self.quorum_leader() };
+            let decision = command.decide(&Origin { rules, ..own.clone() }, basis);
+            if let Ok((changed, _)) = image.apply(&decision.records) {
+                *image = changed;
+            }
+        })
     }
 
     fn send_batch(&mut self, lane: Lane, ctx: &mut Context<Self>) {
