@@ -66,6 +66,8 @@ struct Connection {
     directions: [Direction; 2],
     /// The connecting host and the accepting host.
     hosts: [HostId; 2],
+    /// Whether one broker fetches from another through it.
+    is_for_replication: bool,
     delay: Delay,
     links: Arc<Links>,
     broken: bool,
@@ -173,6 +175,7 @@ impl Handle {
 pub(crate) struct Parts {
     /// The connecting host and the accepting host.
     pub(crate) hosts: [HostId; 2],
+    pub(crate) is_for_replication: bool,
     pub(crate) delay: Delay,
     pub(crate) links: Arc<Links>,
     pub(crate) monitor: Arc<Monitor>,
@@ -181,10 +184,20 @@ pub(crate) struct Parts {
 
 /// Creates a connection. Returns the client end, the server end and a fault handle.
 pub(crate) fn connection(parts: Parts) -> (End, End, Handle) {
-    let Parts { hosts, delay, links, monitor, trace } = parts;
+    let Parts { hosts, is_for_replication, delay, links, monitor, trace } = parts;
     let directions = [Direction::default(), Direction::default()];
     let wire = (hosts[1] != ZOOKEEPER).then(Wire::default);
-    let conn = Connection { directions, hosts, delay, links, broken: false, trace, wire, monitor };
+    let conn = Connection {
+        directions,
+        hosts,
+        is_for_replication,
+        delay,
+        links,
+        broken: false,
+        trace,
+        wire,
+        monitor,
+    };
     let conn = Arc::new(Mutex::new(conn));
     let end = |side| End { connection: Arc::clone(&conn), side, sleep: None };
     (end(0), end(1), Handle(Arc::clone(&conn)))
@@ -252,6 +265,7 @@ impl AsyncWrite for End {
         let delay = conn.delay.draw();
         let [from, to] = [conn.hosts[self.side], conn.hosts[1 - self.side]];
         let links = Arc::clone(&conn.links);
+        let stalled_until = links.replication_resumes_at(from).filter(|_| conn.is_for_replication);
         conn.trace.note("send", self.side as u64, bytes);
         let direction = &mut conn.directions[self.side];
         let capacity = links.window().saturating_sub(direction.held);
@@ -265,6 +279,7 @@ impl AsyncWrite for End {
         let count = capacity.min(bytes.len());
         // preserve the order of writes
         let at = links.transmit(from, to, count, delay);
+        let at = stalled_until.map_or(at, |until| at.max(until));
         let at = at.max(direction.last.unwrap_or_else(Instant::now));
         direction.last = Some(at);
         direction.held += count;

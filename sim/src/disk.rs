@@ -37,6 +37,8 @@ pub(crate) const METADATA_DIR: &str = "/data/metadata";
 
 /// How long a write must block a core for the broker to find the disk slow.
 const STALL: Duration = Duration::from_millis(10);
+/// The longest time that a disk call hangs.
+pub(crate) const MAX_HANG: Duration = Duration::from_secs(20);
 
 /// The intact batches of one replica, by base offset.
 pub(crate) type Batches = BTreeMap<i64, Bytes>;
@@ -90,7 +92,7 @@ pub(crate) struct SimDisk {
     is_nearly_full: Arc<Mutex<bool>>,
     /// Whether [`METADATA_DIR`] is full, and stays so whatever is freed in it.
     is_metadata_full: Arc<Mutex<bool>>,
-    /// Whether each write to a replica's segment takes [`STALL`].
+    /// Whether each write to a replica's segment takes [`STALL`], and hangs on a worker thread.
     is_stalling: Arc<Mutex<bool>>,
     segment_opened: Arc<Notify>,
     /// The failed directory, if any. All I/O below it fails.
@@ -471,6 +473,7 @@ impl DiskLayer for SimDisk {
                 if *self.is_stalling.lock() && is_replica_segment(path) {
                     // the first poll moves the clock, here for all machines
                     tokio::time::advance(STALL).now_or_never();
+                    SimulatedWorld::hang_work(MAX_HANG);
                 }
             }
             FileCall::SetLen(len) => {

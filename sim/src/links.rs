@@ -28,6 +28,8 @@ struct State {
     /// For each sender and receiver on a slow link, the time until which earlier data occupies it.
     /// All their connections share the bandwidth.
     busy_until: BTreeMap<(HostId, HostId), Instant>,
+    /// For each broker, the time until which its fetches and its responses to followers are held.
+    replication_stalled_until: BTreeMap<HostId, Instant>,
     quality: LinkQuality,
     window: Option<usize>,
 }
@@ -61,6 +63,15 @@ impl Links {
     /// Blocks traffic in one direction until the given time.
     pub(crate) fn block(&self, from: HostId, to: HostId, until: Instant) {
         self.0.lock().blocked_until.insert((from, to), until);
+    }
+
+    /// Holds what `broker` sends for replication until the given time. The quorum is not affected.
+    pub(crate) fn stall_replication(&self, broker: HostId, until: Instant) {
+        self.0.lock().replication_stalled_until.insert(broker, until);
+    }
+
+    pub(crate) fn replication_resumes_at(&self, broker: HostId) -> Option<Instant> {
+        self.0.lock().replication_stalled_until.get(&broker).copied()
     }
 
     /// Returns the earliest time at which data sent now can get through.

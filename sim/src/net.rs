@@ -21,6 +21,7 @@ use crate::backup::SimStore;
 use crate::connection::{Delay, End, Handle, Monitor, Parts, connection};
 use crate::links::Links;
 use crate::names::Names;
+use crate::topology::CLIENT_PORT;
 use crate::trace::Trace;
 
 /// A network host: a machine numbered from 1, or the clients.
@@ -107,6 +108,7 @@ impl Network {
             let monitor = Arc::clone(state.monitors.entry(to).or_default());
             let (client, end, handle) = connection(Parts {
                 hosts: [from, to],
+                is_for_replication: from != CLIENTS && port == CLIENT_PORT,
                 delay: self.delay,
                 links: Arc::clone(&self.links),
                 monitor,

@@ -110,16 +110,18 @@ fn the_first_seeds_hold() {
 #[cfg(debug_assertions)]
 fn lead(bug: Bug) -> Option<(Fault, u64)> {
     Some(match bug {
-        Bug::UnusedEpochKept => (Fault::Elect, 110),
-        Bug::LogStartInherited => (Fault::Kill, 344),
-        Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 21),
-        Bug::ExpiredProducerRevived => (Fault::Kill, 399),
+        Bug::UnusedEpochKept => (Fault::Elect, 327),
+        Bug::LogStartInherited => (Fault::Kill, 14),
+        Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 61),
+        Bug::ExpiredProducerRevived => (Fault::Kill, 186),
         Bug::MoveOutlivesTopic => (Fault::Restart, 11),
         Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
         Bug::TimeIndexTrusted => (Fault::DamageIndexes, 731),
         Bug::BusyMemberNeverRejoins => (Fault::Power, 17),
         Bug::AsyncCommitRunsAhead => (Fault::Kill, 39),
         Bug::EvictedMemberCommits => (Fault::Restart, 65),
+        Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 387),
+        Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 46),
         Bug::SuccessorRenewsSession => (Fault::Kill, 176),
         _ => return None,
     })

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::guest::{self, KeepAlive};
 use super::workers::Workers;
-use super::world::work_time;
+use super::world::{measure_hang, work_time};
 use super::{Clock, Cores};
 
 thread_local! {
@@ -59,19 +59,26 @@ fn submit(f: Box<dyn FnOnce() -> AnyValue + Send>) -> oneshot::Receiver<Done> {
     let (clock, context) = (Clock::here(), guest::guest_context());
     let keep_alive = context.as_ref().map(|context| context.keep_alive());
     let (sender, receiver) = oneshot::channel();
+    if let Some(time) = work_time() {
+        // In a simulation, run the work on this thread and contain its panic as a worker would.
+        super::spawn(async move {
+            tokio::time::sleep(time).await;
+            let (done, hang) = measure_hang(|| {
+                let _turn = clock.enter_scoped();
+                catch_unwind(AssertUnwindSafe(|| Done { value: f(), _keep_alive: keep_alive }))
+            });
+            if let Some(hang) = hang {
+                tokio::time::sleep(hang).await;
+            }
+            let _turn = clock.enter_scoped();
+            drop(done.map(|done| sender.send(done)));
+        });
+        return receiver;
+    }
     let work = move || {
         let _turn = clock.enter_scoped();
         drop(sender.send(Done { value: f(), _keep_alive: keep_alive }));
     };
-    if let Some(time) = work_time() {
-        // In a simulation, run the work on this thread and contain its panic as a worker would.
-        let work = move || drop(catch_unwind(AssertUnwindSafe(work)));
-        super::spawn(async move {
-            tokio::time::sleep(time).await;
-            work();
-        });
-        return receiver;
-    }
     match context {
         Some(context) => context.workers().run(work),
         // An exiting thread has no workers left, so the work is dropped.

@@ -20,6 +20,8 @@ const MAX_WORK_US: u64 = 5_000;
 thread_local! {
     static RNG: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
     static SERIAL: Cell<Option<u64>> = const { Cell::new(None) };
+    /// For how long the simulated blocking work that runs now is to hang.
+    static HANG: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// Returns a random `u64`.
@@ -53,6 +55,12 @@ pub fn serial() -> u64 {
 pub(super) fn work_time() -> Option<Duration> {
     let times = || u64::from(Clock::here().slowness());
     simulated(|rng| Duration::from_micros(rng.u64(10..MAX_WORK_US) * times()))
+}
+
+/// Runs simulated blocking work, and returns for how long it has asked to hang.
+pub(super) fn measure_hang<T>(work: impl FnOnce() -> T) -> (T, Option<Duration>) {
+    HANG.set(None);
+    (work(), HANG.take())
 }
 
 /// Whether this thread is in a simulation, which the real machine must not affect.
@@ -114,6 +122,12 @@ impl SimulatedWorld {
     /// slow disk; 1 restores normal speed.
     pub fn slow_work(&self, clock: &Clock, times: u32) {
         clock.slow(times);
+    }
+
+    /// Delays the result of the blocking work that calls this, like a disk call that hangs. A call
+    /// outside such work has no effect.
+    pub fn hang_work(duration: Duration) {
+        HANG.set(Some(duration));
     }
 }
 

@@ -100,7 +100,7 @@ fn check_online(image: &MetadataImage) -> Result<(), String> {
 }
 
 /// Waits until the newest metadata passes `check`, and returns its last error after `limit`.
-pub(super) async fn wait_until(
+pub(crate) async fn wait_until(
     cluster: &Cluster,
     limit: Duration,
     check: impl Fn(&MetadataImage) -> Result<(), String>,

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ottla_wire::base::TopicPartition;
 use ottla_wire::record::BatchHeader;
 
 use crate::disk::SimDisk;
@@ -10,6 +11,7 @@ use crate::environment::Environment;
 use crate::net::HostId;
 
 const CHECKPOINT: &str = "leader-epoch-checkpoint";
+const LOG_STARTS: &str = "log-start-offset-checkpoint";
 
 /// Checks the replicas of a broker that has closed its logs cleanly.
 pub(crate) fn check(env: &Environment, node: HostId, disk: &SimDisk) {
@@ -42,6 +44,40 @@ pub(crate) fn check(env: &Environment, node: HostId, disk: &SimDisk) {
             }
         }
     }
+}
+
+/// Checks the replicas of all brokers at any moment. A table may then be outdated, but no epoch has
+/// a batch before its start.
+pub(crate) fn check_starts(env: &Environment) {
+    if env.config.damages_files {
+        return;
+    }
+    let disks = env.observer.borrow().disks.clone();
+    for (node, disk) in disks {
+        for (partition, dir) in disk.replicas() {
+            let table = read_table(&disk, &dir).filter(|_| disk.log_dirs(&partition).count() == 1);
+            let (Some(table), Some(log_dir)) = (table, dir.parent()) else { continue };
+            // the first entry moves with the log start offset
+            let log_start = read_log_start(&disk, log_dir, &partition).unwrap_or(0);
+            for (base, batch) in disk.batches(&partition) {
+                let Ok(header) = BatchHeader::parse(&batch) else { continue };
+                let epoch = header.partition_leader_epoch.0;
+                let listed = table.iter().find(|(listed, _)| *listed == epoch);
+                if listed.is_some_and(|(_, start)| *start > base.max(log_start)) {
+                    return env.add_violation(format!(
+                        "{partition}: the batch at {base} precedes its leader epoch {epoch} in \
+                         the table of replica {node}"
+                    ));
+                }
+            }
+        }
+    }
+}
+
+fn read_log_start(disk: &SimDisk, log_dir: &Path, partition: &TopicPartition) -> Option<i64> {
+    let text = String::from_utf8(disk.content(&log_dir.join(LOG_STARTS)).ok()?).ok()?;
+    let prefix = format!("{} {} ", partition.topic, partition.partition);
+    text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
 }
 
 /// Returns each leader epoch with its start offset.

@@ -26,16 +26,21 @@ pub(crate) struct Wire {
     responses: Frames,
     /// The correlation id and arrival time of each pending request.
     pending: VecDeque<(i32, Instant)>,
+    /// Whether the client has produced with acks=0. The broker reports a failure of that by closing
+    /// the connection, whatever else is pending.
+    has_unacknowledged_writes: bool,
 }
 
 impl Wire {
     /// Processes bytes written by the client, which arrive at `at`.
     pub(crate) fn on_request_bytes(&mut self, bytes: &[u8], at: Instant) {
-        let Self { requests, pending, .. } = self;
+        let Self { requests, pending, has_unacknowledged_writes, .. } = self;
         requests.take(bytes, |head| {
             let api_key = i16::from_be_bytes(field(head, API_KEY_AT));
             crate::coverage::note_request(api_key);
-            if api_key != ApiKey::Produce as i16 || !has_acks_0(head) {
+            if api_key == ApiKey::Produce as i16 && has_acks_0(head) {
+                *has_unacknowledged_writes = true;
+            } else {
                 pending.push_back((i32::from_be_bytes(field(head, REQUEST_ID_AT)), at));
             }
         });
@@ -55,8 +60,11 @@ impl Wire {
         violation
     }
 
-    /// Returns the number of requests without a response that arrived more than `GRACE_PERIOD` ago.
+    /// Returns the number of requests that the broker must answer before it closes the connection.
     pub(crate) fn pending(&self) -> usize {
+        if self.has_unacknowledged_writes {
+            return 0;
+        }
         let now = Instant::now();
         self.pending.iter().filter(|(_, at)| *at + GRACE_PERIOD < now).count()
     }

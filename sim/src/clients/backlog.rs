@@ -10,6 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, try_join_all, try_join3};
+use ottla_client::admin::OffsetSpec;
 use ottla_client::consumer::{OffsetAndMetadata, Rebalance, RebalanceListener};
 use ottla_client::{
     Acks, Admin, Assignor, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol,
@@ -27,6 +28,8 @@ const GROUP: &str = "backlog";
 const MAX_POLL_INTERVAL_MS: u64 = 2_000;
 /// The shortest session that a broker allows by default.
 const SESSION_MS: u64 = 6_000;
+/// Longer than the effects of any fault, and shorter than `metadata.max.age.ms`.
+const REACH_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 struct Progress {
@@ -109,7 +112,8 @@ impl Clients {
     async fn write_backlog(&self) -> Result<(), String> {
         let mut config = ProducerConfig::new(&self.bootstrap);
         config.client = self.config("backlog");
-        config.acks = one_of(&[Acks::None, Acks::Leader, Acks::All]);
+        let acks = one_of(&[Acks::None, Acks::Leader, Acks::All]);
+        config.acks = acks;
         let producer = Producer::start(config).map_err(text)?;
         while !self.done.get() {
             for index in 0..60 {
@@ -120,6 +124,34 @@ impl Clients {
             }
             pause(2_000).await;
         }
+        if acks == Acks::None && self.env.config.has_mild_faults {
+            self.reach_leaders(&producer).await?;
+        }
+        Ok(())
+    }
+
+    /// Demands that a producer without acknowledgements finds the current leaders, long before its
+    /// metadata expires. Only a disconnect tells it that one has moved.
+    async fn reach_leaders(&self, producer: &Producer) -> Result<(), String> {
+        let admin = Admin::start(self.config("auditor")).map_err(text)?;
+        let deadline = Instant::now() + REACH_TIMEOUT;
+        for index in 0..PARTITIONS {
+            let (partition, mut first_end) = (TopicPartition::new(BACKLOG, index), None);
+            loop {
+                if let Ok(Some((end, _))) = admin.offset(&partition, OffsetSpec::Latest).await
+                    && *first_end.get_or_insert(end) < end
+                {
+                    break;
+                }
+                if Instant::now() > deadline {
+                    return Err(format!("no record with acks=0 reaches the leader of {partition}"));
+                }
+                let record = NewRecord { partition: Some(index), ..NewRecord::new(BACKLOG, "job") };
+                drop(timeout(REACH_TIMEOUT, producer.send(record)).await);
+                pause(500).await;
+            }
+        }
+        admin.close().await;
         Ok(())
     }
 

@@ -123,8 +123,16 @@ impl Clients {
             let Some(heartbeat) = self.join_without_sync(term.leader, group).await else {
                 continue;
             };
-            while !self.done.get() && self.term(index) == Some(term) {
-                drop(self.call_once(term.leader, &commit).await);
+            // a write that is slow when the run ends has yet to time out
+            let (mut is_slow, mut end) = (false, Instant::now() + OVERTIME);
+            while (!self.done.get() || is_slow && Instant::now() < end)
+                && self.term(index) == Some(term)
+            {
+                if !self.done.get() {
+                    end = Instant::now() + OVERTIME;
+                }
+                let response = self.call_once(term.leader, &commit).await;
+                is_slow = response.is_none_or(|it| it.topics[0].partitions[0].error_code != 0);
                 if let Some(response) = self.call_once(term.leader, &heartbeat).await
                     && response.error_code == ResponseError::UnknownMemberId.code()
                     && self.term(index) == Some(term)

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{MAX_START_ATTEMPTS, Machine, Shutdown};
 use crate::check::losses::Loss;
-use crate::disk::{ROOT, SimDisk};
+use crate::disk::{MAX_HANG, ROOT, SimDisk};
 use crate::fault::Fault;
 use crate::topics::{COMPACTED, TOPIC};
 use crate::workload::Workload;
@@ -21,8 +21,6 @@ use crate::workload::Workload;
 const FAULT_DURATION: Duration = Duration::from_secs(3);
 /// The slowdown factor of a slow disk.
 const SLOWDOWN: u32 = 100;
-/// The longest time that a disk call hangs.
-const MAX_HANG: Duration = Duration::from_secs(20);
 /// The slowdown factor of a disk that hangs, with which a call takes up to [`MAX_HANG`].
 pub(super) const HANG_SLOWDOWN: u32 = 4_000;
 /// How long an actor that is to panic may wait for a message.

@@ -4,18 +4,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use ottla_runtime::random;
 
 use super::faults::HANG_SLOWDOWN;
 use super::{Machine, Shutdown};
 use crate::topology::{CONTROLLER_PORT, Roles};
 
 impl Machine {
-    /// Makes the disk calls that start before `end` hang. The broker finds the disk slow, so that
-    /// includes the writes to its logs.
+    /// Makes the writes to the partitions' logs that start before `end` hang, once the broker has
+    /// found the disk slow. At random, all its other disk calls hang too.
     pub(crate) async fn hang_until(&self, end: impl Future<Output = ()>) {
         self.net.mark_down();
         self.disk.set_stalling(true);
-        self.env.world.slow_work(&self.clock, HANG_SLOWDOWN);
+        if random().is_multiple_of(3) {
+            self.env.world.slow_work(&self.clock, HANG_SLOWDOWN);
+        }
         end.await;
         self.env.world.slow_work(&self.clock, 1);
         self.disk.set_stalling(false);

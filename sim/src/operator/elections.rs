@@ -82,6 +82,14 @@ impl Operator<'_> {
         self.bring_up(&mut machines).await
     }
 
+    /// Lets the leader of a partition write a record that no follower gets for a moment.
+    pub(super) async fn let_a_leader_run_ahead(&mut self) {
+        let partition = self.one_of(&partitions());
+        let Some([leader, ..]) = self.three_in_sync(&partition) else { return };
+        self.env.net.links.stall_replication(leader, Instant::now() + CUT);
+        self.append(leader, &partition).await;
+    }
+
     /// Waits until `broker` knows that it leads.
     async fn await_election(&self, broker: HostId, partition: &TopicPartition) {
         let leader = || {

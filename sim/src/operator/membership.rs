@@ -2,19 +2,24 @@
 
 use std::time::Duration;
 
+use ottla_metadata::MetadataImage;
 use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::time::{Instant, timeout};
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
+use crate::check::availability::wait_until;
 use crate::check::losses::{Contents, Loss};
 use crate::check::observer::machine_of;
 use crate::disk::SimDisk;
 use crate::machine::{Machine, Shutdown};
+use crate::names::address;
 use crate::net::HostId;
 use crate::topics::user_partitions;
 use crate::topology::{DUPLICATE, SPARE};
 
+/// How long a node may take to replace its dead duplicate, also during other faults.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the operator tries a command that must succeed, or checks a drain.
 const ATTEMPTS: u32 = 10;
 /// The number of brokers that must remain, to keep the replication factor.
@@ -225,7 +230,18 @@ impl Operator<'_> {
         }
         duplicate.discard().await;
         self.attribute_disk(node, original.disk());
-        Ok(())
+        drop(original);
+        // The quorum may know this voter at the duplicate's address. If another voter went away
+        // before the original has registered again, no majority would be left to correct that.
+        let has_returned = |image: &MetadataImage| {
+            let broker = image.broker(BrokerId(node.into()));
+            let mut endpoints = broker.into_iter().flat_map(|it| &it.endpoints);
+            match endpoints.any(|it| it.host == address(DUPLICATE)) {
+                true => Err(format!("node {node} stays registered as its duplicate")),
+                false => Ok(()),
+            }
+        };
+        wait_until(self.cluster, RETURN_TIMEOUT, has_returned).await
     }
 
     /// Tells the checker that `disk` now stands for `node`. To the cluster, what only the previous

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
+use crate::check::epochs;
 use crate::machine::Shutdown;
 use crate::net::HostId;
 use crate::topics::{all_partitions, user_partitions};
@@ -98,21 +99,30 @@ impl Operator<'_> {
                 let [from, to] = [self.any_broker(), self.any_broker()];
                 self.env.net.links.block(from, to, until.max(self.env.net.links.open_at(from, to)));
             }
+            if self.rng.bool() {
+                self.let_a_leader_run_ahead().await;
+            }
             let max_ms = self.one_of(&[1, 30, 300]);
             self.wait(0..max_ms).await;
             let image = Arc::clone(&self.env.observer.borrow().image);
-            let mut targets = BTreeMap::new();
+            let (mut shuffled, mut restored) = (BTreeMap::new(), BTreeMap::new());
             for partition in &partitions {
                 let current = image.partition(&partition.topic, partition.partition);
                 if let Some(current) = current.filter(|it| !it.is_reassigning()) {
-                    let replicas = current.replicas.iter().map(|id| id.0).collect();
-                    targets.insert(partition.clone(), Some(self.shuffled(replicas)));
+                    let mut replicas: Vec<_> = current.replicas.iter().map(|id| id.0).collect();
+                    shuffled.insert(partition.clone(), Some(self.shuffled(replicas.clone())));
+                    replicas.sort_by_key(|id| *id != current.leader.0);
+                    restored.insert(partition.clone(), Some(replicas));
                 }
             }
-            self.env.log("reorder the replicas, and elect the preferred leaders".to_owned());
-            // a round that fails leaves the leaders as they are
-            drop(admin.reassign(&targets, false).await);
-            drop(admin.elect_leaders(Some(&partitions), false).await);
+            // an operator may undo an election at once
+            for targets in [shuffled, restored].iter().take(self.rng.usize(1..=2)) {
+                self.env.log("reorder the replicas, and elect the preferred leaders".to_owned());
+                // a round that fails leaves the leaders as they are
+                drop(admin.reassign(targets, false).await);
+                drop(admin.elect_leaders(Some(&partitions), false).await);
+            }
+            epochs::check_starts(self.env);
         }
         Ok(())
     }

@@ -71,8 +71,9 @@ impl Variation {
         }
         // The other workloads retry for longer than this, and expect no duplicates.
         if options.workloads == [Workload::Administration] && chance(rng, 70) {
+            let expiration_ms = if seed.is_multiple_of(4) { "1500" } else { "400" };
             variation.settings.extend([
-                ("producer.id.expiration.ms", respell("1500", rng.u64(..))),
+                ("producer.id.expiration.ms", respell(expiration_ms, rng.u64(..))),
                 ("producer.id.expiration.check.interval.ms", "200".to_owned()),
             ]);
         }

@@ -32,7 +32,6 @@ const RETENTION_MS: i64 = 2 * 60 * 60 * 1_000;
 /// The timeout of an admin call. It is below the request timeout, so that no call is repeated
 /// while its first attempt may still take effect.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_PAUSE_MS: u64 = 150;
 
 /// The `cleanup.policy` of a tenant's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +147,9 @@ impl Tenant {
 
     async fn use_for(&mut self, topic: &mut TenantTopic, duration: Duration) {
         let until = Instant::now() + duration;
+        // the cleaner merges the small segments of a quiet topic
+        let is_quiet = self.policy != Policy::Delete && one_in(3);
+        let max_pause_ms = if is_quiet { 800 } else { 150 };
         let mut writers = Writers::default();
         writers.write_expired_records(self, topic).await;
         while !self.is_done() && Instant::now() < until {
@@ -155,7 +157,7 @@ impl Tenant {
             if one_in(4) {
                 self.administer(topic).await;
             }
-            pause(MAX_PAUSE_MS).await;
+            pause(max_pause_ms).await;
         }
     }
 
