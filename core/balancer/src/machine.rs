@@ -126,8 +126,14 @@ impl Term {
                 &mut actions,
             ),
         };
-        let queued = plan.moves.len() - started.len();
-        self.has_started_moves = !started.is_empty();
+        // Preferred leaders change after all moves, and are pending until a plan finds them spread.
+        let queued = match plan.moves.len() {
+            0 => plan.targets.len(),
+            planned => planned - started.len(),
+        };
+        let is_reassignment =
+            |it: &Action| matches!(it, Action::Change(BalancerChange::Start { .. }));
+        self.has_started_moves = !started.is_empty() || actions.iter().any(is_reassignment);
         running.extend(started);
         self.end_relief(&plan, &running);
         self.own_moves = survey.image.balancer_move_count();
