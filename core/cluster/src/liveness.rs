@@ -217,7 +217,9 @@ impl Liveness {
             let Some(was) = before.broker(broker.id) else { continue };
             if (was.epoch, was.fenced) != (broker.epoch, broker.fenced) {
                 let contact = self.contact(broker.id);
-                (contact.lost_ms, contact.fenced_ms) = (None, broker.fenced.then_some(now_ms));
+                // A node without the broker role is always fenced, also while it runs.
+                let is_down = broker.fenced && broker.has_broker_role();
+                (contact.lost_ms, contact.fenced_ms) = (None, is_down.then_some(now_ms));
             }
         }
     }
@@ -264,12 +266,6 @@ impl Liveness {
     pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
         let contact = self.contacts.get(&node).filter(|it| it.heard_ms > it.refused_ms);
         contact.is_some_and(|it| now_ms < it.heard_ms + MIN_SESSION_MS + it.allowance_ms)
-    }
-
-    /// Whether this process has ever heard `node`.
-    #[must_use]
-    pub fn was_heard(&self, node: BrokerId) -> bool {
-        self.contacts.get(&node).is_some_and(|contact| contact.heard_ms > 0)
     }
 
     /// Whether so many of `voters` refuse connections that the others cannot form a majority.

@@ -212,7 +212,7 @@ fn check_name(context: &DecisionContext<'_>, resource: &ConfigResource) -> Resul
         ResourceType::Broker if !name.is_empty() => match name.parse::<i32>() {
             Ok(id) if id == context.broker.0 => Ok(()),
             Ok(id) if context.image.broker(ottla_wire::base::BrokerId(id)).is_some() => Ok(()),
-            Ok(id) => invalid(format!("this is broker {}, not {id}", context.broker)),
+            Ok(id) => invalid(format!("broker {id} is not registered")),
             Err(_) => invalid(format!("'{name}' is not a broker id")),
         },
         _ => Ok(()),

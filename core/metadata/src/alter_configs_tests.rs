@@ -114,7 +114,7 @@ fn refusals_have_a_reason() {
         "groups have no default resource: specify a group id",
     );
     assert_rejected(incremental(16, "", &set), 42, "a subscription needs a name");
-    assert_rejected(incremental(4, "99", &set), 42, "this is broker 1, not 99");
+    assert_rejected(incremental(4, "99", &set), 42, "broker 99 is not registered");
     assert_rejected(incremental(4, "abc", &set), 42, "'abc' is not a broker id");
     assert_rejected(incremental(3, "x", &set), 42, "Unknown resource type 3");
     assert_rejected(incremental(8, "1", &set), 42, "Unknown resource type 8");

@@ -201,8 +201,8 @@ pub struct DirectoryAssignment {
 }
 
 /// Records the log directories that a broker chose for its replicas (KIP-858). A partition that was
-/// leaderless because its directory was missing gets a leader again, and a leader whose directory
-/// has failed meanwhile is replaced.
+/// leaderless because its directory was missing gets a leader again, and a replica whose directory
+/// has failed meanwhile leaves the leadership and the ISR.
 #[must_use]
 pub fn assign_directories(
     image: &MetadataImage,
@@ -228,7 +228,7 @@ pub fn assign_directories(
             record.leader = Some(broker);
         }
         records.push(MetadataRecord::PartitionChange(record));
-        if !usable && partition.leader == broker {
+        if !usable && partition.isr.contains(&broker) {
             records.extend(remove_from_isr(partition, &[broker], &[]));
         }
     }

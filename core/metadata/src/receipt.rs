@@ -2,7 +2,7 @@
 //!
 //! A node that gets no response sends the same commands again, perhaps to another controller. The
 //! receipt is in the entry that carries them out, so that controller can tell whether they have
-//! taken effect. A node forwards one batch at a time, so only its last receipt is kept.
+//! taken effect. A node forwards one such batch at a time, so only its last receipt is kept.
 
 use std::sync::Arc;
 

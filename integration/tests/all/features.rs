@@ -43,8 +43,9 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
     for gated in [backoff, delay, "streams-groups --describe --group shop"] {
         expect(gated, "features upgrade --feature ottla.metadata.level=5", "1");
     }
+    expect("features upgrade --feature ottla.metadata.level=8", "was upgraded to 8.", "8");
+    expect(backoff, "Completed", "8");
     expect(upgrade, "ottla.metadata.level was upgraded to 9.", "9");
-    expect(backoff, "Completed", "9");
     expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "9");
     expect("features disable --feature ottla.metadata.level", "cannot be disabled", "9");
     broker.restart();

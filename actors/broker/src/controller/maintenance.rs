@@ -59,7 +59,9 @@ impl ControllerActor {
             self.submit_change(upgrade.into_iter().collect(), ctx);
         }
         // Any node may be the only one that was given the users.
-        if !bootstrap_scram(self.pipeline.tip(), &self.context.origin.bootstrap_users).is_empty() {
+        let users = &self.context.origin.bootstrap_users;
+        if !self.lanes.has_own_commands() && !bootstrap_scram(self.pipeline.tip(), users).is_empty()
+        {
             self.admit(Submission::new(Command::CreateBootstrapUsers, None), ctx);
         }
     }

@@ -92,10 +92,11 @@ impl LogReporter {
             return None;
         }
         self.registered_ms.get_or_insert_with(monotonic_ms);
-        if !image.compares_logs() && !image.has_due_recovery(self.broker) {
+        let is_due = image.has_due_recovery(self.broker);
+        if !image.compares_logs() && !is_due {
             image.recovering_partitions().take(1).for_each(|it| self.log_level_wait(&it));
         }
-        let has_work = may_owe_reports || image.has_due_recovery(self.broker);
+        let has_work = may_owe_reports || is_due;
         (has_work && !self.is_running.replace(true)).then(|| self.clone().run())
     }
 

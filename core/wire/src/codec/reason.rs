@@ -23,6 +23,10 @@ const REASONS: &[(E, &str)] = &[
     (E::LeaderNotAvailable, "the partition has no leader right now; try again"),
     (E::NotLeaderOrFollower, "the partition has a different leader now; try again"),
     (E::RequestTimedOut, "the request timed out on the broker"),
+    (
+        E::MismatchedEndpointType,
+        "a controller's address was given where a broker's is needed, or the reverse",
+    ),
     (E::BrokerNotAvailable, "the broker is down"),
     (E::ReplicaNotAvailable, "the replica is down"),
     (E::MessageTooLarge, "the records are larger than the topic's max.message.bytes"),

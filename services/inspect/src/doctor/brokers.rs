@@ -231,7 +231,7 @@ fn check_voters(found: Option<&QuorumState>, section: &mut Section) {
     if found.current_voters.len() == 2 {
         let what = "the controller quorum has two voters, so it is lost if either fails";
         let advice = "add a third node with the controller role or, if one was removed, restore it \
-             with `ottla metadata-quorum add-controller`";
+             with `ottla metadata-quorum add-controller --command-config NODE.properties`";
         section.add(Severity::Warning, "cluster", what, advice);
     }
     let last_fetch = |voter: &ReplicaState| voter.last_fetch_timestamp;

@@ -7,6 +7,7 @@ use ottla_log::storage::check::Severity;
 use ottla_wire::base::TopicPartition;
 
 use super::report::Section;
+use crate::state::some_of;
 
 /// The advice for a broker that is down.
 pub(super) fn start_or_replace(id: i32) -> String {
@@ -40,8 +41,14 @@ impl Cause {
     }
 }
 
-/// Reports the partitions without a leader. `live` are the unfenced brokers.
-pub(super) fn check(topics: &[TopicDescription], live: &BTreeSet<i32>, section: &mut Section) {
+/// Reports the partitions without a leader. `live` are the unfenced brokers, and `controllers` the
+/// nodes without the broker role.
+pub(super) fn check(
+    topics: &[TopicDescription],
+    live: &BTreeSet<i32>,
+    controllers: &BTreeSet<i32>,
+    section: &mut Section,
+) {
     let mut offline: BTreeMap<Cause, Vec<TopicPartition>> = BTreeMap::new();
     for topic in topics {
         for partition in topic.partitions.iter().filter(|partition| partition.leader.is_none()) {
@@ -52,7 +59,18 @@ pub(super) fn check(topics: &[TopicDescription], live: &BTreeSet<i32>, section: 
     let may_merge = offline.keys().any(|cause| cause.awaited.is_empty());
     for (cause, mut partitions) in offline {
         partitions.sort_by_key(|at| ottla_metadata::is_internal_topic(&at.topic));
-        report(&cause, &partitions, may_merge, section);
+        if let Some(id) = cause.awaited.intersection(controllers).next() {
+            let what = format!("is offline: it waits for node {id}, which is only a controller");
+            let advice = format!("give node {id} the broker role back in process.roles");
+            section.add(
+                Severity::Error,
+                some_of(partitions.iter()).unwrap_or_default(),
+                what,
+                advice,
+            );
+        } else {
+            report(&cause, &partitions, may_merge, section);
+        }
     }
 }
 

@@ -38,7 +38,8 @@ pub(super) async fn check(
     if !offline.is_empty() {
         // Metadata responses lack the eligible leader replicas.
         let described = admin.describe_topics(&offline, PARTITIONS_PER_RESPONSE).await?;
-        offline::check(&described.into_iter().flatten().collect::<Vec<_>>(), &live, &mut section);
+        let described: Vec<_> = described.into_iter().flatten().collect();
+        offline::check(&described, &live, &controllers, &mut section);
     }
     topic_states(&listed, &moving, &live, &controllers, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();

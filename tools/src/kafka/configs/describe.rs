@@ -28,6 +28,10 @@ pub(super) async fn describe(
     };
     let names = match call.entities.names.first() {
         Some(name) if checks_existence && !exists(call, admin, kind, name).await? => {
+            if is_broker && call.given.uses_controllers() {
+                return out
+                    .error(&format!("Only broker {name} describes itself: use its address."));
+            }
             let one = singular(call.entities.kind());
             return out.error(&format!("The {one} '{name}' doesn't exist."));
         }

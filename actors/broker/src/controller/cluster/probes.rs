@@ -72,17 +72,13 @@ impl Probes {
         }))
     }
 
-    /// The check whether `broker` refuses connections, if an address of it has worked. One that has
-    /// never polled this process may have died before it started, so its first address counts.
+    /// The check whether `broker` refuses connections, if an address of it has worked.
     pub(super) fn check(
         self: &Arc<Self>,
         broker: &BrokerImage,
     ) -> Option<LocalBoxFuture<'static, ()>> {
-        let (probes, first, broker) = (Arc::clone(self), broker.endpoints.first()?, broker.id);
-        let address = self.searches.lock().get(&broker)?.found.clone().or_else(|| {
-            let was_heard = self.contacts.update(|liveness, _| liveness.was_heard(broker));
-            (!was_heard).then(|| Address { host: first.host.clone(), port: first.port })
-        })?;
+        let (probes, broker) = (Arc::clone(self), broker.id);
+        let address = self.searches.lock().get(&broker)?.found.clone()?;
         Some(Box::pin(async move {
             if let Err(error) = probe(&*probes.transport, &address).await {
                 probes.contacts.connect_failed(broker, error.kind());

@@ -49,6 +49,11 @@ struct Batch {
 }
 
 impl Lanes {
+    /// Whether commands of the node itself are on their way.
+    pub(in crate::controller) fn has_own_commands(&self) -> bool {
+        self.node.batch.is_some()
+    }
+
     fn get(&mut self, lane: Lane) -> &mut LaneState {
         match lane {
             Lane::Node => &mut self.node,
@@ -61,7 +66,7 @@ impl ControllerActor {
     /// Whether `command` goes through a lane. The node's own commands keep their order also if it
     /// is elected while some are on their way.
     pub(in crate::controller) fn forwards(&self, command: &Command) -> bool {
-        let follows_others = !command.is_from_client() && self.lanes.node.batch.is_some();
+        let follows_others = !command.is_from_client() && self.lanes.has_own_commands();
         self.cluster.is_some()
             && (follows_others || self.quorum_leader() != Some(self.context.origin.broker))
             && self.newest().metadata_level() >= MetadataLevel::FORWARDING
@@ -151,7 +156,8 @@ impl ControllerActor {
         let attempt = async move {
             let data = if let Some(call) = call { call.await } else { None };
             let response = data.and_then(|data| Response::decode(&data).ok());
-            if response.is_none() {
+            // Without any response, this node's metadata is too old to validate the first command.
+            if response.as_ref().is_none_or(|it| it.responses.is_empty()) {
                 sleep(RETRY_BACKOFF).await;
             }
             response
@@ -180,7 +186,9 @@ impl ControllerActor {
         let mut commands = state.batch.take().map(|batch| batch.commands).unwrap_or_default();
         let undecided = commands.split_off(responses.len().min(commands.len()));
         for (submission, _) in undecided.into_iter().flatten().rev() {
-            state.queue.push_front(submission);
+            let next =
+                if responses.is_empty() { submission.retry(false) } else { Some(submission) };
+            next.into_iter().for_each(|it| state.queue.push_front(it));
         }
         let replies = commands.into_iter().map(|slot| slot.and_then(|(it, _)| it.reply));
         let decided: Vec<_> = replies.zip(responses).collect();
