@@ -15,6 +15,23 @@ use crate::{Error, Problem, Result, Setting};
 /// Settings as they were written.
 pub type Properties = BTreeMap<String, String>;
 
+/// The release that created a connector, for the defaults that have changed since.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub enum Release {
+    /// 0.2 or an earlier one, or Kafka.
+    #[serde(rename = "0.2")]
+    UpTo02,
+    /// 0.3.
+    #[serde(rename = "0.3")]
+    Only03,
+    /// A later one.
+    #[default]
+    #[serde(rename = "later", other)]
+    Later,
+}
+
 /// Checked settings, with their defaults and without placeholders.
 #[derive(Clone, Default)]
 pub struct Config {
@@ -27,6 +44,9 @@ pub struct Config {
     pub(crate) secrets: Vec<String>,
     /// The keys that their converter or transform does not know. All sections share them.
     unknown: Arc<Mutex<BTreeSet<String>>>,
+    /// The release that created the connector.
+    #[doc(hidden)]
+    pub created_by: Release,
 }
 
 impl Config {
@@ -74,6 +94,7 @@ impl Config {
             allowed,
             secrets: Vec::new(),
             unknown: Arc::clone(&self.unknown),
+            created_by: self.created_by,
         }
     }
 
@@ -104,6 +125,14 @@ impl Config {
     /// Compiles `pattern`, from the setting `key`, to match whole names.
     pub(crate) fn regex(&self, key: &str, pattern: &str) -> Result<Regex, Problem> {
         Regex::new(&format!("^(?:{pattern})$")).map_err(|error| self.problem(key, error))
+    }
+
+    /// Whether a sink with these settings reads `topic`.
+    pub(crate) fn subscribes_to(&self, topic: &str) -> Result<bool, Problem> {
+        Ok(match self.get("topics.regex") {
+            Some(pattern) => self.regex("topics.regex", pattern)?.is_match(topic),
+            None => self.list("topics").contains(&topic),
+        })
     }
 
     /// Checks the paths among the settings of a TLS client.

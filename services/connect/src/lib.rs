@@ -27,6 +27,8 @@ mod transform;
 mod verify;
 mod worker;
 
+#[doc(hidden)]
+pub use config::Release;
 pub use config::{Config, Properties};
 pub use data::{Data, Field, Record, Schema, Text, Type, Value, View};
 pub use encodings::{FieldEncoding, RowEncodings};

@@ -1,5 +1,6 @@
 //! What source and sink tasks share: their surroundings, common settings, converters and topics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::admin::NewTopic;
@@ -118,6 +119,8 @@ pub(crate) struct Task {
     pub(crate) storage: Storage,
     pub(crate) monitor: Monitor,
     pub(crate) stop: StopSignal,
+    /// Returns the current settings of the cluster's sinks, as they were written.
+    pub(crate) sinks: Arc<dyn Fn() -> Vec<Config> + Send + Sync>,
 }
 
 /// What a record passes through between a connector and a topic.

@@ -49,10 +49,7 @@ impl Pipeline {
 
     /// Whether this sink reads `topic`.
     pub fn subscribes_to(&self, topic: &str) -> Result<bool> {
-        Ok(match self.config().get("topics.regex") {
-            Some(pattern) => self.config().regex("topics.regex", pattern)?.is_match(topic),
-            None => self.config().list("topics").contains(&topic),
-        })
+        Ok(self.config().subscribes_to(topic)?)
     }
 
     /// The name under which a sink stores its offsets of `topic`.

@@ -19,4 +19,4 @@ mod source;
 mod verify;
 
 pub use sink::PostgresSink;
-pub use source::{PostgresSource, source_config_from_url};
+pub use source::{PostgresSource, request_definitions, source_config_from_url};

@@ -159,3 +159,22 @@ fn a_compacted_topic_gets_no_definitions() {
     rig.db.sql("INSERT INTO orders VALUES (2, 'paid')");
     rig.assert_events("orders", "r1 c2");
 }
+
+#[test]
+#[ignore = "full"]
+fn a_topic_gets_definitions_only_once_a_mirroring_sink_reads_it() {
+    let rig = Rig::start();
+    rig.db.sql(&format!("{SCHEMA} INSERT INTO orders VALUES (1)"));
+    rig.capture(&serde_json::json!({
+        "skipped.operations": "none", "ottla.lossless.types": true,
+        "ottla.migration.mode": "snapshot", "ottla.snapshot.truncate": true,
+        "key.converter.schemas.enable": true, "value.converter.schemas.enable": true,
+    }));
+    let mut sink = super::rig::replica(&rig.db, "copy", &["refunds"]);
+    sink["schema.evolution"] = "full".into();
+    rig.rest.create("sink", &sink);
+    rig.db.wait_for("SELECT to_regclass('copy.refunds') IS NOT NULL", "t");
+    rig.db.sql("INSERT INTO orders VALUES (2, 'paid')");
+    let events = rig.values("db.public.orders", 3);
+    assert_eq!(Vec::from_iter(events.iter().map(|it| &it["payload"]["op"])), ["t", "r", "c"]);
+}

@@ -144,6 +144,17 @@ impl SourceContext {
         Ok(())
     }
 
+    /// Whether a sink of this cluster reads `topic`, and has `value`, in any case, for `key`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_sink(&self, topic: &str, key: &str, value: &str) -> bool {
+        (self.task.sinks)().iter().any(|sink| {
+            // The pattern may be a placeholder, which only the sink's task can resolve.
+            sink.string(key).eq_ignore_ascii_case(value)
+                && sink.subscribes_to(topic).unwrap_or(true)
+        })
+    }
+
     /// Sends an optional record without a key, unless its topic is known to refuse those.
     #[doc(hidden)]
     pub async fn send_unless_compacted(&mut self, record: Record) -> Result<()> {

@@ -173,7 +173,9 @@ impl Shared {
         }
         let (client, registry) =
             (self.host.client(creator, plugin.is_sink()), self.host.registry(creator));
+        let tables = self.tables.subscribe();
         let task = Task {
+            sinks: Arc::new(move || tables.borrow().sinks()),
             errors: ErrorSettings::new(&config),
             config,
             client,
@@ -209,7 +211,10 @@ impl Shared {
         for key in self.still_ignored(stored) {
             properties.remove(&key);
         }
-        let prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
+        let mut prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
+        if let Ok((_, task)) = &mut prepared {
+            task.config.created_by = stored.created_by();
+        }
         // The settings were valid once, so a file with a secret may only be missing for now.
         prepared.map_err(|all| {
             Error::retriable(Vec::from_iter(all.iter().map(Problem::to_string)).join("; "))

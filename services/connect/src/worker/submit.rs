@@ -76,6 +76,7 @@ impl Worker {
         let mut new = self.seal(&properties, creator).await?;
         ignored.extend(self.kept_ignored(old.as_ref(), &new));
         new.ignored = Some(ignored);
+        new.created_by = Some(old.as_ref().map(Stored::created_by).unwrap_or_default());
         match &old {
             None => self.write_state(name, create_as.unwrap_or(State::Running)).await?,
             // A program that configures its connectors at each start does not interrupt them.

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use super::Creator;
 use crate::status::Report;
 use crate::task::MAX_TASKS;
-use crate::{Properties, State};
+use crate::{Config, Properties, Release, State};
 
 pub(super) const CONNECTOR: &str = "connector-";
 pub(super) const TARGET_STATE: &str = "target-state-";
@@ -41,6 +41,8 @@ pub(super) struct Stored {
     pub(super) is_sink: Option<bool>,
     /// The settings that have no effect. Absent from the records of releases up to 0.2.
     pub(super) ignored: Option<BTreeSet<String>>,
+    /// Outlasts changes of the settings. Absent from the records of releases up to 0.3.
+    pub(super) created_by: Option<Release>,
     #[serde(skip)]
     pub(super) offset: i64,
 }
@@ -48,6 +50,11 @@ pub(super) struct Stored {
 impl Stored {
     pub(super) fn get(&self, key: &str) -> &str {
         self.properties.get(key).map_or("", |value| value.trim())
+    }
+
+    pub(super) fn created_by(&self) -> Release {
+        let writer = if self.ignored.is_some() { Release::Only03 } else { Release::UpTo02 };
+        self.created_by.unwrap_or(writer)
     }
 
     pub(super) fn is_sink(&self) -> bool {
@@ -120,7 +127,32 @@ impl Tables {
         Some(stored.offset.max(self.mark(TARGET_STATE, &id.connector)).max(self.mark(RESTART, id)))
     }
 
+    pub(super) fn sinks(&self) -> Vec<Config> {
+        let sinks = self.connectors.values().filter(|it| it.is_sink());
+        sinks
+            .map(|it| Config::new(&[], it.properties.keys().map(|key| (key, it.get(key)))))
+            .collect()
+    }
+
     pub(super) fn tasks(&self) -> impl Iterator<Item = (TaskId, &Stored)> {
         self.connectors.iter().flat_map(|(name, it)| it.tasks(name).map(move |id| (id, it)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_tells_which_release_created_its_connector() {
+        for (fields, release) in [
+            ("", Release::UpTo02),
+            (r#", "ignored": []"#, Release::Only03),
+            (r#", "ignored": [], "created_by": "0.2""#, Release::UpTo02),
+            (r#", "ignored": [], "created_by": "9.9""#, Release::Later),
+        ] {
+            let record = format!(r#"{{"properties": {{}}{fields}}}"#);
+            assert_eq!(serde_json::from_str::<Stored>(&record).unwrap().created_by(), release);
+        }
     }
 }

@@ -137,15 +137,27 @@ impl Definitions {
         }
     }
 
+    fn is_pending(&self, table: u32) -> bool {
+        self.0.get(&table).is_some_and(|it| it.due_at.is_some())
+    }
+
     fn take_due(&mut self, table: u32, lsn: u64) -> bool {
         self.0.get_mut(&table).is_some_and(|it| it.due_at.take_if(|due| *due <= lsn).is_some())
     }
 }
 
+/// Whether the topic of a table gets definitions. Until it does, they stay due.
+pub(super) fn are_wanted(task: &Task<'_>, schema: &str, table: &str) -> bool {
+    let settings = task.settings;
+    let has_sink =
+        || task.context.has_sink(&settings.table_topic(schema, table), "schema.evolution", "full");
+    settings.sends_definitions && (!settings.definitions_need_sink || has_sink())
+}
+
 /// Sends the labels of a table's enums, ahead of a row that may use a new one.
 pub(super) async fn send_enums(task: &mut Task<'_>, events: &Events, table: &Table) -> Result<()> {
     let definition = TableDefinition { has_only_enums: true, ..table.definition() };
-    if task.settings.sends_definitions && !definition.enums.is_empty() {
+    if !definition.enums.is_empty() && are_wanted(task, &table.schema, &table.name) {
         task.context.send_unless_compacted(events.definition(table, &definition)).await?;
     }
     Ok(())
@@ -167,6 +179,8 @@ pub(super) async fn review(task: &mut Task<'_>, tables: &[Listed]) -> Result<()>
         if task.state.coverage(listed.oid) != Some(Coverage::Complete(listed.label()))
             || settings.is_signal_table(&listed.schema, &listed.name)
             || !task.state.due(listed).is_empty()
+            || !task.definitions.is_pending(listed.oid)
+            || !are_wanted(task, &listed.schema, &listed.name)
             || !task.definitions.take_due(listed.oid, lsn)
         {
             continue;
@@ -187,7 +201,9 @@ pub(super) async fn review(task: &mut Task<'_>, tables: &[Listed]) -> Result<()>
     for parent in &parents {
         // No stream has begun that the first definition could overtake.
         let reached = if task.state.position.has_streamed { lsn } else { u64::MAX };
-        if task.definitions.take_due(parent.oid, reached) {
+        if are_wanted(task, &parent.schema, &parent.name)
+            && task.definitions.take_due(parent.oid, reached)
+        {
             let event = parent.event(&mut task.db, settings, &events).await?;
             task.context.send_unless_compacted(event).await?;
             task.state.checkpoint(task.context).await?;

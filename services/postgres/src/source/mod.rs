@@ -50,6 +50,7 @@ use ottla_connect::{Config, Error, Problem, Progress, Result, Setting, Source, S
 
 pub(crate) use self::rows::{CapturedTable, SourceDatabase};
 use self::settings::Settings;
+pub use self::settings::request_definitions;
 use self::slot::{Replication, Slot};
 use self::snapshot::{Snapshot, Turns, WAITING};
 use self::state::{Coverage, Position};

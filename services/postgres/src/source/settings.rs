@@ -1,6 +1,6 @@
 //! The source's settings, under Debezium's names.
 
-use ottla_connect::{Config, Problem, Setting};
+use ottla_connect::{Config, Problem, Properties, Release, Setting};
 
 use super::filter::{Filter, Patterns};
 use super::mask::Mask;
@@ -87,7 +87,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::string("signal.kafka.topic", "The topic of signals; PREFIX-signal if unset"),
     Setting::boolean(LOSSLESS_TYPES, "Sends text where Debezium's form would lose detail")
         .default("false"),
-    Setting::boolean(DEFINITIONS, "Sends the tables' definitions; true for a copy if unset"),
+    Setting::boolean(
+        DEFINITIONS,
+        "Sends the tables' definitions; if unset, only for a copy's sink",
+    ),
     choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
     choice(
         "time.precision.mode",
@@ -174,6 +177,8 @@ impl MigrationMode {
 pub(super) struct Settings {
     pub(super) migration_mode: MigrationMode,
     pub(super) sends_definitions: bool,
+    /// Whether a topic gets definitions only while a sink that applies them reads it.
+    pub(super) definitions_need_sink: bool,
     pub(super) config: Config,
     pub(super) endpoint: Endpoint,
     /// Holds only characters that need no quoting.
@@ -218,6 +223,8 @@ impl Settings {
             requested: Patterns::new(REQUEST, requested)?,
             signal_table: signal_table.map(|it| it.replace('"', "")),
             sends_definitions: sends_definitions(config),
+            definitions_need_sink: config.get(DEFINITIONS).is_none()
+                && config.created_by == Release::Later,
             config: config.clone(),
             endpoint: Endpoint::default().configure("", config, &["database.", "driver."])?,
             slot,
@@ -253,7 +260,7 @@ impl Settings {
     /// Whether a field without a value gets its default. Kafka's JSON converter does that for
     /// Debezium, and for a column's real null as well, which Ottla's keeps.
     pub(super) fn fills_defaults(&self) -> bool {
-        self.config.get("value.converter.replace.null.with.default") != Some("false")
+        !is_off(&self.config, "value.converter.replace.null.with.default")
     }
 
     pub(super) fn hides_columns(&self) -> bool {
@@ -331,17 +338,33 @@ impl Settings {
     }
 }
 
-/// By default only for the settings of `--copy-to`, so that other consumers meet no new events.
+/// Whether a converter's boolean, which is true by default, is false. The converter normalises
+/// only its own copy of the value.
+fn is_off(config: &Config, key: &str) -> bool {
+    config.string(key).trim().eq_ignore_ascii_case("false")
+}
+
+/// Asks for the definitions in the settings of a new copy's source, unless they decide that already
+/// or do not allow it. The source would otherwise begin without them, until its sink exists.
+pub fn request_definitions(source: &mut Properties) {
+    if sends_definitions(&Config::new(SETTINGS, &*source)) {
+        source.entry(DEFINITIONS.to_owned()).or_insert_with(|| "true".to_owned());
+    }
+}
+
+/// By default only for the settings of a copy. Its consumers from the time of 0.2 know no such
+/// events, and the copies of 0.3 depend on them.
 fn sends_definitions(config: &Config) -> bool {
     if config.get(DEFINITIONS).is_some() {
         return config.boolean(DEFINITIONS);
     }
-    config.boolean(SNAPSHOT_TRUNCATE)
+    config.created_by != Release::UpTo02
+        && config.boolean(SNAPSHOT_TRUNCATE)
         && config.boolean(LOSSLESS_TYPES)
         && MigrationMode::of(config) == MigrationMode::Snapshot
         && !config.list("skipped.operations").contains(&"t")
         && config.get("transforms").is_none()
-        && config.string("value.converter.schemas.enable") != "false"
+        && !is_off(config, "value.converter.schemas.enable")
 }
 
 fn fits_topic(c: char) -> bool {
@@ -395,6 +418,41 @@ mod tests {
             let settings = Settings::new(&Config::new(SETTINGS, pairs)).unwrap();
             assert_eq!(settings.follows_migrations("public", "outbox"), is_repeated);
         }
+    }
+
+    const COPY: [(&str, &str); 4] = [
+        (SNAPSHOT_TRUNCATE, "true"),
+        (LOSSLESS_TYPES, "true"),
+        (MIGRATIONS, "snapshot"),
+        ("skipped.operations", "none"),
+    ];
+
+    fn copy(release: Release, extra: (&str, &str)) -> Settings {
+        let mut config = Config::new(SETTINGS, COPY.into_iter().chain([extra]));
+        config.created_by = release;
+        Settings::new(&config).unwrap()
+    }
+
+    #[test]
+    fn a_copy_keeps_the_events_of_the_release_that_created_it() {
+        for (release, choice, expected) in [
+            (Release::UpTo02, "", (false, false)),
+            (Release::UpTo02, "true", (true, false)),
+            (Release::Only03, "", (true, false)),
+            (Release::Later, "", (true, true)),
+            (Release::Later, "true", (true, false)),
+            (Release::Later, "false", (false, false)),
+        ] {
+            let it = copy(release, (DEFINITIONS, choice));
+            assert_eq!((it.sends_definitions, it.definitions_need_sink), expected, "{release:?}");
+        }
+    }
+
+    #[test]
+    fn a_converters_boolean_is_read_as_the_converter_reads_it() {
+        let with = |key| copy(Release::Later, (key, "False "));
+        assert!(!with("value.converter.schemas.enable").sends_definitions);
+        assert!(!with("value.converter.replace.null.with.default").fills_defaults());
     }
 
     #[test]

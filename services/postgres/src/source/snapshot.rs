@@ -234,7 +234,7 @@ impl Snapshot {
                 self.events.records.drain(..).try_for_each(|it| task.context.send(it))?;
             }
         }
-        if task.settings.sends_definitions {
+        if definitions::are_wanted(task, &listed.schema, &listed.name) {
             scan.table.generation =
                 task.state.topics.get(listed.label()).map_or(0, |it| it.generation);
             let event = self.events.definition(&scan.table, &scan.table.definition());

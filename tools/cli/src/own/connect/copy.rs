@@ -76,6 +76,7 @@ async fn compare_definitions(rest: &Rest, source: &Properties, mut sink: Propert
 pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: &New) -> Outcome {
     source.extend(SOURCE_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     source.extend(new.set.iter().cloned());
+    ottla_postgres::request_definitions(&mut source);
     let sink = sink_settings(&source, url)?;
     // Neither connector is created unless both are valid.
     let report = rest.call("PUT", VALIDATE_SINK, Some(json!(sink))).await?;
