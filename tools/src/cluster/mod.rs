@@ -31,7 +31,7 @@ pub const TOOL: Tool = Tool {
         Action::changes("unregister", "Unregister broker {id}"),
         Action::local("dev"),
         Action::local("start"),
-        Action::changes("restart", "Restart all nodes").aimed_at(hosts::targets),
+        Action::interrupts("restart", "Restart all nodes").aimed_at(hosts::targets),
         Action::changes("stop", "Stop all nodes").aimed_at(hosts::targets),
     ],
     spec,

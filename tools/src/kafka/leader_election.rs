@@ -9,7 +9,8 @@ use crate::kit::{Action, JsonFile, Kind, Out, ParsedArgs, Spec, Stop, Tool, bloc
 pub const TOOL: Tool = Tool {
     name: "leader-election",
     about: "Trigger a preferred or unclean leader election",
-    actions: &[Action::changes("", "Run the {election-type} election of leaders")],
+    actions: &[Action::changes("", "Run the {election-type} election of leaders")
+        .only_interrupts_with("election-type", "preferred")],
     spec,
     run,
 };

@@ -7,7 +7,7 @@ use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 pub const TOOL: Tool = Tool {
     name: "preferred-replica-election",
     about: "Elect the preferred leaders, like Kafka's tool before 3.0",
-    actions: &[Action::changes("", "Elect the preferred leaders")],
+    actions: &[Action::interrupts("", "Elect the preferred leaders")],
     spec,
     run,
 };

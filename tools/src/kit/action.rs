@@ -12,6 +12,9 @@ pub enum Effect {
     Local,
     /// It creates something new, produces, consumes in a group, or does upkeep.
     Routine,
+    /// It pauses, resumes or moves work, and overwrites nothing. A protected cluster requires
+    /// confirmation only on a terminal.
+    Interrupts,
     /// It alters something that exists. A protected cluster requires confirmation.
     Changes,
     /// It deletes something. On a terminal, any context requires confirmation.
@@ -35,11 +38,13 @@ pub struct Action {
     pub question: Option<&'static str>,
     /// Set if the action is not simply aimed at the command's bootstrap servers.
     pub(super) targets: Option<FindTargets>,
+    /// The option and its value with which the action has only [`Effect::Interrupts`].
+    pub(super) mild_with: Option<[&'static str; 2]>,
 }
 
 impl Action {
     const fn new(words: &'static str, effect: Effect, question: Option<&'static str>) -> Self {
-        Self { words, effect, has_preview: false, question, targets: None }
+        Self { words, effect, has_preview: false, question, targets: None, mild_with: None }
     }
 
     /// Declares an action with [`Effect::Reads`].
@@ -55,6 +60,11 @@ impl Action {
     /// Declares an action with [`Effect::Routine`].
     pub const fn routine(words: &'static str) -> Self {
         Self::new(words, Effect::Routine, None)
+    }
+
+    /// Declares an action with [`Effect::Interrupts`].
+    pub const fn interrupts(words: &'static str, question: &'static str) -> Self {
+        Self::new(words, Effect::Interrupts, Some(question))
     }
 
     /// Declares an action with [`Effect::Changes`].
@@ -77,6 +87,15 @@ impl Action {
     /// Declares that the action changes nothing under `--dry-run`.
     pub const fn previews(self) -> Self {
         Self { has_preview: true, ..self }
+    }
+
+    /// Declares that the action only interrupts if `option` has `value`, in any case.
+    pub(crate) const fn only_interrupts_with(
+        self,
+        option: &'static str,
+        value: &'static str,
+    ) -> Self {
+        Self { mild_with: Some([option, value]), ..self }
     }
 
     pub(crate) const fn aimed_at(self, targets: FindTargets) -> Self {

@@ -36,9 +36,19 @@ impl CommandLine {
         action.subcommands().eq(&self.subcommands) && action.options().all(|it| self.has(it))
     }
 
+    /// The action with the effect that it has with this line's values.
+    fn refine(&self, action: Action) -> Action {
+        let is_mild = action.mild_with.is_some_and(|[option, mild]| {
+            let mut given = self.options.iter().filter(|(name, _)| name == option);
+            self.has(option) && given.all(|(_, value)| value.eq_ignore_ascii_case(mild))
+        });
+        if is_mild { Action { effect: Effect::Interrupts, ..action } } else { action }
+    }
+
     /// The action that may need confirmation: the riskiest of those that the line selects.
     fn action_to_confirm(&self, actions: &[Action]) -> Result<Option<Action>, Stop> {
-        let mut selected = Vec::from_iter(actions.iter().copied().filter(|it| self.selects(it)));
+        let selected = actions.iter().filter(|it| self.selects(it));
+        let mut selected = Vec::from_iter(selected.map(|it| self.refine(*it)));
         if selected.is_empty() {
             selected.push(UNDECLARED);
         }
@@ -53,7 +63,7 @@ impl CommandLine {
         if self.has("yes") || !super::native::is_native(&self.program) {
             return Ok(None);
         }
-        selected.retain(|it| it.effect >= Effect::Changes);
+        selected.retain(|it| it.effect >= Effect::Interrupts);
         let mut riskiest = selected.iter().copied().max_by_key(|it| (it.effect, it.words.len()));
         // Of several actions, the command might run one that does not ask by itself.
         if let Some(action) = riskiest.as_mut().filter(|_| selected.len() > 1) {
@@ -101,6 +111,10 @@ impl CommandLine {
         targets: impl FnOnce(&Action) -> Result<Vec<Target>, Stop>,
     ) -> Result<Option<String>, Stop> {
         let Some(action) = self.action_to_confirm(actions)? else { return Ok(None) };
+        // Scripts for 0.2.0, which rejects `--yes` for these commands, must keep working.
+        if action.effect == Effect::Interrupts && !is_interactive() {
+            return Ok(None);
+        }
         let is_deletion = action.effect == Effect::Deletes;
         let context = context.filter(|_| is_deletion && is_interactive());
         let mut contexts = Contexts::load().map_err(Stop::error)?;
@@ -152,7 +166,7 @@ fn ask(question: &str, cluster: &str, done: &str) -> Result<(), Stop> {
 
 /// Adds `--yes` to the command, or the subcommands, whose actions may need confirmation.
 pub(super) fn with_yes(mut spec: Spec, actions: &[Action]) -> Spec {
-    for action in actions.iter().filter(|it| it.effect >= Effect::Changes) {
+    for action in actions.iter().filter(|it| it.effect >= Effect::Interrupts) {
         let name = action.subcommands().next();
         let owner = match spec.commands.iter().position(|it| Some(it.0) == name) {
             Some(at) => &mut spec.commands[at].2,
@@ -218,7 +232,7 @@ impl ParsedArgs {
         let values = self.levels().flat_map(Self::in_order).map(|(_, value)| value);
         let is_misplaced =
             values.chain(self.positional.iter().map(String::as_str)).any(|it| it == "--dry-run");
-        if is_misplaced && actions.iter().any(|it| it.effect >= Effect::Changes) {
+        if is_misplaced && actions.iter().any(|it| it.effect >= Effect::Interrupts) {
             return Err(self.usage("--dry-run stands where a value is expected"));
         }
         self.check_stray_words(actions)?;
@@ -296,6 +310,21 @@ mod tests {
         let options = vec![("permanent".to_owned(), String::new())];
         let flagged = CommandLine { options, ..CommandLine::default() };
         assert_eq!(flagged.fill_in("Delete {permanent}"), "Delete (--permanent)");
+    }
+
+    #[test]
+    fn only_a_preferred_election_is_a_mere_interruption() {
+        let actions = crate::kafka::leader_election::TOOL.actions;
+        for (types, effect) in [
+            (&["Preferred"][..], Effect::Interrupts),
+            (&["unclean"], Effect::Changes),
+            (&["preferred", "unclean"], Effect::Changes),
+            (&[], Effect::Changes),
+        ] {
+            let options = types.iter().map(|it| ("election-type".to_owned(), (*it).to_owned()));
+            let line = CommandLine { options: options.collect(), ..line("ottla t", "") };
+            assert_eq!(line.action_to_confirm(actions).unwrap().unwrap().effect, effect);
+        }
     }
 
     #[test]

@@ -33,8 +33,8 @@ pub const TOOL: Tool = Tool {
         Action::changes("--create --acls", "Create mirror {name} and copy ACLs").previews(),
         Action::deletes_matches("--create --adopt").previews(),
         Action::changes("--update", "Change mirror {name}"),
-        Action::changes("--pause", "Pause mirror {name}"),
-        Action::changes("--resume", "Resume mirror {name}"),
+        Action::interrupts("--pause", "Pause mirror {name}"),
+        Action::interrupts("--resume", "Resume mirror {name}"),
         Action::changes("--promote", "Promote mirror {name}").previews(),
         Action::changes("--failover", "Fail over mirror {name}"),
         Action::deletes(

@@ -139,7 +139,7 @@ impl Site {
     fn perform(&self, invocation: &Invocation) -> Option<String> {
         let Invocation { line, expected, action, .. } = invocation;
         let output =
-            self.invoke(line, if action.effect >= Effect::Changes { " --yes" } else { "" });
+            self.invoke(line, if action.effect >= Effect::Interrupts { " --yes" } else { "" });
         let said = text(&output.stdout) + &text(&output.stderr);
         let is_right = expected.map_or(output.status.success(), |it| said.contains(it));
         (!is_right).then(|| format!("{line}: {said}"))
@@ -190,7 +190,7 @@ fn every_action_obeys_the_guards_and_connects_with_a_users_file() {
     for invocation in &all {
         match invocation.action.effect {
             Effect::Reads | Effect::Local => faults.extend(site.perform(invocation)),
-            Effect::Routine => {}
+            Effect::Routine | Effect::Interrupts => {}
             Effect::Changes | Effect::Deletes => {
                 let output = site.invoke(invocation.line, "");
                 if output.status.success() || !text(&output.stderr).contains("is protected") {
@@ -225,15 +225,24 @@ fn protection_holds_however_an_action_is_written_and_only_for_its_cluster() {
         "topics --list --delete --topic t",
         "groups delete g",
         &format!("connect --url {url} delete c"),
+        "leader-election --election-type unclean --all-topic-partitions",
     ] {
         assert!(place.refused(line).contains("is protected"), "{line}");
     }
+    // What overwrites nothing asks only on a terminal.
+    let election = "leader-election --election-type preferred --all-topic-partitions";
+    place.out(election, "");
+    place.out(&format!("{election} --yes"), "");
+    let said = place.refused("connect restart absent");
+    assert!(said.contains("absent") && !said.contains("protected"), "{said}");
     for line in [
         "topics delete t",
         "trim t --offset 1",
         "groups g --delete",
         "streams-application-reset --application-id g",
         "connect delete c",
+        "connect restart c",
+        election,
     ] {
         let (code, said) = place.on_terminal(line, "n\n");
         assert!(code == Some(1) && said.contains("which is protected? [y/N]"), "{line}: {said}");
