@@ -1,20 +1,21 @@
 //! Reads the records of a file of any size, one at a time.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Cursor, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_client::NewRecord;
-use ottla_schema::{FieldKind, JsonStyle, Part, Schema, check_memory, json_memory};
+use ottla_schema::{FieldKind, Framed, JsonStyle, Part, Schema, check_memory, json_memory};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::encode::Encoder;
+use super::encode::{Encoder, RecordInput};
 use super::error::{Error, Result, invalid};
+use super::json_array::read_items;
 use super::json_line::is_printed_record;
 use super::object_table::{ObjectColumns, listed, literal};
 use super::record_table::RecordColumns;
@@ -33,6 +34,8 @@ pub enum InputFormat {
     Records,
     /// A JSON value on each line, which is stored as it is written.
     Values,
+    /// One JSON array, whose items are values.
+    Array,
     /// A table with a header row.
     Csv,
 }
@@ -57,6 +60,12 @@ impl WriterSchema {
             self.schema.encode_text(self.id, json, JsonStyle::Plain, self.message.as_deref());
         bytes.map_err(|error| invalid(format!("invalid {part}: {error}")))
     }
+
+    /// A warning if `encoded`, a result of [`Self::encode`], has a time in the wrong unit.
+    #[must_use]
+    pub fn time_warning(&self, encoded: &[u8]) -> Option<String> {
+        Some(self.schema.implausible_time(&Framed::parse(encoded, None)?)?.to_string())
+    }
 }
 
 /// How a file becomes records.
@@ -68,6 +77,8 @@ pub struct Import {
     pub encoding: Option<String>,
     /// The column, or the path of the field, that gives the key. It also stays in the value.
     pub key_field: Option<String>,
+    /// The line of a table's header, from 1; by default, it is looked for.
+    pub header_line: Option<usize>,
     /// Encodes the keys.
     pub key_schema: Option<WriterSchema>,
     /// Encodes the values, and gives the columns of a table their types.
@@ -85,7 +96,7 @@ fn at_line(line: usize) -> impl Fn(Error) -> Error {
 }
 
 impl Import {
-    /// Passes each record to `sink`, and returns sentences that say how a table was understood.
+    /// Passes each record to `sink`, and returns sentences that say how the file was understood.
     /// It may block, and it stops at the first error, which names its line.
     pub fn read(
         &self,
@@ -93,18 +104,42 @@ impl Import {
         encoder: &mut Encoder,
         sink: &mut Sink<'_>,
     ) -> Result<Vec<String>> {
-        let text = as_utf8(file, self.encoding.as_deref()).map_err(invalid)?;
-        if self.format == InputFormat::Csv {
-            let table = Table::open(text, self.key_field.as_deref()).map_err(invalid)?;
-            return self.read_table(table, encoder, sink);
-        }
+        let mut text = as_utf8(file, self.encoding.as_deref()).map_err(invalid)?;
+        let mut notes = match self.format {
+            InputFormat::Csv => {
+                let table = Table::open(text, self.key_field.as_deref(), self.header_line);
+                let mut table = table.map_err(invalid)?;
+                let skipped = table.note.take();
+                skipped.into_iter().chain(self.read_table(table, encoder, sink)?).collect()
+            }
+            InputFormat::Array => self.read_array(&mut text, encoder, sink).map(|()| Vec::new())?,
+            InputFormat::Records | InputFormat::Values => self.read_lines(text, encoder, sink)?,
+        };
+        notes.append(&mut encoder.review.kept);
+        Ok(notes)
+    }
+
+    fn read_lines(
+        &self,
+        text: impl Read,
+        encoder: &mut Encoder,
+        sink: &mut Sink<'_>,
+    ) -> Result<Vec<String>> {
         let mut text = BufReader::with_capacity(BUFFER_BYTES, text);
         let mut bytes = Vec::new();
+        let mut is_first = true;
         for number in 1.. {
             bytes.clear();
             let length = text.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes);
             match length.map_err(invalid).map_err(at_line(number))? as u64 {
                 0 => break,
+                _ if is_first && self.begins_array(&bytes, encoder) => {
+                    // The parser counts lines too.
+                    let skipped = std::io::repeat(b'\n').take(number as u64 - 1);
+                    let mut text = skipped.chain(Cursor::new(bytes)).chain(text);
+                    self.read_array(&mut text, encoder, sink)?;
+                    return Ok(vec!["Each item of the JSON array is a value.".to_owned()]);
+                }
                 MAX_LINE_BYTES => return Err(invalid(format!("line {number} is too long"))),
                 _ => {}
             }
@@ -119,8 +154,59 @@ impl Import {
                 _ => self.record_of_value(line, encoder),
             };
             record.and_then(&mut *sink).map_err(at_line(number))?;
+            is_first = false;
         }
         Ok(Vec::new())
+    }
+
+    /// Whether the first line of JSON values begins an array that cannot be one of them.
+    fn begins_array(&self, line: &[u8], encoder: &mut Encoder) -> bool {
+        let items = line.trim_ascii_start().strip_prefix(b"[");
+        let Some(items) = items.filter(|_| self.format == InputFormat::Values) else {
+            return false;
+        };
+        let continues = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|it| it.is_eof());
+        let is_array = continues || self.key_field.is_some();
+        if !is_array && items.trim_ascii_start().starts_with(b"{") {
+            let warning = "an array on one line is one value: to load its items, use the format \
+                           json-array";
+            encoder.review.warn("array", warning);
+        }
+        is_array
+    }
+
+    fn read_array(
+        &self,
+        text: &mut dyn Read,
+        encoder: &mut Encoder,
+        sink: &mut Sink<'_>,
+    ) -> Result<()> {
+        read_items(text, &mut |item| sink(self.record_of_value(item, encoder)?))
+    }
+
+    /// Like [`Self::read`], for a table whose column `value` is the value whatever stands beside
+    /// it. Returns the names of the columns that have text and are no part of a record.
+    pub fn read_value_column(
+        &self,
+        file: &mut dyn Read,
+        encoder: &mut Encoder,
+        sink: &mut Sink<'_>,
+    ) -> Result<Vec<String>> {
+        let text = as_utf8(file, self.encoding.as_deref()).map_err(invalid)?;
+        let mut table = Table::open(text, Some("value"), self.header_line).map_err(invalid)?;
+        if table.columns.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (columns, others) = RecordColumns::without_others(&table.columns, self)
+            .map_err(at_line(table.header_line))?;
+        let mut ignored = BTreeMap::new();
+        while let Some(row) = table.next_row().map_err(invalid)? {
+            let filled = others.iter().filter(|(position, _)| !row.cell(*position).is_empty());
+            ignored.extend(filled.map(|(position, name)| (*position, name)));
+            let record = columns.record(row, encoder).and_then(|it| self.copy_of(it, encoder));
+            record.and_then(&mut *sink).map_err(at_line(row.line))?;
+        }
+        Ok(ignored.into_values().cloned().collect())
     }
 
     fn read_table(
@@ -136,6 +222,7 @@ impl Import {
         if let Some(columns) = RecordColumns::of(&table.columns, self).map_err(at_line(line))? {
             while let Some(row) = table.next_row().map_err(invalid)? {
                 let record = columns.record(row, encoder).and_then(|it| self.copy_of(it, encoder));
+                let record = record.inspect(|it| self.check_ids(it, None, encoder));
                 record.and_then(&mut *sink).map_err(at_line(row.line))?;
             }
             return Ok(Vec::from_iter(columns.note()));
@@ -152,13 +239,31 @@ impl Import {
         if !line.trim_start().starts_with('{') {
             return Err(invalid("expected a JSON object; a table needs the format csv"));
         }
-        self.copy_of(encoder.record(parse_line(line)?)?, encoder)
+        let mut input: RecordInput = parse_line(line)?;
+        // An export has an object with the decoded text, which must match the bytes.
+        let is_export = input.value.as_ref().is_some_and(|it| it.get().starts_with('{'));
+        let origin = input.topic.take().or_else(|| (!is_export).then(String::new));
+        let record = self.copy_of(encoder.record(input)?, encoder)?;
+        self.check_ids(&record, origin.as_deref(), encoder);
+        Ok(record)
+    }
+
+    /// Reviews the schema ids that came with a record.
+    fn check_ids(&self, record: &NewRecord, origin: Option<&str>, encoder: &mut Encoder) {
+        for (part, schema) in [(Part::Key, &self.key_schema), (Part::Value, &self.value_schema)] {
+            if schema.is_none() {
+                encoder.review.check_id(record, part, origin);
+            }
+        }
     }
 
     /// Applies the options to a record that the file has given whole.
     fn copy_of(&self, mut record: NewRecord, encoder: &mut Encoder) -> Result<NewRecord> {
         record.partition.take_if(|_| !self.keep_partitions);
         record.timestamp.take_if(|_| self.keep_timestamps == Some(false));
+        if let Some(ms) = record.timestamp {
+            encoder.review.check_timestamp(ms);
+        }
         // The condition of the original write would make the broker refuse the copy.
         record.headers.retain(|header| header.key != EXPECTED_OFFSET_HEADER);
         if let (Some(schema), Some(key)) = (&self.key_schema, &mut record.key) {
@@ -220,6 +325,10 @@ impl Import {
             Some(schema) => schema.encode(json, Part::Value)?,
             None => json.to_vec(),
         };
+        if let Some(warning) = self.value_schema.as_ref().and_then(|it| it.time_warning(&bytes)) {
+            // The path of the field precedes the colon.
+            encoder.review.warn(warning.split(':').next().unwrap_or_default(), &warning);
+        }
         encoder.within_limit(|| Ok(bytes))
     }
 }

@@ -128,8 +128,40 @@ impl RecordColumns {
         if !has("value") || !holds_records || import.key_field.is_some() {
             return Ok(None);
         }
+        Self::locate(columns, is_wanted, is_export).map(Some)
+    }
+
+    /// Takes any table with the column `value` for one of records, and leaves other columns out.
+    /// Also returns the positions and names of those.
+    pub(super) fn without_others(
+        columns: &[Column],
+        import: &Import,
+    ) -> Result<(Self, Vec<(usize, String)>)> {
+        if !columns.iter().any(|column| normalized(&column.name) == "value") {
+            return Err(invalid("no column is named value"));
+        }
+        let is_wanted = |name: &str| match name {
+            "partition" => import.keep_partitions,
+            "timestamp" => import.keep_timestamps == Some(true),
+            _ => true,
+        };
+        let mut found = Self::locate(columns, is_wanted, true)?;
+        let others = found.others.drain(..).map(|(position, _)| match &columns[position] {
+            Column { name, is_named: true } => (position, normalized(name)),
+            Column { is_named: false, .. } => (position, format!("column {}", position + 1)),
+        });
+        let others = others.collect();
+        Ok((found, others))
+    }
+
+    fn locate(
+        columns: &[Column],
+        is_wanted: impl Fn(&str) -> bool,
+        is_export: bool,
+    ) -> Result<Self> {
         let mut found = Self { positions: [None; COLUMNS.len()], others: Vec::new() };
-        for (position, name) in names.iter().enumerate() {
+        for (position, column) in columns.iter().enumerate() {
+            let name = &normalized(&column.name);
             match COLUMNS.iter().position(|it| it == name) {
                 Some(part) if found.positions[part].is_some() => {
                     return Err(invalid(format!("two columns are named {name}: rename one")));
@@ -137,10 +169,10 @@ impl RecordColumns {
                 Some(part) if is_wanted(name) => found.positions[part] = Some(position),
                 // An export says where and when each record was stored, which is not its content.
                 Some(_) if is_export => {}
-                _ => found.others.push((position, columns[position].name.clone().into())),
+                _ => found.others.push((position, column.name.clone().into())),
             }
         }
-        Ok(Some(found))
+        Ok(found)
     }
 
     /// Names the columns that become headers, if there are any.
