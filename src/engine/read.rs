@@ -319,7 +319,8 @@ impl Partition {
         let (reply, response) = ReplyPort::oneshot();
         let isolation = self.isolation();
         let current_leader_epoch = LeaderEpoch::NONE;
-        let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
+        let message =
+            ListOffset { timestamp, isolation, current_leader_epoch, inspects: false, reply };
         self.deliver(message)?;
         response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
     }

@@ -159,8 +159,8 @@ pub(crate) async fn subscribes(
         local.ask(route, ConsumerGroupDescribeRequest::default().with_group_ids(ids)).await?;
     if let Some(described) = response.groups.first().filter(|it| it.error_code == 0) {
         return Ok(described.members.iter().any(|member| {
-            let patterns =
-                Vec::from_iter(member.subscribed_topic_regex.as_deref().map(str::to_owned));
+            let pattern = member.subscribed_topic_regex.as_deref().filter(|it| !it.is_empty());
+            let patterns = Vec::from_iter(pattern.map(str::to_owned));
             let Ok(regexes) = compile(&patterns) else { return true };
             member.subscribed_topic_names.iter().any(|name| is_named(name))
                 || regexes.iter().any(|regex| topics.iter().any(|topic| regex.is_match(topic)))

@@ -138,6 +138,8 @@ impl Change<'_> {
         // A replica that enters the ISR by being elected has not caught up with anything.
         let is_elected = |id: BrokerId| id == new.leader && !is_handover(old, new);
         let joined = new.isr.iter().filter(|id| !old.isr.contains(id) && !is_elected(**id));
+        // Nor has an ELR member that returns to the ISR because the partition goes offline.
+        let joined = joined.filter(|_| new.has_leader());
         events.extend(joined.map(|&broker| Event::IsrExpanded { broker }));
         for &broker in old.isr.iter().filter(|id| !new.isr.contains(id)) {
             let reason = self.removal_reason(broker, new).unwrap_or(match broker == old.leader {
@@ -377,6 +379,15 @@ mod tests {
         let events = Change { before: &before, after: &after, delta: &delta }.partition_events();
         let awaited = Event::AwaitingBroker { broker: BrokerId(2) };
         assert_eq!(events.into_keys().collect::<Vec<_>>(), [awaited]);
+    }
+
+    #[test]
+    fn no_follower_catches_up_when_its_partition_goes_offline() {
+        let (image, delta) = (MetadataImage::default(), ImageDelta::default());
+        let change = Change { before: &image, after: &image, delta: &delta };
+        let old = partition(&[1, 2], &[], &[]);
+        let new = PartitionImage { leader: BrokerId(-1), isr: ids(&[1, 2]), ..old.clone() };
+        assert_eq!(change.events_of(&old, &new, Before::default()), [Event::Offline]);
     }
 
     #[test]

@@ -135,7 +135,13 @@ impl Handles {
         let current_leader_epoch = state.leader_epoch;
         if state.leader == self.broker_id {
             let (reply, found) = ReplyPort::oneshot();
-            let message = ListOffset { timestamp: LATEST, isolation, current_leader_epoch, reply };
+            let message = ListOffset {
+                timestamp: LATEST,
+                isolation,
+                current_leader_epoch,
+                inspects: false,
+                reply,
+            };
             self.partitions.send(partition, message);
             return Some(found.await.ok()??.offset);
         }

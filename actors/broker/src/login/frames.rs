@@ -10,7 +10,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use ottla_metadata::MetadataImage;
@@ -88,6 +89,7 @@ impl ConnectionLogin {
                 let is_api_versions = key == Some(ApiKey::ApiVersions as i16);
                 Some(match self.session.on_request(monotonic_ms(), is_api_versions) {
                     Ok(()) => Verdict::Serve,
+                    Err(failure) if is_api_versions => refuse_versions(frame, failure),
                     Err(failure) => close(failure.cause),
                 })
             }
@@ -209,6 +211,15 @@ fn respond(
         }
         Err(failure) => Verdict::Close { key, response, cause: failure.cause },
     })
+}
+
+/// Tells a client that asks for the versions in the middle of a login why it is disconnected.
+fn refuse_versions(frame: &Bytes, failure: Failure) -> Verdict {
+    let response = ApiVersionsResponse::default().with_error_code(code(&failure));
+    let cause = failure.cause.clone();
+    parse::<ApiVersionsRequest>(frame)
+        .and_then(|(header, _)| respond(&header, &response, Err(failure)))
+        .unwrap_or_else(|| close(cause))
 }
 
 fn close(cause: String) -> Verdict {

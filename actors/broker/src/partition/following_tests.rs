@@ -53,11 +53,20 @@ async fn fetch(rig: &Rig, replica: BrokerId, offsets: std::ops::Range<i64>) -> R
 }
 
 async fn list(rig: &Rig, timestamp: i64) -> Result<Option<Offset>, PartitionError> {
+    list_as(rig, timestamp, false).await
+}
+
+async fn list_as(
+    rig: &Rig,
+    timestamp: i64,
+    inspects: bool,
+) -> Result<Option<Offset>, PartitionError> {
     let (reply, response) = ReplyPort::oneshot();
     let list = ListOffset {
         timestamp,
         isolation: Isolation::ReadUncommitted,
         current_leader_epoch: LeaderEpoch::NONE,
+        inspects,
         reply,
     };
     rig.partitions.send(&name(), list);
@@ -77,6 +86,26 @@ fn a_follower_that_lacks_the_first_records_is_told_to_start_again_and_does_not_j
         assert!(proposals.try_recv().is_err());
         fetch(rig, OUTSIDE, 0..5).await.expect("a complete follower is served");
         until(async || proposals.try_recv().is_ok()).await;
+    });
+}
+
+#[test]
+fn a_tool_that_inspects_gets_the_log_end_of_any_replica() {
+    run(async |rig| {
+        rig.append(&name(), 1, batch(5)).await.expect("appended");
+        assert_eq!(list(rig, -1).await, Ok(Some(Offset(0))));
+        assert_eq!(list_as(rig, -1, true).await, Ok(Some(Offset(5))));
+
+        let leadership = Leadership { leader: IN_SYNC, ..led_in(0).leadership };
+        rig.open(PartitionSpec { leadership, ..spec("a", 1) }).await;
+        for inspects in [false, true] {
+            let (reply, response) = ReplyPort::oneshot();
+            let (isolation, current_leader_epoch) = (Isolation::ReadUncommitted, LeaderEpoch(0));
+            let list =
+                ListOffset { timestamp: -2, isolation, current_leader_epoch, inspects, reply };
+            rig.partitions.send(&TopicPartition::new("a", 1), list);
+            assert_eq!(response.await.is_ok(), inspects);
+        }
     });
 }
 

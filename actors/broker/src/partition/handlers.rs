@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler};
-use ottla_log::partition::{PartitionError, PendingAck, ReadPlan};
+use ottla_log::partition::{Isolation, PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
@@ -119,12 +119,15 @@ impl Handler<ListOffset> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {
-        let checked = self.machine.check_leader(msg.current_leader_epoch);
+        let (epoch, machine) = (msg.current_leader_epoch, &self.machine);
+        let (checked, end_is_known, isolation) = match msg.inspects {
+            true => (machine.check_replica(epoch), Ok(()), Isolation::LogEnd),
+            false => (machine.check_leader(epoch), machine.check_latest_offset(), msg.isolation),
+        };
         if let Err(refusal) = checked.and_then(|()| self.log()) {
             return msg.reply.send(Err(refusal));
         }
-        let end_is_known = self.machine.check_latest_offset();
-        let limit = self.machine.limit(msg.isolation);
+        let limit = self.machine.limit(isolation);
         let local_start = self.machine.bounds().log_start;
         let found =
             |offset, leader_epoch| Some(FoundOffset { timestamp: -1, offset, leader_epoch });
@@ -164,9 +167,12 @@ impl Handler<ListBoundaries> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListBoundaries, _: &mut Context<Self>) {
-        let ListBoundaries { timestamp, max_count, reply } = msg;
-        let has_end = timestamp != special::EARLIEST;
-        let checked = self.machine.check_leader(LeaderEpoch::NONE);
+        let ListBoundaries { timestamp, max_count, inspects, reply } = msg;
+        let has_end = timestamp != special::EARLIEST && !inspects;
+        let (checked, isolation) = match inspects {
+            true => (self.machine.check_replica(LeaderEpoch::NONE), Isolation::LogEnd),
+            false => (self.machine.check_leader(LeaderEpoch::NONE), Isolation::ReadUncommitted),
+        };
         let checked = checked
             .and_then(|()| if has_end { self.machine.check_latest_offset() } else { Ok(()) });
         if let Err(refusal) = checked.and_then(|()| self.log()) {
@@ -180,7 +186,7 @@ impl Handler<ListBoundaries> for PartitionActor {
             special::LATEST => Some(i64::MAX),
             timestamp => Some(timestamp),
         };
-        let limit = self.machine.limit(ottla_log::partition::Isolation::from_wire(0));
+        let limit = self.machine.limit(isolation);
         self.tell_log(move |log| FindBoundaries { log, before, max_count, limit, reply });
     }
 }

@@ -131,6 +131,8 @@ pub struct ListOffset {
     pub isolation: Isolation,
     /// The client's current leader epoch.
     pub current_leader_epoch: LeaderEpoch,
+    /// Whether a tool asks about this replica's whole log, be it the leader's or a follower's.
+    pub inspects: bool,
     /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
 }
@@ -144,6 +146,8 @@ pub struct ListBoundaries {
     pub timestamp: i64,
     /// The maximum number of offsets.
     pub max_count: usize,
+    /// As [`ListOffset::inspects`].
+    pub inspects: bool,
     /// The reply port.
     pub reply: ReplyPort<BoundariesReply>,
 }

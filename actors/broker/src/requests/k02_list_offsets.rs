@@ -33,6 +33,9 @@ const SPECIAL: [(i64, i16); 6] = [(-1, 0), (-2, 0), (-3, 7), (-4, 8), (-5, 9), (
 /// The timestamp that asks for the local log start offset.
 const EARLIEST_LOCAL: i64 = -4;
 
+/// The replica id with which a tool asks any replica about its own log.
+const DEBUGGING_REPLICA: i32 = -2;
+
 /// The first version whose response has the leader epoch.
 const LEADER_EPOCHS: i16 = 4;
 /// The first version whose clients know OFFSET_NOT_AVAILABLE.
@@ -53,12 +56,13 @@ async fn serve_boundaries(request: Request, body: ListOffsetsRequest) {
     let Ok(counts) = max_offset_counts(&request.body) else { return };
     let image = request.node.image.load_full();
     let rejected = validate(&body.topics, 0);
+    let inspects = body.replica_id.0 == DEBUGGING_REPLICA;
     let (ports, replies) = targets::gather(rejected.len());
     let requested = partitions(&body.topics).zip(counts).zip(&rejected).zip(ports);
     for ((((topic, partition), count), rejected), reply) in requested {
         let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let (timestamp, max_count) = (partition.timestamp, usize::try_from(count).unwrap_or(0));
-        let message = ListBoundaries { timestamp, max_count, reply };
+        let message = ListBoundaries { timestamp, max_count, inspects, reply };
         match rejected {
             Some(_) => message.reply.send(Ok(Vec::new())),
             None => targets::deliver(&request.node, &target, message),
@@ -92,6 +96,7 @@ fn error_code(refusal: PartitionError, version: i16) -> ResponseError {
 async fn serve(request: Request, body: ListOffsetsRequest) {
     let version = request.header.version;
     let isolation = Isolation::from_wire(body.isolation_level);
+    let inspects = body.replica_id.0 == DEBUGGING_REPLICA;
     let image = request.node.image.load_full();
     let rejected = validate(&body.topics, version);
     // Skip rejected partitions: a timestamp lookup may have to decompress a large batch.
@@ -102,7 +107,7 @@ async fn serve(request: Request, body: ListOffsetsRequest) {
         let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let timestamp = partition.timestamp;
         let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
-        let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
+        let message = ListOffset { timestamp, isolation, current_leader_epoch, inspects, reply };
         targets::deliver(&request.node, &target, message);
     }
     let Ok(replies) = replies.await else { return };

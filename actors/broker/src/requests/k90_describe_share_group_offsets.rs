@@ -271,6 +271,9 @@ async fn describe(node: &Node, key: ShareKey, at: TopicPartition, result: &mut P
 async fn offset(node: &Node, at: &TopicPartition, timestamp: i64) -> Option<i64> {
     let (reply, found) = ReplyPort::oneshot();
     let (isolation, current_leader_epoch) = (Isolation::ReadUncommitted, LeaderEpoch::NONE);
-    node.partitions.send(at, ListOffset { timestamp, isolation, current_leader_epoch, reply });
+    node.partitions.send(
+        at,
+        ListOffset { timestamp, isolation, current_leader_epoch, inspects: false, reply },
+    );
     Some(found.await.ok()??.offset.0)
 }

@@ -130,7 +130,8 @@ impl Loader {
     async fn find(&self, timestamp: i64) -> Outcome<Option<Offset>> {
         let (reply, found) = ReplyPort::oneshot();
         let (isolation, current_leader_epoch) = (Isolation::ReadUncommitted, self.source.epoch);
-        let query = ListOffset { timestamp, isolation, current_leader_epoch, reply };
+        let query =
+            ListOffset { timestamp, isolation, current_leader_epoch, inspects: false, reply };
         self.source.send(query);
         Ok(found.await.map_err(PartitionError::code)?.map(|it| it.offset))
     }

@@ -556,6 +556,17 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
+    /// Like [`Self::check_leader`], but a follower passes too.
+    ///
+    /// # Errors
+    /// The client's epoch is not the current one, or this replica cannot be read.
+    pub fn check_replica(&self, client_epoch: LeaderEpoch) -> Result<(), PartitionError> {
+        match self.is_readable_follower() {
+            true => self.check_epoch(client_epoch),
+            false => self.check_leader(client_epoch),
+        }
+    }
+
     /// Whether this leader's log has yet to restart at the end of the tiered range. Until then its
     /// offsets would reset consumers, and make the uploader truncate the bucket's copy.
     pub(super) fn awaits_restart(&self) -> bool {

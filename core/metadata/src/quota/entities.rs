@@ -142,6 +142,14 @@ pub fn read_quota_alteration(entry: &EntryData) -> Result<Vec<ClientQuotaRecord>
     if entry.entity.is_empty() {
         return invalid("the entity names neither a user nor a client id");
     }
+    // No login has an empty name, but earlier releases stored such quotas, which must be removable.
+    let has_empty_user = entry
+        .entity
+        .iter()
+        .any(|part| part.entity_type.as_str() == USER && part.entity_name.as_deref() == Some(""));
+    if has_empty_user && entry.ops.iter().any(|it| !it.remove) {
+        return invalid("the user's name is empty: give a name, or none for the default quota");
+    }
     let entity = entry.entity.iter().map(|part| {
         (part.entity_type.to_string(), part.entity_name.as_ref().map(ToString::to_string))
     });

@@ -61,6 +61,16 @@ fn the_most_specific_of_eight_entities_applies() {
 }
 
 #[test]
+fn the_quota_of_an_empty_user_can_only_be_removed() {
+    let mut entry = entry("user=", "producer_byte_rate", 1.0);
+    assert!(read_quota_alteration(&entry).is_err());
+    entry.ops[0].remove = true;
+    assert!(read_quota_alteration(&entry).is_ok());
+    let image = altered(&MetadataImage::default(), "client-id=", 1.0);
+    assert!(image.quota_of(QuotaKind::Produce, "u", "").is_some(), "a client needs no id");
+}
+
+#[test]
 fn a_quota_that_would_not_be_enforced_is_rejected() {
     for (entity, key, value) in [
         ("", "producer_byte_rate", 1.0),

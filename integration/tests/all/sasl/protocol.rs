@@ -48,6 +48,10 @@ fn only_a_completed_login_opens_the_connection() {
     let mut client = connect(&broker);
     assert_eq!((handshake(&mut client, 1, "PLAIN"), is_served(&mut client)), (0, false));
     let mut client = connect(&broker);
+    assert_eq!(handshake(&mut client, 1, "PLAIN"), 0);
+    assert_eq!(client.call(0, &ApiVersionsRequest::default()).expect("sent").error_code, 34);
+    assert!(!is_served(&mut client));
+    let mut client = connect(&broker);
     assert_eq!(client.call(1, &authenticate("alice", SECRET)).expect("sent").error_code, 34);
 
     // A request that is sent right behind a wrong password is not served either.

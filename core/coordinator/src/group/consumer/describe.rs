@@ -49,7 +49,9 @@ fn member(member: &Member<Consumer>, cluster: &dyn Cluster) -> DescribedMember {
         .with_client_id(wire_string(&profile.client_id))
         .with_client_host(wire_string(&profile.client_host))
         .with_subscribed_topic_names(topics.collect())
-        .with_subscribed_topic_regex(subscription.pattern.as_deref().map(wire_string))
+        .with_subscribed_topic_regex(Some(wire_string(
+            subscription.pattern.as_deref().unwrap_or(""),
+        )))
         .with_assignment(assignment(by_topic(held), cluster))
         .with_target_assignment(assignment(by_topic(target), cluster))
         .with_member_type(i8::from(!member.is_classic()))

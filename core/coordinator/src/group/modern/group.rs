@@ -142,7 +142,7 @@ pub(crate) struct Group<K: Kind> {
     /// The monotonic time at which the epoch was last raised.
     pub(super) changed_at: u64,
     /// The monotonic time of the last target assignment.
-    pub(super) assigned_at: Option<u64>,
+    pub(crate) assigned_at: Option<u64>,
     pub(super) reasons: RebalanceReasons,
 }
 

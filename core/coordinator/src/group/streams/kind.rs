@@ -144,6 +144,10 @@ impl Kind for Streams {
         kind.standbys = standbys.and_then(|it| it.try_into().ok()).unwrap_or(0);
         kind.validated_epoch = kind.layout.obstacle.is_none().then_some(topology.epoch);
         kind.endpoints = None;
+        if before.1 != kind.standbys {
+            // The assignment interval batches the joins of members, not an operator's change.
+            group.assigned_at = None;
+        }
         before != (kind.validated_epoch, kind.standbys)
     }
 

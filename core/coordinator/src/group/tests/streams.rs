@@ -161,6 +161,17 @@ fn only_joined_topics_and_changelogs_must_keep_their_size() {
 }
 
 #[test]
+fn a_new_number_of_standbys_does_not_wait_for_the_assignment_interval() {
+    let h = &mut ready_cluster();
+    let threads = &mut [Thread::new("a", "p"), Thread::new("b", "q")];
+    settle(h, threads);
+    h.cluster.set("streams.assignment.interval.ms", 1_000);
+    h.cluster.set("streams.num.standby.replicas", 1);
+    settle(h, threads);
+    assert_eq!(threads.iter().map(|it| it.standby().len()).sum::<usize>(), 4);
+}
+
+#[test]
 fn a_bad_join_changes_nothing() {
     let requests: &[fn(&mut Beat)] = &[
         |it| it.member_id = text(""),

@@ -41,6 +41,12 @@ fn a_bad_join_changes_nothing() {
 }
 
 #[test]
+fn a_member_without_a_pattern_is_described_with_an_empty_one() {
+    let Response::ConsumerDescribe(group) = described(&mut pair()) else { panic!("not a group") };
+    assert_eq!(group.members[0].subscribed_topic_regex, Some(text("")));
+}
+
+#[test]
 fn a_description_shows_the_partitions_that_a_member_has_yet_to_release() {
     let held = |harness: &mut Harness| {
         let Response::ConsumerDescribe(group) = described(harness) else {
