@@ -30,6 +30,7 @@ mod named;
 mod os;
 mod packing;
 mod panics;
+mod ports;
 mod registry;
 mod reply;
 mod restarts;
@@ -68,6 +69,7 @@ pub use memory_budget::{
 pub use memory_limit::fit_memory_limit;
 pub use named::{ActorName, start_here};
 pub use panics::log_panics;
+pub use ports::{ensure_port_is_free, listen_on};
 pub use registry::{Generation, Registry, Route};
 pub use reply::{Reply, ReplyFuture, ReplyPort};
 pub use restarts::RestartPolicy;

@@ -2,7 +2,7 @@
 
 mod shop;
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use ottla::Engine;
@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
 }
 
 fn address(asked: Option<u16>, usual: u16) -> String {
-    let if_free = || TcpListener::bind((Ipv4Addr::LOCALHOST, usual)).map_or(0, |_| usual);
+    let if_free = || ottla_runtime::listen_on((Ipv4Addr::LOCALHOST, usual)).map_or(0, |_| usual);
     format!("127.0.0.1:{}", asked.unwrap_or_else(if_free))
 }
 

@@ -62,6 +62,7 @@ pub(crate) fn bind(
     address: SocketAddr,
     options: &SocketOptions,
 ) -> io::Result<std::net::TcpListener> {
+    ottla_runtime::ensure_port_is_free(address)?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ottla_log::storage::Disk;
 use ottla_runtime::{
-    Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor, watch,
+    Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor, listen_on, watch,
 };
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -126,10 +126,10 @@ impl Server {
 
 fn listen(config: &Config) -> io::Result<TcpListener> {
     let listener = match &config.host {
-        Some(host) => TcpListener::bind((host.as_str(), config.port))?,
-        None => match TcpListener::bind((Ipv6Addr::UNSPECIFIED, config.port)) {
+        Some(host) => listen_on((host.as_str(), config.port))?,
+        None => match listen_on((Ipv6Addr::UNSPECIFIED, config.port)) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                TcpListener::bind((Ipv4Addr::UNSPECIFIED, config.port))?
+                listen_on((Ipv4Addr::UNSPECIFIED, config.port))?
             }
             dual_stack => dual_stack?,
         },

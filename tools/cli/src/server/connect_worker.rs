@@ -302,7 +302,7 @@ impl WorkerFile<'_> {
         let address = address.trim_start_matches("http://").trim_start_matches("https://");
         let address = address.trim_end_matches('/');
         let any = if address.starts_with(':') { "0.0.0.0" } else { "" };
-        TcpListener::bind(format!("{any}{address}")).map_err(|error| {
+        ottla_runtime::listen_on(format!("{any}{address}")).map_err(|error| {
             failed(
                 "listeners",
                 format!("cannot listen on {address}: {error}; give one free http(s)://HOST:PORT"),
