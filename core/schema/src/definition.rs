@@ -175,7 +175,8 @@ pub(crate) fn parse_json(text: &str) -> Result<Value, SchemaError> {
 }
 
 /// Removes the white space of valid JSON, and keeps its key order and its numbers as written.
-pub(crate) fn compact_json(text: &str) -> String {
+#[must_use]
+pub fn compact_json(text: &str) -> String {
     let (mut in_string, mut is_escaped) = (false, false);
     let mut text = without_bom(text).to_owned();
     text.retain(|letter| {

@@ -22,7 +22,8 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
-pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference};
+pub use avro::iso_timestamp;
+pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference, compact_json};
 pub use error::SchemaError;
 pub use field_type::{FieldKind, FieldType};
 pub use fingerprint::{Fingerprint, fingerprint};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::avro::{self, Avro};
+use crate::avro::{self, Avro, Times};
 use crate::budget::on_large_stack;
 use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
@@ -238,10 +238,26 @@ impl Schema {
     /// The bytes were not written with this schema.
     pub fn decode(&self, framed: &Framed<'_>, style: JsonStyle) -> Result<String> {
         match &self.parsed {
-            Parsed::Avro(avro) => avro.decode(framed.body, style),
+            Parsed::Avro(avro) => avro.decode(framed.body, style, Times::Numbers),
             Parsed::Protobuf(protobuf) => protobuf.decode(framed, Longs::Strings),
             Parsed::Json(_) => json::decode(framed.body),
         }
+    }
+
+    /// Like [`decode`](Self::decode) in the plain style, with Avro's times in ISO 8601.
+    #[doc(hidden)]
+    pub fn decode_with_iso_times(&self, framed: &Framed<'_>) -> Result<String> {
+        match self.avro() {
+            Some(avro) => avro.decode(framed.body, JsonStyle::Plain, Times::Iso),
+            None => self.decode(framed, JsonStyle::Plain),
+        }
+    }
+
+    /// Describes the first time in a valid key or value that was probably meant in another unit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn implausible_time(&self, framed: &Framed<'_>) -> Option<SchemaError> {
+        self.avro()?.check_times(framed.body).err()
     }
 
     /// Checks a key or value.

@@ -406,6 +406,19 @@ impl Spec {
         self
     }
 
+    /// Replaces the help of an option that another command has declared.
+    pub(crate) fn help_of(
+        mut self,
+        name: &str,
+        value_name: &'static str,
+        about: &'static str,
+    ) -> Self {
+        if let Some(option) = self.options.iter_mut().find(|option| option.is(name)) {
+            (option.value_name, option.about) = (value_name, about.into());
+        }
+        self
+    }
+
     /// Makes the last option's value optional (joptsimple).
     pub(crate) fn optional(self) -> Self {
         self.last(|option| option.optional = true)

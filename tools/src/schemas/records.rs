@@ -1,5 +1,6 @@
 //! Converts the JSON lines of `ottla produce` to records, and the records of `ottla consume` back.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub(crate) async fn warn_of_unused_schemas(given: &ParsedArgs, config: &ClientCo
 pub(crate) struct Encoder {
     pub(crate) part: Part,
     pub(crate) schema: WriterSchema,
+    has_warned: Cell<bool>,
 }
 
 impl Encoder {
@@ -73,7 +75,8 @@ impl Encoder {
             let failed = |error| Stop::error(format!("--{option}: {error}"));
             let id = id.map_err(failed)?;
             let schema = registry.schema(id).await.map_err(failed)?;
-            all.push(Self { part, schema: WriterSchema { id, schema, message } });
+            let schema = WriterSchema { id, schema, message };
+            all.push(Self { part, schema, has_warned: Cell::new(false) });
         }
         Ok(all)
     }
@@ -83,6 +86,11 @@ impl Encoder {
         let slot = if part == Part::Key { &mut record.key } else { &mut record.value };
         let Some(text) = slot else { return Ok(()) };
         *text = self.schema.encode(text, part).map_err(|error| error.message)?.into();
+        if let Some(warning) = self.schema.time_warning(text)
+            && !self.has_warned.replace(true)
+        {
+            eprintln!("WARN {warning}");
+        }
         Ok(())
     }
 }
@@ -94,6 +102,7 @@ pub(crate) struct Decoder {
     is_explicit: bool,
     /// Whether the registry has failed, and records are printed as they are.
     has_given_up: bool,
+    has_iso_times: bool,
     schemas: BTreeMap<SchemaId, Result<Arc<Schema>, RegistryError>>,
 }
 
@@ -101,7 +110,8 @@ impl Decoder {
     /// Scripts get the bytes unless they ask, and people at a terminal get JSON.
     pub(crate) async fn of(given: &ParsedArgs) -> Result<Option<Self>, Stop> {
         given.exclude("raw", &["decode", "schema-registry"])?;
-        let is_explicit = given.has("decode") || given.has("schema-registry");
+        let is_table = given.value("output")? == Some("csv") && !given.has("raw");
+        let is_explicit = is_table || given.has("decode") || given.has("schema-registry");
         let expects_bytes = ["raw", "formatter", "key-deserializer", "value-deserializer"];
         if !is_explicit
             && (!io::stdout().is_terminal() || expects_bytes.iter().any(|it| given.has(it)))
@@ -109,7 +119,13 @@ impl Decoder {
             return Ok(None);
         }
         let registry = given.registry(Access::Read).await?;
-        Ok(Some(Self { registry, is_explicit, has_given_up: false, schemas: BTreeMap::new() }))
+        Ok(Some(Self {
+            registry,
+            is_explicit,
+            has_given_up: false,
+            has_iso_times: is_table,
+            schemas: BTreeMap::new(),
+        }))
     }
 
     /// What does not decode stays as it is. Fails if the registry cannot be asked.
@@ -152,7 +168,12 @@ impl Decoder {
             }
             self.schemas.insert(framed.id, self.registry.schema(framed.id).await);
         }
-        *bytes = self.schemas[&framed.id].clone()?.decode(&framed, JsonStyle::Plain)?.into();
+        let schema = self.schemas[&framed.id].clone()?;
+        let json = match self.has_iso_times {
+            true => schema.decode_with_iso_times(&framed)?,
+            false => schema.decode(&framed, JsonStyle::Plain)?,
+        };
+        *bytes = json.into();
         Ok(())
     }
 }

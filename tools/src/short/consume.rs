@@ -9,7 +9,7 @@ use ottla_config::spelling::time_ms;
 use ottla_inspect::lag;
 
 use crate::clients::producing::now_ms;
-use crate::kafka::console_consumer::{self, Limit, Range, Start};
+use crate::kafka::console_consumer::{self, Limit, Range, Start, is_table};
 use crate::kit::{self, Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla consume`.
@@ -25,7 +25,7 @@ pub const TOOL: Tool = Tool {
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 25] = [
+const SHOWN: [&str; 26] = [
     "new",
     "tail",
     "since",
@@ -43,6 +43,7 @@ const SHOWN: [&str; 25] = [
     "raw",
     "schema-registry",
     "output",
+    "keep-formulas",
     "group",
     "partition",
     "offset",
@@ -66,6 +67,7 @@ fn spec() -> Spec {
             "orders --partition 0 --offset 500",
             "orders --group billing",
             "orders --to-end --output json | jq .value",
+            "orders --output csv > orders.csv",
         ],
         ..(console_consumer::TOOL.spec)()
     };
@@ -101,6 +103,13 @@ fn spec() -> Spec {
         .ottla_only()
         .flag("raw", "Do not decode records.")
         .ottla_only()
+        .flag("keep-formulas", "In CSV, do not escape what a spreadsheet would run.")
+        .ottla_only()
+        .help_of(
+            "output",
+            "text|json|csv",
+            "json: a line for each record. csv: a column per field.",
+        )
         .schema_registry()
         .default_of("offset", "earliest")
         .default_of("isolation-level", "read_committed")
@@ -117,6 +126,15 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.exclude("to-end", &["new"])?;
     if given.has("ignore-case") && !given.has("contains") {
         return Err(given.usage("--ignore-case needs --contains"));
+    }
+    if is_table(given)? {
+        // The header needs all records, so the table must end, and nothing may be committed early.
+        let unfit = ["new", "group", "formatter", "key-deserializer", "value-deserializer"];
+        if let Some(option) = unfit.iter().find(|it| given.has(it)) {
+            return Err(given.usage(&format!("--{option} does not apply to --output csv")));
+        }
+    } else if given.has("keep-formulas") {
+        return Err(given.usage("--keep-formulas needs --output csv"));
     }
     let range = range(given)?;
     if let Some(topic) = given.value("topic")? {
@@ -139,7 +157,8 @@ fn range(given: &ParsedArgs) -> Result<Range, Stop> {
     if earliest.zip(until).is_some_and(|(earliest, until)| until < earliest) {
         return Err(given.usage("--until is before the start; an age such as 1h is in the past"));
     }
-    let follow_until = if given.has("to-end") || given.has("latest") { Some(0) } else { until };
+    let ends_now = given.has("to-end") || given.has("latest") || is_table(given)?;
+    let follow_until = if ends_now { Some(0) } else { until };
     let until = until.unwrap_or(i64::MAX);
     Ok(Range {
         start: given.number("tail")?.map(Start::Tail).or(since.map(Start::Since)),

@@ -18,10 +18,11 @@ pub const TOOL: Tool = Tool {
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.
-const SHOWN: [&str; 18] = [
+const SHOWN: [&str; 19] = [
     "file",
     "format",
     "key-field",
+    "header-line",
     "header",
     "encoding",
     "keep-partitions",
@@ -78,13 +79,15 @@ fn spec() -> Spec {
 
 /// Adds the options for tables, JSON Lines and whole records.
 fn loading(spec: Spec) -> Spec {
-    let formats = "lines, csv, jsonl (JSON values), or records (from consume --output json).";
+    let formats = "lines, csv, jsonl, json-array, or records (from consume --output json).";
     spec.value("file", Kind::File, "file", "Read this file instead of standard input.")
         .ottla_only()
         .value("format", Kind::Text, "name", formats)
         .more("Default: by the extension of --file, or else lines.")
         .ottla_only()
         .value("key-field", Kind::Text, "name", "The column or JSON field that gives the key.")
+        .ottla_only()
+        .value("header-line", Kind::Integer, "number", "The line of a table's header, from 1.")
         .ottla_only()
         .value("header", Kind::Text, "name=value", "Add a header to each record; repeatable.")
         .ottla_only()

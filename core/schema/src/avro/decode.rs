@@ -7,13 +7,25 @@ use bigdecimal::num_bigint::BigInt;
 use serde::Serialize;
 
 use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type};
+use super::times::Time;
 use crate::error::{Result, fail};
 use crate::framing::take_long;
 use crate::{JsonStyle, MAX_VALUE_DEPTH};
 
+/// What becomes of the numbers that have a logical type for dates or times.
+#[derive(Clone, Copy)]
+pub(crate) enum Times {
+    Numbers,
+    /// They are printed in ISO 8601.
+    Iso,
+    /// An implausible one is an error.
+    Checked,
+}
+
 struct Reader<'a, const PRINTS: bool> {
     model: &'a Model,
     style: JsonStyle,
+    times: Times,
     rest: &'a [u8],
     /// Nulls and empty records take no bytes, so the input's length alone does not limit the work.
     values_left: usize,
@@ -26,11 +38,13 @@ pub(super) fn read<const PRINTS: bool>(
     model: &Model,
     bytes: &[u8],
     style: JsonStyle,
+    times: Times,
 ) -> Result<Vec<u8>> {
     let out = Vec::with_capacity(if PRINTS { bytes.len() * 2 + 64 } else { 0 });
     let values_left = bytes.len() * 16 + 1024;
     let max_output = crate::budget::limit().min(values_left * 32);
-    let mut reader = Reader::<PRINTS> { model, style, rest: bytes, values_left, max_output, out };
+    let mut reader =
+        Reader::<PRINTS> { model, style, times, rest: bytes, values_left, max_output, out };
     match &model.root {
         // Confluent's serializers write a value of the schema "bytes" without its length.
         Type::Bytes(None) => reader.bytes(bytes.len(), None)?,
@@ -62,15 +76,23 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
                 [byte @ (0 | 1)] => self.print(byte == 1),
                 _ => fail("a boolean must be 0 or 1"),
             },
-            Type::Int(_) => match i32::try_from(take_long(&mut self.rest)?) {
-                Ok(number) => self.print(number),
+            Type::Int(time) => match i32::try_from(take_long(&mut self.rest)?) {
+                Ok(number) => self.integer(number.into(), *time),
                 Err(_) => fail("the number is too large for an int"),
             },
-            Type::Long(_) => take_long(&mut self.rest).and_then(|it| self.print(it)),
+            Type::Long(time) => take_long(&mut self.rest).and_then(|it| self.integer(it, *time)),
             Type::Float => self.array().and_then(|it| self.float(f32::from_le_bytes(it))),
             Type::Double => self.array().and_then(|it| self.float(f64::from_le_bytes(it))),
             Type::Bytes(scale) => self.length().and_then(|size| self.bytes(size, *scale)),
             Type::String => self.string(),
+        }
+    }
+
+    fn integer(&mut self, number: i64, time: Option<Time>) -> Result<()> {
+        match (self.times, time) {
+            (Times::Iso, Some(time)) if let Some(text) = time.text(number) => self.print(text),
+            (Times::Checked, Some(time)) if let Some(doubt) = time.doubt(number) => fail(doubt),
+            _ => self.print(number),
         }
     }
 

@@ -18,11 +18,13 @@ use apache_avro::Schema;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value as Datum;
 use apache_avro::writer::datum::GenericDatumWriter;
+pub(crate) use decode::Times;
 use model::{Model, Named, Type};
 pub(crate) use rewrite::{normalized, without_comments};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+pub use times::iso_timestamp;
 
 use crate::budget::on_large_stack;
 use crate::error::{Result, fail};
@@ -81,12 +83,16 @@ impl Avro {
         compatibility::problems(&self.model, &writer.model, is_new)
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8], style: JsonStyle) -> Result<String> {
-        String::from_utf8(decode::read::<true>(&self.model, bytes, style)?).or_else(fail)
+    pub(crate) fn decode(&self, bytes: &[u8], style: JsonStyle, times: Times) -> Result<String> {
+        String::from_utf8(decode::read::<true>(&self.model, bytes, style, times)?).or_else(fail)
     }
 
     pub(crate) fn validate(&self, bytes: &[u8]) -> Result<()> {
-        decode::read::<false>(&self.model, bytes, JsonStyle::Plain).map(drop)
+        decode::read::<false>(&self.model, bytes, JsonStyle::Plain, Times::Numbers).map(drop)
+    }
+
+    pub(crate) fn check_times(&self, bytes: &[u8]) -> Result<()> {
+        decode::read::<false>(&self.model, bytes, JsonStyle::Plain, Times::Checked).map(drop)
     }
 
     pub(crate) fn encode(

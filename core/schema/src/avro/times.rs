@@ -1,9 +1,26 @@
-//! Converts ISO 8601 text to the numbers of Avro's logical types for dates and times.
+//! Converts between ISO 8601 text and the numbers of Avro's logical types for dates and times.
+
+use std::ops::Range;
 
 use ottla_config::spelling::date_ms;
+use time::OffsetDateTime;
 
 const DAY_MS: i64 = 86_400_000;
 const DATE_LENGTH: usize = "2027-01-31".len();
+/// The year 2070 begins on this day. Spreadsheets count from 1900, and give 2000 this number.
+const FIRST_UNLIKELY_DAY: i64 = 36_525;
+/// The last day of the year 9999, which often stands for "never".
+const LAST_DAY: i64 = 2_932_896;
+/// The seconds up to 26 April 1970. A present time lands there if it is read in a finer unit.
+const NEAR_EPOCH: Range<i64> = 0..10_000_000;
+/// As seconds this is the year 1973. A smaller number is no recent time in any unit.
+const MIN_RECENT: i64 = 100_000_000;
+
+/// Milliseconds since the Unix epoch in ISO 8601; `None` outside the years 0 to 9999.
+#[must_use]
+pub fn iso_timestamp(ms: i64) -> Option<String> {
+    Time::Timestamp(3).text(ms)
+}
 
 /// What an `int` or a `long` counts. The number is that of the digits after the seconds.
 #[derive(Clone, Copy, PartialEq)]
@@ -47,6 +64,54 @@ impl Time {
         }
     }
 
+    /// Reverses [`Self::parse`]. Returns `None` for a number that has no such text.
+    pub(super) fn text(self, number: i64) -> Option<String> {
+        let (Self::OfDay(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits)) = self
+        else {
+            return Some(date_text(moment(number.checked_mul(DAY_MS / 1000)?)?));
+        };
+        let unit = 10_i64.pow(digits.into());
+        let moment = moment(number.div_euclid(unit))?;
+        let (hour, minute, second) = moment.to_hms();
+        let (fraction, width) = (number.rem_euclid(unit), usize::from(digits));
+        let clock = format!("{hour:02}:{minute:02}:{second:02}.{fraction:0width$}");
+        match self {
+            Self::OfDay(_) => (0..DAY_MS / 1000 * unit).contains(&number).then_some(clock),
+            Self::LocalTimestamp(_) => Some(format!("{}T{clock}", date_text(moment))),
+            _ => Some(format!("{}T{clock}Z", date_text(moment))),
+        }
+    }
+
+    /// Says why `number` was probably meant in another unit, if it was.
+    pub(super) fn doubt(self, number: i64) -> Option<String> {
+        let (is_unlikely, unit) = match self {
+            Self::OfDay(_) => return None,
+            Self::Date => (number >= FIRST_UNLIKELY_DAY && number != LAST_DAY, "days"),
+            Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
+                let per_day = DAY_MS / 1000 * 10_i64.pow(digits.into());
+                let seconds = number / 10_i64.pow(digits.into());
+                // Whole days are more likely dates of 1970.
+                let is_early =
+                    number >= MIN_RECENT && NEAR_EPOCH.contains(&seconds) && number % per_day != 0;
+                let is_late = number / per_day > LAST_DAY && number != i64::MAX;
+                let unit = match digits {
+                    3 => "milliseconds",
+                    6 => "microseconds",
+                    _ => "nanoseconds",
+                };
+                (is_early || is_late, unit)
+            }
+        };
+        is_unlikely.then(|| {
+            format!(
+                "{number} means {}, because the logicalType counts {unit} since 1970: if that is \
+                 wrong, write times such as {}",
+                self.text(number).as_deref().unwrap_or("a time after the year 9999"),
+                self.example()
+            )
+        })
+    }
+
     /// Returns `None` also if the type would lose digits or a time zone.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
         let clock = text.get(DATE_LENGTH + 1..).unwrap_or_default();
@@ -63,6 +128,15 @@ impl Time {
     }
 }
 
+fn moment(seconds: i64) -> Option<OffsetDateTime> {
+    OffsetDateTime::from_unix_timestamp(seconds).ok().filter(|it| (0..=9999).contains(&it.year()))
+}
+
+fn date_text(moment: OffsetDateTime) -> String {
+    let (year, month, day) = moment.to_calendar_date();
+    format!("{year:04}-{:02}-{day:02}", u8::from(month))
+}
+
 fn since_epoch(text: &str, digits: u8) -> Option<i64> {
     // A spreadsheet may write the day or the month first, as in 01-02-27.
     if text.find('-') != Some(4) {
@@ -77,4 +151,38 @@ fn since_epoch(text: &str, digits: u8) -> Option<i64> {
     }
     let units = format!("{fraction:0<width$}").parse().ok()?;
     seconds.checked_mul(10_i64.pow(digits.into()))?.checked_add(units)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_and_its_text_convert_to_each_other() {
+        for (time, number, text) in [
+            (Time::Date, -1, "1969-12-31"),
+            (Time::OfDay(6), 66_600_000_001, "18:30:00.000001"),
+            (Time::Timestamp(3), -1, "1969-12-31T23:59:59.999Z"),
+            (Time::LocalTimestamp(9), 1_798_911_471_000_000_007, "2027-01-02T17:37:51.000000007"),
+        ] {
+            assert_eq!(time.text(number).as_deref(), Some(text));
+            assert_eq!(time.parse(text), Some(number));
+        }
+        for time in [Time::Date, Time::OfDay(3), Time::Timestamp(3)] {
+            assert_eq!([i64::MIN, i64::MAX].map(|it| time.text(it)), [None, None]);
+        }
+    }
+
+    #[test]
+    fn a_number_in_another_unit_is_doubted() {
+        let seconds = 1_798_911_471;
+        for (time, wrong, right) in [
+            (Time::Date, [20_260_131, 46_053], [20_484, LAST_DAY]),
+            (Time::Timestamp(3), [seconds, seconds * 1_000_000], [seconds * 1000, 20 * DAY_MS]),
+            (Time::LocalTimestamp(6), [seconds, seconds * 1000], [seconds * 1_000_000, 0]),
+        ] {
+            assert!(wrong.iter().all(|it| time.doubt(*it).is_some()), "{wrong:?}");
+            assert_eq!(right.map(|it| time.doubt(it)), [None, None]);
+        }
+    }
 }

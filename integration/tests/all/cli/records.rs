@@ -185,3 +185,60 @@ fn a_decoded_record_is_copied_exactly_or_with_its_edit() {
     assert_eq!(copies[1]["value"], edited["value"]);
     assert!(copies[1]["value_base64"].is_string());
 }
+
+#[test]
+fn a_load_warns_of_a_schema_id_that_means_something_else() {
+    let place = fixture();
+    for (topic, field) in [("orders", "cents"), ("refunds", "euros")] {
+        let fields = json!([{"name": field, "type": "long"}]);
+        place
+            .write("a.avsc", &json!({"type": "record", "name": "A", "fields": fields}).to_string());
+        place.out(&format!("produce {topic} --schema a.avsc"), &json!({field: 1}).to_string());
+    }
+    for (target, value, warning) in [
+        ("copy", "\0\0\0\0\u{1}\u{2}", None),
+        ("orders", "\0\0\0\0\u{2}\u{2}", Some("belongs to refunds-value, not to orders-value")),
+        ("orders", "\0\0\0\0\u{1}\u{2}\u{2}", Some("does not fit")),
+        ("orders", "\0\0\0\0\u{9}\u{2}", Some("lacks")),
+        // A number of 64 bits.
+        ("copy", "\0\0\0\u{1}\0\0\0\0", None),
+    ] {
+        let line = format!("{}\n", json!({"topic": "orders", "value": value}));
+        let done = place.run(&format!("produce {target} --format records"), &line.repeat(2));
+        let said = text(&done.stderr);
+        assert!(said.contains(warning.unwrap_or_default()) && said.contains("Sent 2"), "{said}");
+        assert_eq!(said.matches("WARN").count(), usize::from(warning.is_some()), "{said}");
+    }
+}
+
+#[test]
+fn a_flat_table_has_a_column_for_each_field() {
+    let place = fixture();
+    place.out("topics --create --topic t --partitions 1", "");
+    let start = r#""_topic","_partition","_offset","_timestamp","_key""#;
+    assert_eq!(place.out("consume t --output csv", ""), format!("{start}\n"));
+    let time = json!({"type": "long", "logicalType": "timestamp-micros"});
+    let fields = json!([{"name": "at", "type": time}]);
+    place.write("a.avsc", &json!({"type": "record", "name": "A", "fields": fields}).to_string());
+    let load = |options: &str, value: Value| {
+        let headers = [json!({"key": "h", "value": "1"})];
+        let line = json!({"timestamp": 1000, "key": "k", "value": value, "headers": headers});
+        place.out(&format!("produce t --format records{options}"), &line.to_string());
+    };
+    load(" --schema a.avsc", json!({"at": 1}));
+    load("", r#"{"u": {"id": 12345678901234567890123, "tags": [1, "a"]}, "u.id": 2}"#.into());
+    load("", "=A1,\"b\"\n".into());
+    load("", Value::Null);
+    let row = |offset, rest| format!("\"t\",0,{offset},1970-01-01T00:00:01.000Z,\"k\",{rest}\n");
+    let expected = [
+        format!("{start},\"at\",\"_header.h\",\"u.id\",\"u.tags\",\"_other\",\"value\"\n"),
+        row(0, r#""1970-01-01T00:00:00.000001Z","1",,,,"#),
+        row(1, r#","1",12345678901234567890123,"[1,""a""]","{""u.id"":2}","#),
+        row(2, ",\"1\",,,,\"'=A1,\"\"b\"\"\n\""),
+        row(3, r#","1",,,,"#),
+    ];
+    assert_eq!(place.out("consume t --output csv", ""), expected.concat());
+    let exact = place.out("consume t --output csv --keep-formulas", "");
+    assert_eq!(exact, expected.concat().replace('\'', ""));
+    assert!(!place.run("consume t --output csv --group g", "").status.success());
+}

@@ -20,6 +20,7 @@ use utoipa::ToSchema;
 
 use super::decode::{DataFormat, Decoder, Formats, decode_plain, message_name};
 use super::error::{Result, invalid};
+use super::review::Review;
 
 /// JSON as it was sent, so that numbers of any size stay exact.
 pub type Json = Box<RawValue>;
@@ -29,9 +30,8 @@ pub type Json = Box<RawValue>;
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecordInput {
-    /// Ignored like `offset`.
-    #[serde(rename = "topic")]
-    pub(super) _topic: Option<String>,
+    /// The topic that the record was read from. It does not decide where the record goes.
+    pub(super) topic: Option<String>,
     /// Ignored like `offset`.
     #[serde(rename = "deliveryCount")]
     pub(super) _delivery_count: Option<u16>,
@@ -124,6 +124,8 @@ pub enum SchemaChoice {
 pub struct Encoder {
     /// The topic of the records.
     pub topic: String,
+    /// The warnings about the records of a file.
+    pub review: Review,
     budget: Option<Box<dyn Budget>>,
     decoder: Decoder,
     registry: Registry,
@@ -144,6 +146,7 @@ impl Encoder {
     pub fn new(registry: Registry, topic: &str, budget: Option<Box<dyn Budget>>) -> Self {
         Self {
             topic: topic.to_owned(),
+            review: Review::new(registry.clone()),
             budget,
             decoder: Decoder::new(registry.clone(), Formats::default()),
             registry,
@@ -314,7 +317,7 @@ impl Encoder {
     }
 }
 
-fn framed<'a>(bytes: &'a [u8], part: Part, headers: &'a [Header]) -> Option<Framed<'a>> {
+pub(super) fn framed<'a>(bytes: &'a [u8], part: Part, headers: &'a [Header]) -> Option<Framed<'a>> {
     let header = headers.iter().rfind(|it| it.key == part.header());
     Framed::parse(bytes, header.and_then(|it| it.value.as_deref()))
 }

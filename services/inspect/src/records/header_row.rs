@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::preamble::{self, advice};
 use super::rows::{Row, RowReader};
 
 /// Spreadsheets separate by semicolons where the comma is the decimal mark.
@@ -14,6 +15,14 @@ pub(super) struct HeaderRow {
     pub(super) delimiter: u8,
     /// The header is the first row from this line on that is not blank.
     pub(super) line: usize,
+    /// The line that may be the header instead, if the rows up to it do not fit this one.
+    pub(super) alternative: Option<usize>,
+}
+
+impl HeaderRow {
+    pub(super) fn new(delimiter: u8, line: usize) -> Self {
+        Self { delimiter, line, alternative: None }
+    }
 }
 
 /// The form in which the names of columns are compared.
@@ -21,15 +30,57 @@ pub(super) fn normalized(name: &str) -> String {
     name.trim().trim_matches('"').to_lowercase().replace([' ', '-'], "_")
 }
 
-/// Examines `head`, the start of a file.
-pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, String> {
+/// Examines `head`, the start of a file. With `is_first_row`, only the delimiter is in question.
+pub(super) fn find(
+    head: &str,
+    key_column: Option<&str>,
+    is_first_row: bool,
+) -> Result<HeaderRow, String> {
     let declared = declared_delimiter(head);
     let first_line = if declared.is_some() { 2 } else { 1 };
     let delimiters = if declared.is_some() { declared.as_slice() } else { &DELIMITERS };
     let samples: Vec<_> = delimiters.iter().map(|it| Sample::read(head, *it, first_line)).collect();
+    let late = if is_first_row { None } else { preamble::find(&samples) };
+    let alternative = late.as_ref().map(|it| it.header.line);
+    let search = Search { key_column, first_line, is_first_row, alternative };
+    match (choose(&samples, &search), late) {
+        (Ok(first), Some(late)) if first.line < late.header.line => {
+            let sample = samples.iter().find(|it| it.delimiter == first.delimiter);
+            // Rows that all fit are a table, unless they are comments or whole lines.
+            let is_table = match sample.and_then(|it| it.uniform_width(first.line)) {
+                Some(1) => !late.names_numbers && !late.follows_comments,
+                Some(_) => !late.names_numbers || !late.follows_comments,
+                None => false,
+            };
+            Ok(if late.is_certain && !is_table {
+                late.header
+            } else {
+                HeaderRow { alternative, ..first }
+            })
+        }
+        (Err(_), Some(late)) if late.is_certain => Ok(late.header),
+        (first, _) => first,
+    }
+}
+
+struct Search<'a> {
+    key_column: Option<&'a str>,
+    first_line: usize,
+    is_first_row: bool,
+    /// The likeliest header below a preamble.
+    alternative: Option<usize>,
+}
+
+/// Finds the header in the first row, or below a title that a blank row follows.
+fn choose(samples: &[Sample], search: &Search<'_>) -> Result<HeaderRow, String> {
+    let Search { key_column, first_line, is_first_row, alternative } = *search;
+    let top = samples.iter().filter_map(|it| Some(it.rows.first()?.line)).min();
+    let is_allowed = |line| !is_first_row || Some(line) == top;
     let known = normalized(key_column.unwrap_or("value"));
     let with_known = samples.iter().filter_map(|sample| sample.header_with(&known));
-    let mut candidates: Vec<_> = samples.iter().filter_map(Sample::candidate).collect();
+    let with_known = with_known.filter(|it| is_allowed(it.line));
+    let candidates = samples.iter().filter_map(Sample::candidate);
+    let mut candidates: Vec<_> = candidates.filter(|it| is_allowed(it.row.line)).collect();
     // Commas find a column `value` even in `Value, EUR;Name`.
     let has_rival = |header: &HeaderRow| {
         let mut others = candidates.iter().filter(|it| it.delimiter != header.delimiter);
@@ -52,8 +103,8 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
         [] => {
             // There is one column, which empty cells may follow.
             let padded = samples.iter().find(|it| it.rows.first().is_some_and(|it| it.width() > 1));
-            let delimiter = padded.map_or(delimiters[0], |sample| sample.delimiter);
-            Ok(HeaderRow { delimiter, line: first_line })
+            let delimiter = padded.or(samples.first()).map_or(b',', |sample| sample.delimiter);
+            Ok(HeaderRow::new(delimiter, first_line))
         }
         [best, next, ..] if next.rivals(best) => {
             let pair = if next.delimiter == b',' { [next, best] } else { [best, next] };
@@ -65,23 +116,25 @@ pub(super) fn find(head: &str, key_column: Option<&str>) -> Result<HeaderRow, St
             ))
         }
         [Candidate { doubtful_title: Some(title), row, .. }, ..] => Err(format!(
-            "line {} names one column, but line {} has {} cells: remove it if it is a title, or \
-             else name all columns and quote cells that hold the delimiter",
+            "line {} names one column, but line {} has {} cells: {}; or else name all columns and \
+             quote cells that hold the delimiter",
             title.line,
             row.line,
-            row.width()
+            row.width(),
+            advice(alternative.unwrap_or(row.line))
         )),
-        [Candidate { later_header: Some(later), row, .. }, ..] => Err(format!(
-            "line {} names fewer columns than line {} fills: remove the lines above the header, \
-             or else name all columns",
-            row.line, later.line
+        [Candidate { later_header: Some(later), row, .. }, ..] if !is_first_row => Err(format!(
+            "line {} names fewer columns than line {} fills: {}; or else name all columns",
+            row.line,
+            later.line,
+            advice(alternative.unwrap_or(later.line))
         )),
-        [best, ..] => Ok(HeaderRow { delimiter: best.delimiter, line: best.row.line }),
+        [best, ..] => Ok(HeaderRow::new(best.delimiter, best.row.line)),
     }
 }
 
 /// The delimiter in Excel's first line `sep=;`.
-fn declared_delimiter(head: &str) -> Option<u8> {
+pub(super) fn declared_delimiter(head: &str) -> Option<u8> {
     let line = head.split(['\r', '\n']).next()?.trim_matches('"');
     let (start, rest) = line.as_bytes().split_at_checked(4)?;
     let delimiter = *rest.first().filter(|it| it.is_ascii() && !it.is_ascii_alphanumeric())?;
@@ -89,9 +142,9 @@ fn declared_delimiter(head: &str) -> Option<u8> {
 }
 
 /// The first rows that are not blank, as one delimiter splits them.
-struct Sample {
-    delimiter: u8,
-    rows: Vec<Row>,
+pub(super) struct Sample {
+    pub(super) delimiter: u8,
+    pub(super) rows: Vec<Row>,
 }
 
 /// A row that may be the header.
@@ -128,12 +181,12 @@ fn later_header(rows: &[Row]) -> Option<&Row> {
     (is_full && (follows_blank || width > named + 1)).then_some(row)
 }
 
-fn is_filled(cell: &str) -> bool {
+pub(super) fn is_filled(cell: &str) -> bool {
     !cell.trim().is_empty()
 }
 
 /// The number of cells without the empty ones at the end.
-fn filled_width(row: &Row) -> usize {
+pub(super) fn filled_width(row: &Row) -> usize {
     (0..row.width()).rfind(|it| is_filled(row.cell(*it))).map_or(0, |last| last + 1)
 }
 
@@ -156,7 +209,18 @@ impl Sample {
         let has_name = |row: &&Row| row.cells().any(|cell| normalized(cell) == name);
         let wide = self.rows.iter().find(|row| row.cells().filter(|it| is_filled(it)).count() > 1);
         let row = self.rows.first().into_iter().chain(wide).find(has_name)?;
-        Some(HeaderRow { delimiter: self.delimiter, line: row.line })
+        Some(HeaderRow::new(self.delimiter, row.line))
+    }
+
+    /// The number of columns that a header at `line` names, if the rows below fit it.
+    fn uniform_width(&self, line: usize) -> Option<usize> {
+        let index = self.rows.iter().position(|row| row.line >= line)?;
+        // The sample may end within its last row.
+        let [header, below @ .., last] = &self.rows[index..] else { return Some(0) };
+        let named = filled_width(header);
+        let is_within = |row: &Row| filled_width(row) <= header.width();
+        (is_within(last) && below.iter().all(|row| is_within(row) && row.width() >= named))
+            .then_some(named)
     }
 
     /// The first row with text beyond its first cell.

@@ -33,6 +33,11 @@ fn texts(import: &Import, file: impl AsRef<[u8]>) -> Vec<String> {
     texts.collect()
 }
 
+fn notes(import: &Import, file: &str) -> Vec<String> {
+    let mut encoder = Encoder::new(registry(), "t", None);
+    import.read(&mut file.as_bytes(), &mut encoder, &mut |_| Ok(())).unwrap()
+}
+
 fn csv() -> Import {
     Import { format: InputFormat::Csv, ..Import::default() }
 }
@@ -114,6 +119,89 @@ async fn a_doubtful_file_is_refused_with_the_cause() {
         let error = records(&csv(), file).unwrap_err();
         assert!(error.message.contains(cause), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_preamble_is_skipped_with_a_note() {
+    for (preamble, delimiter, line) in [
+        ("Land-Ocean: Global Means\n", ",", 2),
+        ("Anomalies, January\nUnits: Celsius\nMissing: -999\n", ",", 4),
+        ("\"Anomalies, January\",,\r\nUnits: Celsius,,\r\n", ",", 3),
+        ("\"Source\",\"Indicators\",\n\n\"Updated\",\"2027-01-02\",\n\n", ",", 5),
+        ("# Free to use, with credit, by all\n#\n", ",", 3),
+        ("# Means, by year, and place\n", ",", 2),
+        ("Account;Savings\nCurrency;EUR\n\n", ";", 4),
+        (&"a note\n".repeat(8), "\t", 9),
+    ] {
+        let table = "year,mean,place\n1880,-.18,a\n1881,-.09,b\n".replace(',', delimiter);
+        let file = format!("{preamble}{table}");
+        let found = texts(&csv(), &file);
+        assert_eq!(found.len(), 2, "{file}");
+        assert_eq!(found[0], r#"={"year":"1880","mean":"-.18","place":"a"}"#, "{file}");
+        assert!(notes(&csv(), &file)[0].contains(&format!("above line {line},")), "{file}");
+    }
+}
+
+#[tokio::test]
+async fn a_doubtful_preamble_names_the_option_that_settles_it() {
+    for (file, line, first) in [
+        ("Guests\nname,city\nAnn,Rome\nBo,Oslo", 2, r#"={"name":"Ann","city":"Rome"}"#),
+        ("Means,2027\nin mm\nyear,mean\n1,2\n3,4", 3, r#"={"year":"1","mean":"2"}"#),
+        ("a,b\nx,1\ny,2\n\nc,d,e\n1,2,3\n4,5,6", 5, r#"={"c":"1","d":"2","e":"3"}"#),
+    ] {
+        let error = records(&csv(), file.as_bytes()).unwrap_err();
+        assert!(error.message.contains(&format!("--header-line {line} ")), "{error}");
+        assert_eq!(texts(&Import { header_line: Some(line), ..csv() }, file)[0], first);
+    }
+    let third = Import { header_line: Some(3), ..csv() };
+    assert_eq!(texts(&third, "sep=:\r\n\"open\r\n2026:b\r\n1:2"), [r#"={"2026":"1","b":"2"}"#]);
+    assert!(records(&third, b"a\nb\n").unwrap_err().message.contains("no header at line 3"));
+}
+
+#[tokio::test]
+async fn no_row_of_a_table_is_taken_for_a_preamble() {
+    assert_eq!(texts(&csv(), "#name,n\nAnn,none\nBo,1\nCy,2").len(), 3);
+    assert_eq!(texts(&csv(), "day,rain\nunit,mm\nMon,1\nTue,2").len(), 3);
+    for ragged in ["name,n\nAnn\nBo,none\nCy,1\nDi,2", "a;b\nc\nd;e,f\ng;1,5\nh;2,5"] {
+        assert!(records(&csv(), ragged.as_bytes()).is_err(), "{ragged}");
+    }
+}
+
+#[tokio::test]
+async fn the_items_of_an_array_are_values() {
+    let format = |format| Import { format, ..Import::default() };
+    let (array, values) = (format(InputFormat::Array), format(InputFormat::Values));
+    let items = [r#"={"b":1.0,"a":"x y"}"#, "=[12345678901234567890123]"];
+    let pretty = "\n[\n  {\"b\": 1.0,\n \"a\": \"x y\"},\n  [12345678901234567890123]\n]\n";
+    let line = pretty.replace('\n', "");
+    assert_eq!(texts(&values, pretty), items);
+    assert_eq!(texts(&array, &line), items);
+    assert_eq!(texts(&values, &line), [format!("={line}")]);
+    assert!(notes(&values, &line)[0].contains("json-array"));
+    let keyed = Import { key_field: Some("a".into()), ..values };
+    for (file, cause) in [
+        ("[{\"a\":1},{}]", "item 2: it has no field a"),
+        ("\n[\n{\"a\":1},\n]", "line 4"),
+        ("[\n{\"a\":1}", "EOF"),
+        ("[\n][]", "trailing"),
+    ] {
+        let error = records(&keyed, file.as_bytes()).unwrap_err();
+        assert!(error.message.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_implausible_time_loads_with_one_warning() {
+    let avro = r#"{"type": "record", "name": "R", "fields": [
+        {"name": "on", "type": {"type": "int", "logicalType": "date"}}]}"#;
+    let schema = Arc::new(Schema::parse(Definition::new(Format::Avro, avro), &[]).unwrap());
+    let import =
+        Import { value_schema: Some(WriterSchema { id: 1, schema, message: None }), ..csv() };
+    assert_eq!(notes(&import, "on\n2026-01-31\n20484").len(), 1);
+    let found = notes(&import, "on\n46053\n20260131");
+    assert!(matches!(&found[..], [_, it] if it.contains("on: 46053 means 2096-")), "{found:?}");
+    let found = notes(&Import::default(), r#"{"timestamp": 1798911471, "value": "a"}"#);
+    assert!(found[0].contains("means 1970-01-21"), "{found:?}");
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Cursor, Read};
 
-use super::header_row;
+use super::header_row::{self, declared_delimiter};
+use super::preamble::advice;
 use super::rows::{Row, RowReader};
 use super::text::BUFFER_BYTES;
 
@@ -24,29 +25,57 @@ pub(super) struct Table<'a> {
     /// Empty if the file is blank.
     pub(super) columns: Vec<Column>,
     pub(super) header_line: usize,
+    /// Says what was skipped above the header, if anything.
+    pub(super) note: Option<String>,
+    /// A later line that may be the header.
+    alternative: Option<usize>,
     /// Whether the header has spaces after delimiters, so that those in rows may not be data.
     is_spaced: bool,
 }
 
 impl<'a> Table<'a> {
-    /// Reads `text` up to its header, which `key_column` helps to find.
+    /// Reads `text` up to its header, which is at `header_line`, or which `key_column` helps to
+    /// find.
     pub(super) fn open(
         mut text: Box<dyn Read + 'a>,
         key_column: Option<&str>,
+        header_line: Option<usize>,
     ) -> Result<Self, String> {
         let mut head = Vec::new();
         text.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| error.to_string())?;
+        if let Some(line) = header_line {
+            head = without_lines_above(&head, line).ok_or_else(|| {
+                let size = HEAD_BYTES >> 10;
+                format!("there is no header at line {line}, counted from 1 in the first {size} KiB")
+            })?;
+        }
         if head.trim_ascii_start().starts_with(b"{\"") {
             return Err("line 1: this is JSON, not a table: choose another format".to_owned());
         }
-        let header = header_row::find(&String::from_utf8_lossy(&head), key_column)?;
+        let start = String::from_utf8_lossy(&head);
+        let header = header_row::find(&start, key_column, header_line.is_some())?;
+        let first_line = if declared_delimiter(&start).is_some() { 2 } else { 1 };
         let mut input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(text));
         let mut reader = RowReader::new(header.delimiter);
         let mut row = Row::default();
-        while reader.read(&mut input, &mut row)? && (row.line < header.line || row.is_blank()) {}
-        let columns = columns_of(&row).map_err(|cause| format!("line {}: {cause}", row.line))?;
-        let is_spaced = has_space_after_delimiter(&row);
-        Ok(Self { input: Box::new(input), reader, header_line: row.line, row, columns, is_spaced })
+        let mut title = None;
+        while reader.read(&mut input, &mut row)? && (row.line < header.line || row.is_blank()) {
+            if row.line >= first_line && !row.is_blank() {
+                title.get_or_insert_with(|| format!("{:.60}", row.cell(0)));
+            }
+        }
+        let line = row.line;
+        let columns = columns_of(&row, header_line.is_some());
+        Ok(Self {
+            columns: columns.map_err(|cause| refusal(line, &cause, header.alternative))?,
+            header_line: line,
+            note: title.map(|it| format!("Skipped the text above line {line}, from {it:?} on.")),
+            alternative: header.alternative,
+            is_spaced: has_space_after_delimiter(&row),
+            input: Box::new(input),
+            reader,
+            row,
+        })
     }
 
     /// The next row that is not blank.
@@ -56,7 +85,7 @@ impl<'a> Table<'a> {
             if self.row.width() == 0 || self.columns.len() > 1 && self.row.is_blank() {
                 continue;
             }
-            self.check_row().map_err(|cause| format!("line {}: {cause}", self.row.line))?;
+            self.check_row().map_err(|cause| refusal(self.row.line, &cause, self.alternative))?;
             return Ok(Some(&self.row));
         }
         Ok(None)
@@ -80,14 +109,38 @@ impl<'a> Table<'a> {
     }
 }
 
+/// The error for a row, which may belong to a preamble that ends at the line `alternative`.
+fn refusal(line: usize, cause: &str, alternative: Option<usize>) -> String {
+    match alternative.filter(|header| line <= *header) {
+        Some(header) => format!("line {line}: {cause}; but {}", advice(header)),
+        None => format!("line {line}: {cause}"),
+    }
+}
+
+/// Empties the lines above `line`, whatever quotes they hold, except one that declares the
+/// delimiter. Returns `None` unless text follows them.
+fn without_lines_above(head: &[u8], line: usize) -> Option<Vec<u8>> {
+    let declares = declared_delimiter(&String::from_utf8_lossy(head)).is_some();
+    let (mut kept, mut rest) = (Vec::new(), head);
+    for index in 0..line.checked_sub(1)? {
+        let (text, end) = rest.split_at(memchr::memchr2(b'\r', b'\n', rest)?);
+        if index == 0 && declares {
+            kept.extend_from_slice(text);
+        }
+        kept.push(b'\n');
+        rest = end.strip_prefix(b"\r\n").or(end.get(1..))?;
+    }
+    (!rest.trim_ascii().is_empty()).then(|| [&kept, rest].concat())
+}
+
 fn has_space_after_delimiter(row: &Row) -> bool {
     row.cells().skip(1).any(|cell| cell.starts_with(' '))
 }
 
-fn columns_of(header: &Row) -> Result<Vec<Column>, String> {
+fn columns_of(header: &Row, is_given: bool) -> Result<Vec<Column>, String> {
     // Later columns may be named after years, but a number or a date at the start is data.
     let first = header.cell(0);
-    if first.contains(char::is_numeric) && !first.contains(char::is_alphabetic) {
+    if !is_given && first.contains(char::is_numeric) && !first.contains(char::is_alphabetic) {
         return Err(format!("the first row must name the columns, but begins with {first:.40}"));
     }
     let mut names = BTreeSet::new();

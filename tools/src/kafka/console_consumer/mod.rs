@@ -14,6 +14,7 @@ mod search;
 pub mod share;
 mod standalone;
 mod start;
+mod table;
 
 use std::future::Future;
 use std::io::{self, IsTerminal};
@@ -27,6 +28,7 @@ use futures_util::future::maybe_done;
 use kafka_protocol::error::ResponseError;
 use options::{From, Options, Source};
 use ottla_client::{Consumer, ConsumerError, ConsumerRecord};
+use ottla_inspect::records::FlatTable;
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::TopicPartition;
 use output::Output;
@@ -34,6 +36,7 @@ use regex::Regex;
 use search::Search;
 use standalone::{assign_all, matching_partitions};
 pub(crate) use start::Start;
+pub(crate) use table::is_table;
 use tokio::time::{sleep, timeout};
 
 use crate::kit::{
@@ -133,7 +136,8 @@ pub(crate) fn run_without_generated_group(
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut options = Options::read(given, out)?;
-    if options.is_group_generated || range.start.is_some() || given.has("latest") {
+    let reads_alone = range.start.is_some() || given.has("latest") || is_table(given)?;
+    if options.is_group_generated || reads_alone {
         options.consumer.group = None;
     }
     consume(given, &options, Some(range), explain_wait, out)
@@ -162,6 +166,7 @@ fn consume(
             decoder,
             search,
             bounds: None,
+            table: table::start(given)?,
             output: Output::start()?,
             text: Vec::new(),
             count: 0,
@@ -188,7 +193,7 @@ fn consume(
         let later = sleep(WARN_DELAY).then(|()| explain_wait.as_mut());
         let end = tokio::select! {
             never = later.then(|()| std::future::pending()) => never,
-            end = reader.read(ended.as_mut()) => end,
+            end = reader.run(ended.as_mut()) => end,
             never = warn_if_missing(&consumer, &options.source) => match never {},
             never = assign_all(&consumer, is_wanted), if is_standalone => match never {},
         };
@@ -269,6 +274,8 @@ struct Reader<'a> {
     decoder: Option<Decoder>,
     search: Option<Search>,
     bounds: Option<Bounds>,
+    /// Takes the records instead of the formatter.
+    table: Option<FlatTable>,
     output: Output,
     text: Vec<u8>,
     /// The number of records processed.
@@ -339,7 +346,15 @@ impl Reader<'_> {
         Ok(decoded)
     }
 
-    /// Consumes until a stop condition is met. `ended` resolves on Ctrl-C.
+    /// Consumes and prints. A table is printed only if it is complete. `ended` resolves on Ctrl-C.
+    async fn run(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> End {
+        match self.read(ended.as_mut()).await {
+            End::Done => self.print_table(ended).await.err().unwrap_or(End::Done),
+            end => end,
+        }
+    }
+
+    /// Consumes until a stop condition is met.
     async fn read(&mut self, mut ended: Pin<&mut impl Future<Output = u8>>) -> End {
         let mut last = Instant::now();
         let limit = self.options.timeout_ms.map(Duration::from_millis);
@@ -410,6 +425,12 @@ impl Reader<'_> {
             while let Some(record) = records.get(next).filter(|_| next < wanted) {
                 let shown = decoded.get(next).unwrap_or(record);
                 next += 1;
+                if let Some(table) = &mut self.table {
+                    table
+                        .push(record, shown)
+                        .map_err(|it| End::Failed(table::spool_failure(it)))?;
+                    continue;
+                }
                 match self.options.formatter.write_decoded(record, shown, &mut self.text) {
                     Ok(()) => {}
                     Err(error) if self.options.skip_on_error => {

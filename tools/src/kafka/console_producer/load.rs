@@ -1,8 +1,8 @@
-//! Loads a table or JSON Lines, with the import that the console uses.
+//! Loads a table, a JSON array or JSON Lines, with the import that the console uses.
 //!
 //! A file is read twice, first only to check it, so that a mistake in its last row leaves nothing
-//! half loaded. A table from a pipe is copied to a temporary file for that. JSON Lines from a pipe
-//! may never end, and are sent as they arrive.
+//! half loaded. A table or an array from a pipe is copied to a temporary file for that. JSON Lines
+//! from a pipe may never end, and are sent as they arrive.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -29,6 +29,7 @@ pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
         // The reader of tables recognises a workbook, and says what to do.
         "csv" | "tsv" | "xlsx" | "xls" | "ods" | "gz" | "zip" => "csv",
         "jsonl" | "ndjson" | "json" => "jsonl",
+        _ if given.has("header-line") => "csv",
         _ if given.has("key-field") => "jsonl",
         _ => "lines",
     };
@@ -37,16 +38,19 @@ pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
         "lines" => (None, &["key-field", "encoding", "keep-partitions", "new-timestamps"]),
         "csv" => (Some(InputFormat::Csv), &[]),
         "jsonl" => (Some(InputFormat::Values), &["keep-partitions"]),
+        "json-array" => (Some(InputFormat::Array), &["keep-partitions"]),
         "records" => (Some(InputFormat::Records), &["key-field"]),
         _ => {
             return Err(given.usage(&format!(
-                "unknown format '{name}': use lines, csv, jsonl for a JSON value on each line, or \
-                 records for the output of `ottla consume --output json`"
+                "unknown format '{name}': use lines, csv, jsonl for a JSON value on each line, \
+                 json-array for the items of one array, or records for the output of `ottla \
+                 consume --output json`"
             )));
         }
     };
     let for_lines = ["key-separator", "reader-property", "property", "reader-config"];
-    let mut unused = unused.iter().chain(for_lines.iter().filter(|_| format.is_some()));
+    let unused = unused.iter().chain(for_lines.iter().filter(|_| format.is_some()));
+    let mut unused = unused.chain(["header-line"].iter().filter(|_| name != "csv"));
     match unused.find(|option| given.has(option)) {
         Some(option) => Err(given.usage(&format!("--{option} does not apply to --format {name}"))),
         None => Ok(format),
@@ -71,13 +75,15 @@ impl Load {
             format,
             encoding: given.value("encoding")?.map(str::to_owned),
             key_field: given.value("key-field")?.map(str::to_owned),
+            header_line: given.number("header-line")?,
             key_schema: schema(Part::Key),
             value_schema: schema(Part::Value),
             keep_partitions: given.has("keep-partitions"),
             keep_timestamps: given.has("new-timestamps").then_some(false),
         };
         let topic = given.value("topic")?.unwrap_or_default();
-        let encoder = records::Encoder::new(registry_for_reading(given).await?, topic, None);
+        let mut encoder = records::Encoder::new(registry_for_reading(given).await?, topic, None);
+        encoder.review.report = Some(|warning| eprintln!("WARN {warning}"));
         Ok(Self { import, encoder, destination: Destination::describe(config, topic).await })
     }
 
@@ -94,12 +100,12 @@ impl Load {
 
     fn check_and_send(&mut self, mut file: File, outbox: &Outbox<'_>) -> io::Result<()> {
         if !file.metadata()?.is_file() {
-            if self.import.format != InputFormat::Csv {
+            if matches!(self.import.format, InputFormat::Records | InputFormat::Values) {
                 let input = Pass { file: (&file).take(u64::MAX), progress: None, outbox };
                 return self.read(input, |record| outbox.push(record)).map(drop);
             }
             file = spool(&mut file).map_err(|error| {
-                io::Error::other(format!("cannot copy the table to a file in TMPDIR: {error}"))
+                io::Error::other(format!("cannot copy the input to a file in TMPDIR: {error}"))
             })?;
         }
         let start = file.stream_position()?;
