@@ -19,6 +19,8 @@ pub(crate) const HEADER: &str = "__ottla.encodings";
 #[serde(rename_all = "lowercase")]
 pub enum FieldEncoding {
     Plain,
+    /// Only a sink's setting can say this.
+    Seconds,
     Millis,
     Micros,
     Nanos,

@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 
+use super::database::eventually;
 use super::rig::{Rig, replica, sink, with};
 use super::source::create_types;
 
@@ -182,4 +183,32 @@ fn change_events_in_avro_keep_a_copy_equal() {
             "value.converter": avro, "value.converter.schema.registry.url": url,
         })
     });
+}
+
+#[test]
+#[ignore = "gate"]
+fn an_unused_key_is_ignored_and_a_time_in_the_wrong_unit_is_reported() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE guessed (id int PRIMARY KEY, at timestamptz)");
+    rig.db.sql("CREATE TABLE told (LIKE guessed INCLUDING ALL)");
+    rig.produce("t", "table 4|{\"id\": 1, \"at\": 1798911471}\n");
+    let to = |table| json!({"topics": "t", "table.name.format": table});
+    let told = json!({
+        "time.precision.mode": "seconds", "insert.mode": "upsert", "pk.mode": "record_key",
+        "transforms": "k", "transforms.k.type": "ValueToKey", "transforms.k.fields": "id",
+    });
+    rig.rest.create("guessed", &sink(&rig.db, &to("guessed")));
+    rig.rest.create("told", &sink(&rig.db, &with(to("told"), &told)));
+    let by_key = json!({"pk.mode": "record_key", "pk.fields": "id"});
+    rig.rest.create("keyed", &sink(&rig.db, &with(to("told"), &by_key)));
+    rig.db.wait_for("SELECT extract(epoch FROM at)::float8 FROM told", "1798911471");
+    let warning = |name| rig.rest.task(name)["warning"].to_string();
+    eventually(|| warning("guessed").contains("1970-01-21"));
+    assert!(warning("guessed").contains("time.precision.mode"), "{}", warning("guessed"));
+    assert_eq!(warning("told"), "null");
+    assert!(rig.rest.wait_for("keyed", "FAILED").to_string().contains("key.converter"));
+
+    rig.produce("t", "table 4|{\"id\": 1, \"at\": 1798911471.25}\n");
+    rig.db.wait_for("SELECT extract(epoch FROM at)::float8 FROM told", "1798911471.25");
+    assert!(rig.rest.wait_for("guessed", "FAILED").to_string().contains("unit of the times"));
 }

@@ -19,6 +19,7 @@ use crate::{
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_WARNINGS: usize = 5;
+const PATH_HEADER: &str = "ottla.file.header";
 
 pub(crate) struct FileSource;
 
@@ -28,6 +29,7 @@ impl Source for FileSource {
         Setting::path("file", "The file to follow, or a pattern such as /var/log/*.log.")
             .required(),
         Setting::string("topic", "The topic for the lines.").required(),
+        Setting::string(PATH_HEADER, "The name of a header for the path of each line's file."),
     ];
 
     fn uses_setting(_: &Config, key: &str) -> bool {
@@ -47,6 +49,7 @@ impl Source for FileSource {
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
         let (mut tail, topic) =
             (Tail::new(config, context.offsets())?, config.string("topic").into());
+        let header = config.get(PATH_HEADER).map(Text::from);
         loop {
             let started = Instant::now();
             let is_settled = tail.scan()?;
@@ -55,7 +58,7 @@ impl Source for FileSource {
             context.ready();
             context.warn(warning(config, &tail).as_deref());
             if is_settled {
-                send_backlog(&mut tail, &topic, context).await?;
+                send_backlog(&mut tail, &topic, header.as_ref(), context).await?;
             }
             sleep(pause).await;
         }
@@ -79,11 +82,12 @@ fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
 async fn send_backlog(
     tail: &mut Tail<'_>,
     topic: &Text,
+    header: Option<&Text>,
     context: &mut SourceContext,
 ) -> Result<()> {
     for (id, length) in tail.backlog()? {
         while let Some(file) = tail.files.get_mut(&id).filter(|it| it.mark.position < length)
-            && send_lines(file, topic, context).await?
+            && send_lines(file, topic, header, context).await?
         {
             tail.save(|partition, offset| context.set_offset(partition, offset));
             context.checkpoint().await?;
@@ -97,6 +101,7 @@ async fn send_backlog(
 async fn send_lines(
     file: &mut Followed,
     topic: &Text,
+    header: Option<&Text>,
     context: &mut SourceContext,
 ) -> Result<bool> {
     let (position, next) = (file.mark.position, file.next()?);
@@ -110,11 +115,16 @@ async fn send_lines(
         }
         Next::Lines(bytes) => Text::lossy(bytes),
     };
+    // A line has the same header whether it is read before or after a rotation.
+    let log = || Text::from(rotation::log_of(&file.path).to_string_lossy().into_owned());
+    let header = header.map(|name| (name.clone(), log().into()));
     for line in text.strip_prefix('\u{feff}').filter(|_| position == 0).unwrap_or(&text).lines() {
         if context.is_full() {
             context.flush().await?;
         }
-        context.send(Record::new(topic.clone(), text.slice_ref(line)))?;
+        let mut record = Record::new(topic.clone(), text.slice_ref(line));
+        record.headers.extend(header.clone());
+        context.send(record)?;
     }
     Ok(true)
 }

@@ -146,6 +146,13 @@ impl Sink for HttpSink {
         Ok(Self::new(config)?)
     }
 
+    fn needs_key(&self, is_tombstone: bool) -> bool {
+        match is_tombstone {
+            true => matches!(self.settings.tombstones, Tombstones::Delete),
+            false => self.target.has_key(),
+        }
+    }
+
     fn max_batch(&self) -> usize {
         self.settings.max_batch
     }
@@ -352,6 +359,15 @@ mod tests {
         let target = Target::new("/users").unwrap();
         assert_eq!(target.of(&Record::new("t", "ann").with_key("7")).unwrap(), "/users");
         assert!(target.of(&tombstone.with_key(Value::Map(vec![("id".into(), 7.into())]))).is_err());
+    }
+
+    #[test]
+    fn a_key_is_needed_only_in_the_url() {
+        let needs = |pairs: &[_]| [false, true].map(|it| sink(pairs).unwrap().needs_key(it));
+        let fixed = (URL, "http://127.0.0.1:1/orders");
+        assert_eq!(needs(&[]), [true, false]);
+        assert_eq!(needs(&[fixed]), [false, false]);
+        assert_eq!(needs(&[fixed, ("behavior.on.null.values", "delete")]), [false, true]);
     }
 
     #[test]

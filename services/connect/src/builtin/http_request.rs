@@ -32,6 +32,11 @@ impl Target {
         Ok(Self { template, with_key })
     }
 
+    /// Whether the URL names the key also for a record that has a value.
+    pub(super) fn has_key(&self) -> bool {
+        self.with_key.is_none()
+    }
+
     pub(super) fn of(&self, record: &Record) -> Result<String> {
         let with_key = self.with_key.as_ref().filter(|_| record.value.value.is_null());
         // The server would answer 404 to JSON in the path, which counts as deleted.

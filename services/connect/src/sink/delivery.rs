@@ -159,12 +159,21 @@ impl<'a> Delivery<'a> {
         }
         let key = if self.needs_only_values { None } else { raw.key.as_ref() };
         let headers = if self.needs_only_values { &[][..] } else { &raw.headers };
+        let of_key = |error: Error| (error.within("key.converter"), "KEY_CONVERTER");
+        let mut refusal = None;
         let key = match self.stages.key.decode(key, &raw.headers).await {
-            Err(error) if error.kind() == ErrorKind::BadRecord && !self.sink.writes_keys() => {
+            Err(error) if error.kind() == ErrorKind::BadRecord => {
+                refusal = Some(of_key(error));
                 Text::lossy(raw.key.clone().unwrap_or_default()).into()
             }
-            key => key.map_err(|error| (error.within("key.converter"), "KEY_CONVERTER"))?,
+            key => key.map_err(of_key)?,
         };
+        let is_replaced = raw.value.is_some() && self.stages.transforms.replaces_keys;
+        if let Some(refusal) =
+            refusal.take_if(|_| !is_replaced && self.sink.needs_key(raw.value.is_none()))
+        {
+            return Err(refusal);
+        }
         let value = self.stages.value.decode(raw.value.as_ref(), &raw.headers).await;
         let record = Record {
             topic: self.topic.clone(),
@@ -176,7 +185,13 @@ impl<'a> Delivery<'a> {
         };
         let mut converted = SinkRecord::new(record, raw.partition, raw.offset.0);
         let is_kept = self.stages.transforms.apply(&mut converted.record, Some(raw.offset.0));
-        Ok(is_kept.map_err(|error| (error, "TRANSFORMATION"))?.then_some(converted))
+        let is_kept = is_kept.map_err(|error| (error, "TRANSFORMATION"))?;
+        // The converter or a transform may have made a tombstone, whose key nothing replaces.
+        let is_tombstone = converted.record.value.value.is_null();
+        match refusal.filter(|_| is_kept && is_tombstone && self.sink.needs_key(true)) {
+            Some(refusal) => Err(refusal),
+            None => Ok(is_kept.then_some(converted)),
+        }
     }
 
     async fn skip(

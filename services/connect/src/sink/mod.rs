@@ -107,11 +107,18 @@ pub trait Sink: Sized + 'static {
         None
     }
 
-    /// Whether the sink writes keys or headers. If not, only transforms get them, and a key that
-    /// the converter refuses is passed as text.
+    /// Whether the sink reads keys or headers at all. If not, only transforms get them.
     #[doc(hidden)]
     fn writes_keys(&self) -> bool {
         true
+    }
+
+    /// Whether the key decides what becomes of a tombstone, or of another record. If not, a key
+    /// that the converter refuses is passed as text.
+    #[doc(hidden)]
+    fn needs_key(&self, is_tombstone: bool) -> bool {
+        _ = is_tombstone;
+        Sink::writes_keys(self)
     }
 
     /// What needs attention although the task continues.
@@ -154,6 +161,7 @@ pub(crate) trait AnySink {
     fn stored_epochs(&self) -> Option<&Epochs>;
     fn status_warning(&self) -> Option<&str>;
     fn writes_keys(&self) -> bool;
+    fn needs_key(&self, is_tombstone: bool) -> bool;
     fn max_batch(&self) -> usize;
     fn batch_len(&self, records: &[SinkRecord]) -> usize;
 }
@@ -181,6 +189,10 @@ impl<S: Sink> AnySink for S {
 
     fn writes_keys(&self) -> bool {
         Sink::writes_keys(self)
+    }
+
+    fn needs_key(&self, is_tombstone: bool) -> bool {
+        Sink::needs_key(self, is_tombstone)
     }
 
     fn max_batch(&self) -> usize {

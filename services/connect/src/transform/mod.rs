@@ -108,17 +108,25 @@ struct Step {
 }
 
 /// The transforms of a connector.
-pub(crate) struct Chain(Vec<Step>);
+pub(crate) struct Chain {
+    steps: Vec<Step>,
+    /// Whether every record with a value gets a new key.
+    pub(crate) replaces_keys: bool,
+}
 
 impl Chain {
     pub(crate) fn new(config: &Config) -> Result<Self, Problem> {
         let steps = config.list("transforms").into_iter().map(|alias| step(config, alias));
-        steps.collect::<Result<_, _>>().map(Self)
+        let replaces_keys = config.list("transforms").into_iter().any(|alias| {
+            let own = |key| config.string(&format!("transforms.{alias}.{key}")).to_owned();
+            own("type").ends_with("ValueToKey") && own("predicate").is_empty()
+        });
+        Ok(Self { steps: steps.collect::<Result<_, _>>()?, replaces_keys })
     }
 
     /// Returns whether to keep the record.
     pub(crate) fn apply(&mut self, record: &mut Record, offset: Option<i64>) -> Result<bool> {
-        for Step { alias, applies, transform } in &mut self.0 {
+        for Step { alias, applies, transform } in &mut self.steps {
             if applies(record)
                 && !transform(record, offset)
                     .map_err(|it| it.within(format!("transform {alias}")))?

@@ -13,6 +13,7 @@ use ottla_connect::{Config, Error, Result, RowEncodings, SinkRecord, Value, View
 use super::change::{Cell, Change};
 use super::offsets::OffsetStore;
 use super::render::{Family, INFINITE, Target, logical};
+use super::units;
 use crate::connection::Connection;
 
 /// As milliseconds this is the year 2286; as microseconds, April 1970.
@@ -23,6 +24,8 @@ const USUAL_MICROS: u64 = 100_000_000_000_000;
 const MAX_MILLIS: u64 = FieldEncoding::EVIDENT_MICROS.start;
 const MAX_MICROS: u64 = FieldEncoding::EVIDENT_MICROS.end;
 const MILLIS_PER_DAY: u64 = 86_400_000;
+/// The most columns that the status names.
+const MAX_DOUBTS: usize = 5;
 /// Settles a column whose plain rows have both units, so that each timestamp's size must decide.
 const MIXED: FieldEncoding = Plain;
 
@@ -64,6 +67,7 @@ impl Modes {
     pub(super) fn new(config: &Config) -> Self {
         let mode = config.string("time.precision.mode");
         let timestamp = match mode {
+            "seconds" => Some(FieldEncoding::Seconds),
             "connect" => Some(Millis),
             "microseconds" => Some(Micros),
             "nanoseconds" => Some(FieldEncoding::Nanos),
@@ -208,6 +212,8 @@ pub(super) struct Fields {
     settled: BTreeMap<String, FieldEncoding>,
     /// The fields for which the present batch has been searched for a proof.
     searched: BTreeSet<String>,
+    /// The first implausible time of each field.
+    doubts: BTreeMap<String, String>,
     is_inherited: bool,
     has_changed: bool,
 }
@@ -221,6 +227,13 @@ impl Fields {
         cell: &Cell<'_>,
         target: Target,
     ) -> Result<FieldEncoding> {
+        if target.family == Family::Timestamp
+            && !target.is_array
+            && units::written_number(cell.view.value).is_some()
+        {
+            let unknown = || format!("the unit of the times is unknown: {}", units::ADVICE);
+            return modes.timestamp.ok_or_else(|| Error::bad_record(unknown()));
+        }
         let Some(value) = encoded(target, cell.view) else { return Ok(Plain) };
         if let Some(encoding) = self.declared(modes, change.record, cell.name, target) {
             return Ok(encoding);
@@ -267,6 +280,20 @@ impl Fields {
             self.has_changed = true;
         }
         Ok(encoding)
+    }
+
+    /// Notes a time that an application has probably meant in another unit than `unit`.
+    pub(super) fn review(&mut self, cell: &Cell<'_>, target: Target, unit: FieldEncoding) {
+        // A logical type has its own unit, which no setting changes.
+        if matches!(target.family, Family::Date | Family::Timestamp)
+            && logical(cell.view.schema).is_empty()
+            && self.doubts.len() < MAX_DOUBTS
+            && !self.doubts.contains_key(cell.name)
+            && let value = encoded(target, cell.view).unwrap_or(cell.view.value)
+            && let Some(doubt) = units::doubt(target.family, value, unit)
+        {
+            self.doubts.insert(cell.name.to_owned(), doubt);
+        }
     }
 
     fn declared(
@@ -323,6 +350,8 @@ pub(super) struct Encodings {
     /// The keys of `settled` whose changes are not committed.
     unsaved: BTreeSet<String>,
     pub(super) selected: Vec<Fields>,
+    /// The first implausible time that this task has committed to each column.
+    doubts: BTreeMap<String, String>,
 }
 
 impl Encodings {
@@ -352,6 +381,7 @@ impl Encodings {
                 of_header: None,
                 settled: self.settled.get(&name).cloned().unwrap_or_default(),
                 searched: BTreeSet::new(),
+                doubts: BTreeMap::new(),
                 is_inherited: self.inherited_topics.iter().any(|it| it == topic),
                 has_changed: self.unsaved.remove(&name),
                 name,
@@ -370,7 +400,17 @@ impl Encodings {
         Ok(())
     }
 
+    /// Describes the implausible times that have been written.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.doubts.iter().map(|(column, doubt)| format!("{column}: {doubt}"))
+    }
+
     pub(super) fn end_batch(&mut self, is_committed: bool) {
+        for Fields { name, doubts, .. } in self.selected.iter().filter(|_| is_committed) {
+            for (field, doubt) in doubts.iter().take(MAX_DOUBTS - self.doubts.len()) {
+                self.doubts.entry(format!("{name}, field {field}")).or_insert(doubt.clone());
+            }
+        }
         for fields in self.selected.drain(..).filter(|it| it.has_changed) {
             if !is_committed {
                 self.unsaved.insert(fields.name.clone());

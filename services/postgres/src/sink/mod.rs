@@ -22,6 +22,7 @@ mod rows;
 mod settings;
 mod statement;
 mod table;
+mod units;
 mod writer;
 
 use ottla_connect::{
@@ -33,7 +34,7 @@ use self::encoding::Encodings;
 use self::feed::Feed;
 use self::offsets::OffsetStore;
 pub(crate) use self::rows::SinkDatabase;
-use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
+use self::settings::{InsertMode, KeyMode, OFFSETS_TABLE, Settings, URL};
 use self::table::{Table, blame};
 use self::writer::{Writer, finish_part};
 use crate::connection::Connection;
@@ -64,7 +65,10 @@ pub struct PostgresSink {
     offsets: OffsetStore,
     writers: Vec<Writer>,
     encodings: Encodings,
+    /// What the stored feeds warn of.
     warning: Option<String>,
+    /// That, and the warnings of `encodings`.
+    status: Option<String>,
 }
 
 async fn connect(settings: &Settings) -> DbResult<Connection> {
@@ -166,6 +170,11 @@ impl PostgresSink {
             self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
         }
         self.db.run("COMMIT").await.map(drop).map_err(|error| blame("at the commit", error))
+    }
+
+    fn update_status(&mut self) {
+        let all = Vec::from_iter(self.warning.clone().into_iter().chain(self.encodings.warnings()));
+        self.status = (!all.is_empty()).then(|| all.join("\n"));
     }
 
     /// Adds the labels that the batch's definitions bring, before its transaction.
@@ -347,12 +356,21 @@ impl Sink for PostgresSink {
         let mut db = connect(&settings).await?;
         let offsets = OffsetStore::open(&mut db, config).await?;
         let encodings = Encodings::new(config);
-        Ok(Self { settings, db, offsets, writers: Vec::new(), encodings, warning: None })
+        Ok(Self {
+            settings,
+            db,
+            offsets,
+            writers: Vec::new(),
+            encodings,
+            warning: None,
+            status: None,
+        })
     }
 
     async fn open(&mut self, partitions: &[(String, i32)]) -> Result<Offsets> {
         self.encodings.load(&mut self.db, &self.offsets).await?;
         self.warning = feed::warnings(&mut self.db, &self.offsets).await?;
+        self.update_status();
         self.offsets.claim(&mut self.db, partitions).await
     }
 
@@ -361,6 +379,7 @@ impl Sink for PostgresSink {
         self.writers.iter_mut().for_each(Writer::reset);
         let result = self.write(records, offsets).await;
         self.encodings.end_batch(result.is_ok());
+        self.update_status();
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
             // The retry finds a further bad record again.
             _ = self.db.finish_copy().await;
@@ -375,7 +394,11 @@ impl Sink for PostgresSink {
     }
 
     fn status_warning(&self) -> Option<&str> {
-        self.warning.as_deref()
+        self.status.as_deref()
+    }
+
+    fn needs_key(&self, is_tombstone: bool) -> bool {
+        self.settings.key_mode == KeyMode::RecordKey && (self.settings.deletes || !is_tombstone)
     }
 
     fn set_epochs(&mut self, epochs: Epochs) {

@@ -53,11 +53,13 @@ impl OffsetStore {
         table.load(db).await?;
         if table.oid == 0 {
             let sql = format!(
-                "CREATE TABLE {} (connector text, topic text, partition int, next_offset bigint, \
-                 owner text, PRIMARY KEY (connector, topic, partition))",
+                "CREATE TABLE IF NOT EXISTS {} (connector text, topic text, partition int, \
+                 next_offset bigint, owner text, PRIMARY KEY (connector, topic, partition))",
                 table.quoted
             );
-            db.query(&sql, &[]).await.map_err(|mut error| {
+            // Without the lock, one of two sinks that start together fails even so.
+            let lock = "SELECT pg_advisory_xact_lock(hashtext('ottla_sink_offsets'))";
+            db.run(&format!("{lock}; {sql}")).await.map_err(|mut error| {
                 error.message += &format!(": grant CREATE on the schema, or run {sql}");
                 error
             })?;

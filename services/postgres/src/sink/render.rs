@@ -8,6 +8,7 @@ use std::fmt::Write;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use ottla_connect::{Error, FieldEncoding, Result, Schema, Type, Value, View};
 
+use super::units;
 use crate::calendar::{push_date, push_time, push_timestamp};
 
 /// The largest scale of PostgreSQL's `numeric`, and a bound for the padding of bit strings.
@@ -149,6 +150,12 @@ impl Target {
             (_, Family::Json) => out.push_str(&json(view)),
             (Value::String(text), Family::Hstore) => hstore(text, out),
             (_, Family::Hstore) => hstore(&json(view), out),
+            (value, Family::Timestamp)
+                if encoding.field != FieldEncoding::Plain
+                    && let Some(number) = units::written_number(value) =>
+            {
+                push_timestamp(out, units::fractional_micros(number, encoding.field), 0);
+            }
             (Value::String(text), _) => self.string(text, view.schema, encoding, out)?,
             (Value::Int(number), _) => self.integer(*number, logical(view.schema), encoding, out),
             (Value::Bool(flag), Family::Bits | Family::Integer) => {
@@ -282,9 +289,7 @@ impl Target {
         let micros = || match encoding.field {
             _ if logical.starts_with("Nano") => number.div_euclid(1000),
             _ if logical.starts_with("Micro") => number,
-            FieldEncoding::Nanos => number.div_euclid(1000),
-            FieldEncoding::Micros => number,
-            _ => number.saturating_mul(1000),
+            unit => units::micros(number, unit),
         };
         let infinity = if number < 0 { "-infinity" } else { "infinity" };
         match family {

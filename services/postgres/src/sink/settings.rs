@@ -46,7 +46,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         .range(1, 1_000_000)
         .default("10000"),
     Setting::string(OFFSETS_TABLE, "The table for consumed offsets").default("ottla_sink_offsets"),
-    Setting::string("time.precision.mode", "The source's setting, for records without schemas")
+    Setting::string("time.precision.mode", "The unit of times without a schema; as in the source")
         .one_of(&[
             "adaptive",
             "adaptive_time_microseconds",
@@ -54,6 +54,7 @@ pub(super) const SETTINGS: &[Setting] = &[
             "isostring",
             "microseconds",
             "nanoseconds",
+            "seconds",
         ]),
     Setting::string("binary.handling.mode", "The source's setting, for bytes that come as text")
         .one_of(&["bytes", "base64", "base64-url-safe", "hex"]),

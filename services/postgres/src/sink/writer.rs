@@ -247,6 +247,10 @@ impl Writer {
                         .settle(&settings.modes, change, cell, column.target)
                         .map_err(locate)?;
                 }
+                // A captured time is what its database held.
+                if !is_event {
+                    fields.review(cell, column.target, encoding.field);
+                }
                 column.target.render(cell.view, encoding, line).map_err(locate)?;
             }
             escape(line, start);
