@@ -1,5 +1,6 @@
 //! Connectors copy records between topics and other systems. Implement [`Source`] or [`Sink`], add
 //! it to [`plugins`], and run it in a [`Worker`], on an embedded engine or on any Kafka cluster.
+//! Needs the feature `connect`.
 //!
 //! ```no_run
 //! use ottla::connect::{Worker, plugins};

@@ -1,4 +1,5 @@
 //! The web console, the schema registry and the HTTP API, inside an actix-web application.
+//! Needs the feature `http`.
 //!
 //! ```no_run
 //! use actix_web::{App, HttpServer};

@@ -1,6 +1,6 @@
 //! The schema registry, and codecs for Avro, Protobuf and JSON Schema. Start with
 //! [`Engine::registry`](crate::Engine::registry) or [`Registry::remote`], or with the manual's page
-//! "Schemas".
+//! "Schemas". Needs the feature `schemas`.
 
 pub use ottla_registry::{
     Definition, Format, Framed, JsonStyle, Part, Reference, Registered, Registry, RegistryError,

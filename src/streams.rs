@@ -1,5 +1,5 @@
 //! Stateful, exactly-once stream processing. Start with [`Topology`], or with the manual's page
-//! "Stream processing".
+//! "Stream processing". Needs the feature `streams`.
 
 pub use ottla_streams::*;
 

@@ -72,20 +72,28 @@ pub struct Admin(Arc<Shared>);
 pub struct NewTopic {
     name: String,
     partitions: i32,
+    replication_factor: i16,
     configs: Vec<(String, String)>,
 }
 
 impl NewTopic {
-    /// Describes a topic with `num.partitions` partitions.
+    /// Describes a topic with `num.partitions` partitions and `default.replication.factor`.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), partitions: -1, configs: Vec::new() }
+        Self { name: name.into(), partitions: -1, replication_factor: -1, configs: Vec::new() }
     }
 
     /// Sets the number of partitions.
     #[must_use]
     pub fn partitions(mut self, count: i32) -> Self {
         self.partitions = count;
+        self
+    }
+
+    /// Sets the number of replicas of each partition, which may not exceed that of the brokers.
+    #[must_use]
+    pub fn replication_factor(mut self, count: i16) -> Self {
+        self.replication_factor = count;
         self
     }
 
@@ -119,7 +127,7 @@ impl Admin {
         let requested = CreatableTopic::default()
             .with_name(text(&topic.name).into())
             .with_num_partitions(topic.partitions)
-            .with_replication_factor(-1)
+            .with_replication_factor(topic.replication_factor)
             .with_configs(topic.configs.iter().map(config).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![requested]);
         let response = self.0.ask(Route::Any, request).await?;

@@ -229,7 +229,7 @@ async fn send(
 ) -> Result<Sent, EngineError> {
     topic.shared().check(Operation::Write, Resource::topic(topic.name()))?;
     let keys = batch.keys().clone();
-    let records = batch.into_records(topic.shared().clock());
+    let records = batch.into_records(topic.shared().clock())?;
     let turn = topic.gate().lock().await;
     topic.ensure_exists().await?;
     let index = topic.pick_partition(partition, &keys)?;

@@ -1,9 +1,12 @@
 //! Record batches to append, and records that were read.
 
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
 use ottla_runtime::{Clock, now};
 use ottla_wire::base::Offset;
 use ottla_wire::record::{BatchBuilder, BuiltBatch, Compression, Header, Records};
+
+use super::EngineError;
 
 /// Records that are appended together: they get consecutive offsets, and either all are written or
 /// none.
@@ -25,6 +28,8 @@ pub struct Batch {
     keys: Keys,
     /// Whether all timestamps were taken from the clock rather than set by the caller.
     auto_timestamps: bool,
+    /// Whether a record was pushed after the batch had been encoded.
+    has_late_record: bool,
 }
 
 /// The key that the records of a batch share, if any.
@@ -58,7 +63,7 @@ impl Batch {
     #[must_use]
     pub fn new() -> Self {
         let content = Content::Records(BatchBuilder::new(), Compression::None);
-        Self { content, keys: Keys::Unknown, auto_timestamps: true }
+        Self { content, keys: Keys::Unknown, auto_timestamps: true, has_late_record: false }
     }
 
     /// Creates a batch of one record without a key.
@@ -81,7 +86,8 @@ impl Batch {
     /// added.
     #[must_use]
     pub fn encoded(bytes: Bytes) -> Self {
-        Self { content: Content::Encoded(bytes), keys: Keys::Absent, auto_timestamps: false }
+        let content = Content::Encoded(bytes);
+        Self { content, keys: Keys::Absent, auto_timestamps: false, has_late_record: false }
     }
 
     /// Encodes the records once. Clones share the encoded bytes, and appending a clone costs
@@ -122,12 +128,16 @@ impl Batch {
 
     /// Adds a record stamped with the current time or, if the engine has a clock that tests can
     /// advance, with that clock's time at the append. A record without a value is a tombstone.
+    ///
+    /// A [sealed](Self::sealed) or [encoded](Self::encoded) batch cannot take the record, and
+    /// appending that batch then fails with [`EngineError::Records`].
     pub fn push(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> &mut Self {
         self.add(now().wall_ms, key, value, &[]);
         self
     }
 
-    /// Adds a record with a timestamp, in milliseconds since 1970, and headers.
+    /// Adds a record with a timestamp, in milliseconds since 1970, and headers. See
+    /// [`push`](Self::push).
     pub fn push_at(
         &mut self,
         timestamp: i64,
@@ -150,6 +160,8 @@ impl Batch {
         if let Content::Records(builder, _) = &mut self.content {
             builder.push(timestamp, key, value, headers);
             self.keys.add(key);
+        } else {
+            self.has_late_record = true;
         }
     }
 
@@ -179,9 +191,16 @@ impl Batch {
 
     /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
     /// automatic timestamps are taken from it.
-    pub(super) fn into_records(self, clock: &Clock) -> Records {
+    pub(super) fn into_records(self, clock: &Clock) -> Result<Records, EngineError> {
+        if self.has_late_record {
+            return Err(EngineError::Records {
+                code: ResponseError::InvalidRecord,
+                message: Some("a record was pushed to a sealed or encoded batch".to_owned()),
+                records: Vec::new(),
+            });
+        }
         let moved = (self.auto_timestamps && clock.can_advance()).then(|| clock.now().wall_ms);
-        match self.content {
+        Ok(match self.content {
             Content::Records(mut builder, codec) => {
                 if let Some(newest) = moved {
                     builder.shift_timestamps(newest);
@@ -193,7 +212,7 @@ impl Batch {
                 None => batch.into(),
             },
             Content::Encoded(bytes) => bytes.into(),
-        }
+        })
     }
 }
 

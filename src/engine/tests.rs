@@ -34,6 +34,27 @@ fn values(read: &Read) -> Vec<&[u8]> {
 }
 
 #[test]
+fn a_record_pushed_to_a_sealed_batch_fails_the_append() {
+    with_engine(async |engine| {
+        let partition = engine.topic("t").partition(0);
+        let mut batch = Batch::value("first").sealed();
+        partition.append(batch.clone()).await.expect("appended");
+        batch.push(None, Some(b"late"));
+        let error = partition.append(batch).await.expect_err("a record would be dropped");
+        assert_eq!((error.code(), error.is_retriable()), (ResponseError::InvalidRecord, false));
+        assert_eq!(partition.latest().await, Ok(Offset(1)));
+    });
+}
+
+#[test]
+fn a_new_topic_asks_for_its_replication_factor() {
+    with_engine(async |engine| {
+        let created = engine.admin().create_topic(NewTopic::new("t").replication_factor(2)).await;
+        assert_eq!(created.map_err(|it| it.code()), Err(ResponseError::InvalidReplicationFactor));
+    });
+}
+
+#[test]
 fn records_round_trip() {
     with_engine(async |engine| {
         let topic = engine.topic("t");

@@ -104,7 +104,7 @@ impl Writes {
             shared.check(Operation::Write, Resource::topic(topic.name()))?;
             topic.ensure_exists().await?;
             let index = topic.pick_partition(partition, batch.keys())?;
-            let records = batch.into_records(shared.clock());
+            let records = batch.into_records(shared.clock())?;
             shared.check_size(records.size())?;
             let next = Arc::clone(self.state.lock().sequences.entry(topic.at(index)).or_default());
             let mut next = next.lock().await;

@@ -50,6 +50,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Why the controller did not complete a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ControllerError {
     /// The controller is starting, stopping or being rebuilt.
     Unavailable,

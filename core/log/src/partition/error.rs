@@ -5,6 +5,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Retriable};
 
 /// Why a partition rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum PartitionError {
     /// This broker does not host the partition.
     #[error("this broker does not host the partition")]
@@ -51,6 +52,9 @@ pub enum PartitionError {
     /// The log directory of the partition is offline.
     #[error("the log directory is offline")]
     StorageError,
+    /// A copy from another cluster or from the backup would take the producers' disk space.
+    #[error("paused: the rest of the disk is kept for producers")]
+    NoRoom,
     /// `acks` is not -1, 0 or 1.
     #[error("acks must be -1, 0 or 1")]
     InvalidRequiredAcks,
@@ -99,7 +103,7 @@ impl PartitionError {
             Self::UnknownLeaderEpoch { .. } => ResponseError::UnknownLeaderEpoch,
             Self::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
             Self::Damaged { .. } => ResponseError::CorruptMessage,
-            Self::StorageError => ResponseError::KafkaStorageError,
+            Self::StorageError | Self::NoRoom => ResponseError::KafkaStorageError,
             Self::InvalidRequiredAcks => ResponseError::InvalidRequiredAcks,
             Self::NotEnoughReplicas => ResponseError::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ResponseError::NotEnoughReplicasAfterAppend,

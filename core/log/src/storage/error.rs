@@ -12,6 +12,7 @@ use super::{Disk, DiskSpace, ErrorClass, MetadataFault, StartupConflict};
 
 /// Why an operation on a log, an index or a log directory failed.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum StorageError {
     /// An I/O error. [`StorageError::trouble`] classifies what it means for the disk.
     Io {
