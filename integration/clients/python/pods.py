@@ -163,7 +163,7 @@ class Pod:
 
     def environment(self, container: Manifest) -> dict[str, str]:
         """Evaluates the variables, as the kubelet does at each start of a container."""
-        dockerfile = (RELEASE / "Dockerfile").read_text()
+        dockerfile = (RELEASE.parent / "Dockerfile").read_text()
         words = shlex.split(" ".join(re.findall(r"^ENV (.*)", dockerfile, re.MULTILINE)))
         env = {"PATH": "/usr/bin"} | dict(word.split("=", 1) for word in words)
         env |= {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "6443"}
