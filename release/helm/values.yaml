@@ -1,4 +1,4 @@
-# Required, with its tag. No image is published: build the release's Dockerfile and push it to your registry.
+# Required, with its tag. No image is published: run `docker build .`, and push the image to your registry.
 image: ""
 imagePullPolicy: ""
 imagePullSecrets: []
@@ -36,6 +36,17 @@ externalListeners: {}
 #      external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.com
 #    serviceSpec:
 #      loadBalancerSourceRanges: [192.0.2.0/24]
+
+# Publishes the console, the schema registry and the HTTP API. It needs auth.enabled.
+ingress:
+  enabled: false
+  host: ""
+  # If empty, the cluster's default class.
+  className: ""
+  # A Secret with tls.crt and tls.key. Without TLS here or in front, passwords cross the network in the clear.
+  tlsSecret: ""
+  # With tls.existingSecret, these must tell your controller that the Service speaks HTTPS.
+  annotations: {}
 
 # Broker settings, such as `log.retention.hours: 72`. Those in `super.users` are added to admin.
 settings: {}

@@ -403,6 +403,9 @@ def bad_values() -> None:
     assert_refused("the chart sets it", "template", settings={"log.dirs": "/data"})
     assert_refused("below its three voters", "template", nodes=1, shrinkFrom=3)
     assert_refused("need backup.url", "template", backup={"restore": "--confirm 1"})
+    assert_refused("set ingress.host", "template", ingress={"enabled": True})
+    ingress = {"enabled": True, "host": "kafka.outside.test"}
+    assert_refused("full access", "template", ingress=ingress, auth={"enabled": False})
     relative = {"url": "s3://bucket/shop", "restore": "--confirm 1 --time 10m"}
     assert_refused("write backup.restore", "template", backup=relative)
     listener = {"type": "LoadBalancer", "port": 9095, "host": "kafka-{id}.outside.test"}

@@ -24,6 +24,7 @@ TOKEN = secrets.token_hex()
 NAMESPACE = "/api/v1/namespaces/default"
 CERTIFICATE = "certs/apiserver.crt"
 UPGRADE = "upgrade --install --wait"
+NO_IMAGE = "ottla:mistyped"
 
 
 def api(method: str, path: str, body: object = None) -> Any:
@@ -64,7 +65,7 @@ def start_control_plane() -> None:
     wait_for("the API server", lambda: kubectl(label))
     spawn(
         "kube-controller-manager --kubeconfig=.kube/config --leader-elect=false --secure-port=0"
-        " --controllers=statefulset,disruption,serviceaccount,garbagecollector,job"
+        " --controllers=statefulset,disruption,serviceaccount,garbagecollector,job,pvc-protection"
         f",root-ca-cert-publisher --root-ca-file={CERTIFICATE}"
     )
 
@@ -76,6 +77,7 @@ class Kubelet:
         self.pods: dict[str, Pod] = {}
         self.ready: set[str] = set()
         self.fewest_ready = 0
+        self.machines = 9
         threading.Thread(target=self.run, daemon=True).start()
 
     def run(self) -> None:
@@ -87,7 +89,7 @@ class Kubelet:
 
     def reconcile(self, name: str, manifest: Manifest) -> None:
         if name not in self.pods:
-            if "deletionTimestamp" not in manifest["metadata"]:
+            if "deletionTimestamp" not in manifest["metadata"] and self.can_start(manifest):
                 self.start(name, manifest)
         elif "deletionTimestamp" in manifest["metadata"]:
             self.ready.discard(name)
@@ -102,6 +104,10 @@ class Kubelet:
             status = {"phase": "Running", "conditions": conditions}
             api("PATCH", f"/pods/{name}/status", {"status": status})
             self.ready ^= {name}
+
+    def can_start(self, manifest: Manifest) -> bool:
+        index = int(manifest["metadata"]["labels"].get("apps.kubernetes.io/pod-index", "0"))
+        return index < self.machines and manifest["spec"]["containers"][0]["image"] != NO_IMAGE
 
     def start(self, name: str, manifest: Manifest) -> None:
         index = manifest["metadata"]["labels"].get("apps.kubernetes.io/pod-index", "0")
@@ -210,6 +216,60 @@ def scaling() -> None:
     load.verify()
 
 
+def wait_for_pods(count: int) -> None:
+    wait_for(f"{count} pods exist", lambda: len(api("GET", "/pods")["items"]) == count)
+
+
+def corrections() -> None:
+    start_control_plane()
+    kubelet = Kubelet()
+
+    print("A mistyped image and storage class, and too many nodes, are mended by one upgrade.")
+    helm("install", image=NO_IMAGE, nodes=4, storage={"className": "mistyped"})
+    wait_for_pods(4)
+    ingress = {"enabled": True, "host": "kafka.example.com", "tlsSecret": "public"}
+    helm(UPGRADE, ingress=ingress)
+    kubelet.wait_for_ready(3)
+    assert "storageClassName" not in api("GET", "/persistentvolumeclaims/data-ottla-0")["spec"]
+    assert kubectl("get ingress ottla")
+
+    print("So is an outage after a forced update, without loss.")
+    load = Load(kubelet.pods["ottla-0"], login(api("GET", "/secrets/ottla-auth")))
+    load.wait_for_progress()
+    claim = api("GET", "/persistentvolumeclaims/data-ottla-0")["metadata"]["uid"]
+    helm("upgrade", image=NO_IMAGE)
+    assert kubectl("delete pods --all")
+    kubelet.wait_for_ready(0)
+    helm(UPGRADE)
+    kubelet.wait_for_ready(3)
+    assert api("GET", "/persistentvolumeclaims/data-ottla-0")["metadata"]["uid"] == claim
+    load.verify()
+
+
+def laptop() -> None:
+    start_control_plane()
+    kubelet = Kubelet()
+    kubelet.machines = 1
+    helm("install")
+    wait_for_pods(3)
+    wait_for("the first node", lambda: Path("data-ottla-0/data").exists())
+    # The storage class of a laptop may bind a claim before its pod has a machine.
+    api("PATCH", "/persistentvolumeclaims/data-ottla-1", {"spec": {"volumeName": "local-1"}})
+    helm(UPGRADE, nodes=1)
+    kubelet.wait_for_ready(1)
+    kubelet.pods["ottla-0"].admin("topics --create --topic orders")
+    helm("upgrade --dry-run=server", nodes=1)
+
+    print("Without its pod, a bound claim may hold anything.")
+    run("helm", "uninstall", "ottla")
+    wait_for_pods(0)
+    assert_refused("delete the claims", "install", nodes=1)
+    assert kubectl("delete pvc data-ottla-1")
+    helm(UPGRADE, nodes=1)
+    kubelet.wait_for_ready(1)
+    assert "orders" in kubelet.pods["ottla-0"].admin("topics --list")
+
+
 if __name__ == "__main__":
     isolate()
-    {it.__name__: it for it in [updates, scaling]}[sys.argv[2]]()
+    {it.__name__: it for it in [updates, scaling, corrections, laptop]}[sys.argv[2]]()

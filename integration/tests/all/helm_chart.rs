@@ -66,6 +66,18 @@ fn kubernetes_removes_only_drained_brokers() {
     run_with_control_plane("scaling");
 }
 
+#[test]
+#[ignore = "full"]
+fn kubernetes_mends_a_failed_install_that_is_corrected() {
+    run_with_control_plane("corrections");
+}
+
+#[test]
+#[ignore = "full"]
+fn kubernetes_runs_one_node_where_three_did_not_fit() {
+    run_with_control_plane("laptop");
+}
+
 fn run_with_control_plane(scenario: &str) {
     for name in ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"] {
         require(name);

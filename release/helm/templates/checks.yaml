@@ -69,8 +69,15 @@
 {{- end }}
 
 {{- /* The volumes tell the size of the quorum also after an uninstall or a `kubectl scale`. */}}
-{{- if and (eq (int .Values.nodes) 1) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" $name)) }}
-{{- fail (printf "set nodes=3: the volume claim data-%s-1 belongs to a cluster of three, in which one node has no quorum" $name) }}
+{{- if eq (int .Values.nodes) 1 }}
+{{- $current := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $settings := dig "spec" "template" "metadata" "annotations" "ottla/server.properties" "" $current }}
+{{- $isAlone := regexMatch `(?m)^controller\.quorum\.voters=[^,\n]+$` $settings }}
+{{- range $id := list 1 2 }}
+{{- if and (not $isAlone) (include "ottla.hasData" (list $ $id)) }}
+{{- fail (printf "set nodes=3: the volume claim data-%s-%d belongs to a cluster of three, in which one node has no quorum. To start anew without its data, uninstall, and delete the claims of all nodes" $name $id) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- if and (gt (int .Values.nodes) 1) (not .Values.allowOutage) }}

@@ -6,6 +6,12 @@ The second unregisters them when their pods have stopped. Both can be repeated.
 {{- $current := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $former := max (dig "spec" "replicas" 0 $current) (int .Values.shrinkFrom) }}
 {{- $leaving := untilStep (int (max 3 .Values.nodes)) (int $former) 1 | reverse }}
+{{- /* A broker that has never run has no replicas, and a cluster that has not come up cannot say so. */}}
+{{- if and $leaving (include "ottla.isStalled" .) }}
+{{- range $id := $leaving }}
+{{- if not (include "ottla.hasData" (list $ $id)) }}{{ $leaving = without $leaving $id }}{{ end }}
+{{- end }}
+{{- end }}
 {{- if $leaving }}
 {{- range $step, $hook := dict "drain" "pre-upgrade" "unregister" "post-upgrade" }}
 ---

@@ -6,6 +6,8 @@ kind: StatefulSet
 metadata:
   name: {{ include "ottla.name" . }}
   labels: {{- include "ottla.labels" . | nindent 4 }}
+  annotations:
+    ottla/values: {{ include "ottla.valuesChecksum" . | quote }}
 spec:
   replicas: {{ .Values.nodes }}
   serviceName: {{ include "ottla.name" . }}-nodes
