@@ -35,8 +35,8 @@ macro_rules! page_tests {
 
 page_tests! {
     backup clusters configure connect deploy durability groups http install kafka kubernetes
-    mirror monitoring postgres queues schemas security start streams testing topics transactions
-    troubleshooting upgrade
+    mirror monitoring postgres queues recipes schemas security start streams testing topics
+    transactions troubleshooting upgrade
 }
 
 /// Runs the pages that have no test of their own, so that a new page cannot be forgotten.
