@@ -17,6 +17,8 @@ use crate::kit::{Stop, aligned, counted};
 
 /// The most topics that one request names.
 const TOPICS_PER_REQUEST: usize = 200;
+/// The most topics that a note names.
+const MAX_LISTED: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Shorter waits are usual while leaders begin their new epochs.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -32,6 +34,7 @@ impl Command<'_> {
         let mut lines = describe_plan(&plan);
         lines.extend((!plan.topics.is_empty()).then(|| describe_capacity(&capacity)));
         lines.extend(describe_adoption(&adoption));
+        let only_here = std::mem::take(&mut adoption.only_here);
         let mut has_failed =
             !adoption.refused.is_empty() || plan.skipped.iter().any(|it| it.is_error);
         let mut unfinished = Vec::new();
@@ -63,6 +66,7 @@ impl Command<'_> {
         value["capacity"] = json!(capacity);
         value["adopted"] = json!(adoption.topics);
         value["refused"] = json!(adoption.refused);
+        value["only_here"] = json!(only_here);
         value["waiting_for"] = json!(unfinished);
         Ok(Report { value, lines, has_failed })
     }
@@ -90,6 +94,7 @@ impl Command<'_> {
             let page = self.send(request, AdoptAction::Compare { from }).await?;
             all.topics.extend(page.topics);
             all.refused.extend(page.refused);
+            all.only_here = page.only_here;
             all.next = page.next;
         }
         Ok(all)
@@ -180,6 +185,16 @@ fn describe_adoption(plan: &AdoptionPlan) -> Vec<String> {
     }
     for topic in &plan.topics {
         lines.extend(topic.notes.iter().map(|note| format!("Note: {}: {note}.", topic.name)));
+    }
+    if !plan.only_here.is_empty() {
+        let mut names = Vec::from_iter(plan.only_here.iter().take(MAX_LISTED).cloned()).join(", ");
+        if plan.only_here.len() > MAX_LISTED {
+            names += &format!(" and {} more", plan.only_here.len() - MAX_LISTED);
+        }
+        lines.push(format!(
+            "Note: only this cluster has {names}. If the source has deleted such a topic, delete \
+             it here too, or a mirror in the other direction will bring it back."
+        ));
     }
     lines.extend(describe_refused(plan));
     lines

@@ -15,9 +15,9 @@ use super::poll::{Discovered, Poller};
 use crate::groups;
 use crate::list_offsets::{EARLIEST, LATEST, offsets};
 use crate::machine::Offsets;
-use crate::machine::compare::Comparer;
+use crate::machine::compare::{Comparer, withheld_offsets};
 use crate::machine::ends::LocalOffsets;
-use crate::machine::offsets::Snapshot;
+use crate::machine::offsets::{Snapshot, Targets};
 use crate::machine::writes::{UNSEEN_PAUSE_MS, WINDOW_MS};
 
 /// The least distance between two timestamps that are looked up in a partition.
@@ -123,10 +123,15 @@ impl Poller {
         local: &LocalOffsets,
     ) -> Vec<Difference> {
         let mut all = status.topic_differences();
+        let state = self.state.borrow();
+        // Without the source, nothing would show that a group has since moved on here.
+        if let Some(source) = source.filter(|_| state.source.is_some()) {
+            let targets = Targets::all(&self.local.host.image(), &self.name);
+            all.extend(withheld_offsets(source, &targets, &state.local_groups, &state.copied));
+        }
         if status.state == MirrorState::Promoted {
             return all;
         }
-        let state = self.state.borrow();
         all.extend(state.discovered.iter().cloned());
         all.extend(state.queue_settings.values().flat_map(|it| it.differences.clone()));
         let Some(source) = source else {

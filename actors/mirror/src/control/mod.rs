@@ -34,6 +34,7 @@ use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{
     Child, ExitNotice, LastResort, ReplyPort, Supervisor, monotonic_ms, run_interval, tell, timeout,
 };
+use ottla_wire::base::{BrokerId, TopicPartition};
 use parking_lot::Mutex;
 use serde::Serialize;
 use uuid::Uuid;
@@ -64,6 +65,12 @@ pub trait Host: Send + Sync {
 
     /// Whether the broker enforces ACLs.
     fn has_authorizer(&self) -> bool;
+
+    /// The in-sync replica of `partition` with the least room for copies, and that room in bytes.
+    fn least_room<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
+    ) -> LocalBoxFuture<'a, Option<(BrokerId, u64)>>;
 
     /// Changes the metadata, and returns once the image shows the result.
     fn change(&self, change: MirrorChange) -> LocalBoxFuture<'_, Result<MirrorOutcome, ApiError>>;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
 use ottla_client::ClientError;
+use ottla_coordinator::group::COPY_RENEWAL_MS;
 use ottla_metadata::mirror::GroupPosition;
 use ottla_wire::base::TopicPartition;
 
@@ -21,6 +22,14 @@ const GROUPS_PER_STEP: usize = 500;
 /// For how long the source must lack a group before its copy is deleted. Offsets also vanish with
 /// their topic, whose copy then stops within this time and keeps them.
 const DELETION_DELAY_MS: u64 = 10_000;
+
+fn by_topic(positions: &Positions) -> Vec<Positions> {
+    let part = |topic: String| {
+        let of_topic = positions.iter().filter(|(at, _)| *at.topic == *topic);
+        of_topic.map(|(at, it)| (at.clone(), it.clone())).collect()
+    };
+    topics_of(positions.keys()).into_iter().map(part).collect()
+}
 
 impl Poller {
     /// Applies the waiting snapshot, unless a copy still holds it up.
@@ -43,6 +52,11 @@ impl Poller {
         let mut applied_ms = self.applied_ms.lock().await;
         let is_latest = snapshot.read_at_ms >= *applied_ms;
         *applied_ms = snapshot.read_at_ms.max(*applied_ms);
+        let renews = snapshot.read_at_ms >= self.state.borrow().renewal_due_ms;
+        if renews {
+            let due_ms = snapshot.read_at_ms + COPY_RENEWAL_MS.unsigned_abs();
+            self.state.borrow_mut().renewal_due_ms = due_ms;
+        }
         for step in snapshot.groups.chunks(GROUPS_PER_STEP) {
             let mut fetched = groups::read_local(&self.local.admin, step).await;
             let targets = &Targets::of(&self.local.host.image(), &self.name, &snapshot.ends);
@@ -54,7 +68,12 @@ impl Poller {
                         Ok(fetched) if group.is_share => {
                             self.apply_queue(&group, fetched, targets, is_latest).await
                         }
-                        Ok(fetched) => self.apply_group(&group, fetched, targets, is_latest).await,
+                        Ok(fetched) => {
+                            if renews {
+                                self.renew(&group, &fetched, targets).await;
+                            }
+                            self.apply_group(&group, fetched, targets, is_latest).await
+                        }
                         Err(error) => LocalGroup {
                             failure: Some(format!("its offsets here cannot be read: {error}")),
                             ..LocalGroup::default()
@@ -64,6 +83,18 @@ impl Poller {
                 }
             });
             stream::iter(writes).buffer_unordered(CONCURRENT_GROUPS).collect::<()>().await;
+        }
+    }
+
+    /// Commits the unchanged offsets of a group again. The next renewal repeats one that fails.
+    async fn renew(&self, group: &Group, fetched: &Fetched, targets: &Targets) {
+        let positions = targets.to_renew(group, &fetched.positions, &fetched.copied);
+        if positions.is_empty() || !matches!(self.write(group, &positions).await, Ok(false)) {
+            return;
+        }
+        // Its members here keep only the offsets of the topics that they subscribe to.
+        for part in by_topic(&positions) {
+            _ = self.write(group, &part).await;
         }
     }
 
@@ -83,17 +114,13 @@ impl Poller {
         writes.retain(|at, position| is_latest || here.offsets.get(at) < Some(&position.offset));
         let mut parts = vec![writes];
         while let Some(part) = parts.pop().filter(|it| !it.is_empty()) {
-            let topics = topics_of(part.keys());
             match self.write(group, &part).await {
                 Ok(true) => {
                     here.offsets.extend(LocalGroup::with(&part).offsets);
                     self.state.borrow_mut().copied.on_written(group, part);
                 }
                 // Its members here may subscribe to only some of the topics.
-                Ok(false) if topics.len() > 1 => parts.extend(topics.iter().map(|topic| {
-                    let of_topic = part.iter().filter(|(at, _)| *at.topic == **topic);
-                    of_topic.map(|(at, it)| (at.clone(), it.clone())).collect()
-                })),
+                Ok(false) if topics_of(part.keys()).len() > 1 => parts.extend(by_topic(&part)),
                 Ok(false) => {
                     let why = "stop its members in this cluster until its offsets are copied";
                     here.failure = Some(why.to_owned());

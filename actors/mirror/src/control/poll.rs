@@ -37,6 +37,8 @@ const MAX_IDLE_PAUSE_MS: u64 = 4_000;
 /// Settings are most of a poll's bytes, so the time between their reads grows with the topics.
 const SETTINGS_MS_PER_TOPIC: u64 = 200;
 const MAX_SETTINGS_MS: u64 = 60_000;
+/// How long the source may take to describe its own mirrors.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Follows the source of one mirror.
 pub(super) struct Poller {
@@ -71,6 +73,8 @@ pub(super) struct State {
     /// The snapshot that waits for the copies. A newer one would have to wait longer.
     pub(super) pending: Option<Rc<Snapshot>>,
     pub(super) offsets_read_at_ms: Option<u64>,
+    /// When the unchanged offsets are next committed again.
+    pub(super) renewal_due_ms: u64,
     pub(super) ends: SourceEnds,
     pub(super) writes: Writes,
     pub(super) stalls: Stalls,
@@ -324,15 +328,41 @@ impl Poller {
     /// Stops watching the promoted topics that the source now copies from here. Their new records
     /// would look like those of a forgotten producer.
     async fn forget_returned(&self, source: &Source, found: &mut Comparison) {
-        const LIMIT: Duration = Duration::from_secs(2);
         if !found.overtaken.is_subset(&self.state.borrow().returned) {
-            let copies = ottla_runtime::timeout(LIMIT, self.local.copies_in(source)).await;
+            let copies =
+                ottla_runtime::timeout(DESCRIBE_TIMEOUT, self.local.copies_in(source)).await;
             self.state.borrow_mut().returned.extend(copies.unwrap_or_default());
         }
         let state = &mut *self.state.borrow_mut();
         state.returned.retain(|name| found.overtaken.contains(name));
         state.ends.retain_topics(|name| !state.returned.contains(name));
         found.promoted.retain(|at| !state.returned.contains(&*at.topic));
+    }
+
+    /// Reports the promoted topics that have gone back to the source, where their applications now
+    /// write without a copy here.
+    async fn unfollowed(&self, source: &Source, found: &Comparison) -> Vec<Difference> {
+        let gone_back = found.in_both.iter().filter(|(name, is_recreated)| {
+            **is_recreated || self.state.borrow().returned.contains(*name)
+        });
+        let mut names = Vec::from_iter(gone_back.map(|(name, _)| name));
+        if !names.is_empty() {
+            let copies =
+                ottla_runtime::timeout(DESCRIBE_TIMEOUT, self.local.copies_in(source)).await;
+            names.retain(|name| copies.as_ref().is_some_and(|it| !it.contains(*name)));
+        }
+        let what =
+            "is promoted here, and writable in the source again: the mirror does not copy it";
+        let advice = format!(
+            "if the source has all its records, delete it here to copy it afresh; or leave it out \
+             with `ottla mirror update {} --exclude-topic`",
+            self.name
+        );
+        let difference = |name: &String| {
+            let missing = Difference::of_topic(DifferenceKind::MissingTopics, name, what);
+            missing.attention(Attention::Warning).advice(advice.clone())
+        };
+        names.into_iter().map(difference).collect()
     }
 
     /// Records the topics that a paused mirror has `found`, but does not create.
@@ -360,6 +390,7 @@ impl Poller {
         let image = self.local.host.image();
         let deleted = found.deleted.iter().filter(|it| image.topic(&it.entry.name).is_none());
         let mut differences = Vec::from_iter(deleted.map(|it| it.difference()));
+        differences.extend(Box::pin(self.unfollowed(source, found)).await);
         match self.sync_acls(source).await {
             Ok(only_here) => differences.extend(only_here),
             Err(error) => {

@@ -9,7 +9,7 @@ use ottla_wire::base::{Bug, TopicPartition};
 
 use super::Offsets;
 use super::ends::LocalOffsets;
-use super::offsets::{Group, LocalGroup, Snapshot};
+use super::offsets::{CopiedOffsets, Group, LocalGroup, Position, Snapshot, Targets};
 use super::queues;
 use super::stalls::{STALL_MS, Stalls};
 use super::writes::Writes;
@@ -38,6 +38,45 @@ pub(crate) fn topics_of<'a>(
 ) -> Vec<String> {
     let topics: BTreeSet<&str> = partitions.into_iter().map(|at| &*at.topic).collect();
     topics.into_iter().map(str::to_owned).collect()
+}
+
+/// The groups whose late commits in promoted topics are not copied, only because another promoted
+/// topic has diverged. `targets` include the topics that take no offsets for that reason.
+pub(crate) fn withheld_offsets(
+    source: &Snapshot,
+    targets: &Targets,
+    local_groups: &BTreeMap<String, LocalGroup>,
+    copied: &CopiedOffsets,
+) -> Vec<Difference> {
+    let diverged = targets.diverged(&source.ends);
+    let Some(cause) = diverged.first() else { return Vec::new() };
+    let differences = source.groups.iter().filter_map(|group| {
+        let local = local_groups.get(&group.id)?;
+        let withheld = group.positions.iter().filter_map(|(at, Position { offset, .. })| {
+            let here = *local.offsets.get(at)?;
+            let is_withheld = targets.0.contains_key(&at.topic)
+                && !targets.is_copy(at)
+                && !diverged.contains(&*at.topic)
+                && here < *offset
+                && copied.is_untouched(&group.id, at, here);
+            is_withheld.then(|| (at, format!("{at} ({offset} there, {here} here)")))
+        });
+        let (partitions, described): (Vec<_>, Vec<_>) = withheld.unzip();
+        let what = format!(
+            "would repeat records: {}. Its last commits are not copied, because their output may \
+             be among the records of {cause} that only the source has",
+            abbreviate(&described)
+        );
+        let advice = format!(
+            "unless it writes to such a topic, set its offsets with `ottla consumer-groups \
+             --reset-offsets --group {} --topic TOPIC:PARTITION --to-offset OFFSET --execute`",
+            group.id
+        );
+        let topics = Some(topics_of(partitions)).filter(|it| !it.is_empty())?;
+        let found = Difference::of_group(Kind::Offsets, &group.id, topics, what);
+        Some(found.attention(Attention::Warning).advice(advice))
+    });
+    differences.collect()
 }
 
 impl Comparer<'_> {

@@ -86,6 +86,8 @@ pub(crate) struct Comparison {
     pub(crate) promoted: Vec<TopicPartition>,
     /// The promoted topics whose source has a higher leader epoch, as after an adoption there.
     pub(crate) overtaken: BTreeSet<String>,
+    /// The selected promoted topics that both clusters have, and whether the source's is a new one.
+    pub(crate) in_both: BTreeMap<String, bool>,
     /// The selected topics that were promoted and then deleted here.
     pub(crate) deleted: Vec<Deleted>,
     /// The topics of which the source keeps a part in remote storage.
@@ -221,7 +223,12 @@ impl Discovery {
                     if is_overtaken {
                         out.overtaken.insert(name.to_owned());
                     }
-                    if image.topic_by_id(entry.id).is_none() && filter.selects(name) {
+                    if is_missing || !filter.selects(name) {
+                        continue;
+                    }
+                    if image.topic_by_id(entry.id).is_some() {
+                        out.in_both.insert(name.to_owned(), is_recreated);
+                    } else {
                         let entry = Arc::clone(entry);
                         out.deleted.push(Deleted {
                             entry,

@@ -112,6 +112,11 @@ pub(crate) struct Targets(pub(super) BTreeMap<TopicName, Target>);
 impl Targets {
     /// The topics of a mirror that can take offsets which were read before the source's `ends`.
     pub(crate) fn of(image: &MetadataImage, mirror: &str, ends: &Offsets) -> Self {
+        Self::all(image, mirror).without_diverged(ends)
+    }
+
+    /// The topics of a mirror that take offsets unless one has diverged.
+    pub(crate) fn all(image: &MetadataImage, mirror: &str) -> Self {
         let topics = image.topics_of_mirror(mirror).filter(|it| image.topic_by_id(it.id).is_some());
         let targets = topics.filter_map(|topic| {
             let target = match (topic.state, &topic.cut_over) {
@@ -121,19 +126,45 @@ impl Targets {
             };
             Some((topic.name.clone(), target))
         });
-        Self(targets.collect()).without_diverged(ends)
+        Self(targets.collect())
+    }
+
+    /// The promoted topics of which the source, with these `ends`, has further records.
+    pub(super) fn diverged<'a>(&self, ends: &'a Offsets) -> BTreeSet<&'a str> {
+        let diverged = ends.iter().filter(|(at, end)| match self.0.get(&at.topic) {
+            Some(Target::Promoted(offsets)) => {
+                *end > offsets.get(at.partition as usize).unwrap_or(&0)
+            }
+            _ => false,
+        });
+        diverged.map(|(at, _)| &*at.topic).collect()
     }
 
     /// Records that only the source has may be the output of any late commit, so then none counts.
     pub(super) fn without_diverged(mut self, ends: &Offsets) -> Self {
-        let has_diverged = ends.iter().any(|(at, end)| match self.0.get(&at.topic) {
-            Some(Target::Promoted(offsets)) => {
-                end > offsets.get(at.partition as usize).unwrap_or(&0)
-            }
-            _ => false,
-        });
+        let has_diverged = !self.diverged(ends).is_empty();
         self.0.retain(|_, target| !has_diverged || matches!(target, Target::Copy));
         self
+    }
+
+    /// The positions that `group` has here too, and that must be committed again so that they do
+    /// not expire while the source keeps them. `copied` are those that a mirror has set.
+    pub(crate) fn to_renew(
+        &self,
+        group: &Group,
+        local: &Positions,
+        copied: &Positions,
+    ) -> Positions {
+        let mut positions = group.positions.clone();
+        positions.retain(|at, position| {
+            let is_due = match self.0.get(&at.topic) {
+                Some(Target::Copy) => true,
+                Some(Target::Promoted(_)) => group.is_active() && copied.contains_key(at),
+                None => false,
+            };
+            is_due && local.get(at) == Some(position)
+        });
+        positions
     }
 
     pub(crate) fn is_copy(&self, partition: &TopicPartition) -> bool {
@@ -175,6 +206,11 @@ impl CopiedOffsets {
             }
         }
         writes
+    }
+
+    /// Whether `here` is still the offset of `group` on which both clusters last agreed.
+    pub(super) fn is_untouched(&self, group: &str, partition: &TopicPartition, here: i64) -> bool {
+        self.0.get(group).and_then(|it| it.get(partition)) == Some(&here)
     }
 
     pub(crate) fn on_written(&mut self, group: &Group, written: Positions) {

@@ -11,7 +11,7 @@ use ottla_wire::codec::text;
 use uuid::Uuid;
 
 use super::Offsets;
-use super::compare::Comparer;
+use super::compare::{Comparer, withheld_offsets};
 use super::discovery::{DELETION_DELAY_MS, Discovery, settings_to_copy};
 use super::ends::LocalOffsets;
 use super::filter::Filter;
@@ -140,6 +140,48 @@ fn a_late_commit_applies_only_while_neither_cluster_has_moved_on() {
     assert!(is_written(&promoted(20), 15, 10));
     assert!(!is_written(&promoted(20), 15, 0), "a reset here");
     assert!(!is_written(&promoted(21), 15, 10));
+}
+
+#[test]
+fn a_late_commit_that_another_topic_withholds_is_reported() {
+    let mut targets = targets(Target::Promoted(vec![20]));
+    targets.0.insert("canary".into(), Target::Promoted(vec![0]));
+    let mut copied = CopiedOffsets::default();
+    copied.on_written(&billing(10), billing(10).positions);
+    let withheld = |canary_end, orders_end, here| {
+        let mut ends = at(orders_end);
+        ends.insert(TopicPartition::new("canary", 0), canary_end);
+        let source = Snapshot { groups: vec![billing(20)], ends, ..Snapshot::default() };
+        let local = [("billing".to_owned(), LocalGroup::with(&billing(here).positions))].into();
+        withheld_offsets(&source, &targets, &local, &copied)
+    };
+    assert!(withheld(1, 20, 10)[0].what.contains("orders-0 (20 there, 10 here)"));
+    assert!(withheld(0, 20, 10).is_empty(), "nothing has diverged");
+    assert!(withheld(1, 20, 12).is_empty(), "the group has moved on here");
+    assert!(withheld(1, 21, 10).is_empty(), "its own topic has diverged, which is reported");
+}
+
+#[test]
+fn unchanged_offsets_are_renewed_while_the_source_is_in_charge_of_them() {
+    let (same, none) = (billing(8).positions, Positions::new());
+    let (copy, promoted) = (targets(Target::Copy), targets(Target::Promoted(vec![8])));
+    let active = Group { state: "Stable".to_owned(), ..billing(8) };
+    assert_eq!(copy.to_renew(&billing(8), &same, &none), same);
+    assert_eq!(copy.to_renew(&billing(9), &same, &same), none);
+    assert_eq!(promoted.to_renew(&active, &same, &same), same);
+    assert_eq!(promoted.to_renew(&active, &same, &none), none);
+    assert_eq!(promoted.to_renew(&billing(8), &same, &same), none);
+}
+
+#[test]
+fn a_promoted_topic_that_the_source_has_created_again_is_noticed() {
+    let orders = MetadataRecord::Topic(TopicRecord { name: "orders".into(), topic_id: ID });
+    let image = image(TopicState::Promoted).apply(&[orders]).unwrap().0;
+    for (id, is_recreated) in [(ID, false), (Uuid::from_u128(9), true)] {
+        let topics = [listed("orders").with_topic_id(id)];
+        let found = Discovery::default().on_metadata(0, &image, "old", &filter(), &topics);
+        assert_eq!(found.in_both["orders"], is_recreated);
+    }
 }
 
 fn local(end: i64, stable: i64) -> LocalOffsets {

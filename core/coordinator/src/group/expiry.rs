@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::{Tick, TopicId, TopicName};
+use ottla_wire::base::{COPIED_OFFSET_EPOCH, Tick, TopicId, TopicName};
 
 use super::coordinator::Timer;
 use super::offsets::tombstone;
@@ -13,6 +13,10 @@ use super::{
     Call, CommittedOffset, DeletedTopic, GroupCoordinator, GroupId, GroupRecord, GroupState,
     GroupType, OffsetKey, Outputs, Request, Waiter,
 };
+
+/// How often a mirror commits an unchanged offset again. Its group may have members in the source,
+/// where the offset does not age.
+pub const COPY_RENEWAL_MS: i64 = 10 * 60_000;
 
 impl GroupCoordinator {
     /// Removes expired offsets, and groups that are empty and have none left.
@@ -237,6 +241,14 @@ impl ExpiryRule {
             return now_ms >= expires;
         }
         let since = match self {
+            // A copy was in use until its next renewal was due, and one may have been late.
+            _ if offset.leader_epoch == COPIED_OFFSET_EPOCH => {
+                let in_use_until = offset.commit_timestamp.saturating_add(2 * COPY_RENEWAL_MS);
+                match self {
+                    Self::Emptied(Some(since)) | Self::Unused(since) => in_use_until.max(*since),
+                    Self::Emptied(None) | Self::Committed => in_use_until,
+                }
+            }
             Self::Emptied(Some(since)) => *since,
             Self::Unused(since) => offset.commit_timestamp.max(*since),
             Self::Emptied(None) | Self::Committed => offset.commit_timestamp,

@@ -55,6 +55,7 @@ pub use cluster::{Cluster, Topic};
 pub use consumer::{Assignor, TopicFilter};
 pub use coordinator::{GroupCoordinator, GroupSettings};
 pub use engine_run::EngineRun;
+pub use expiry::COPY_RENEWAL_MS;
 pub use lag::{Aborted, Lag, LagOffsets, Scan};
 pub use member_memory::MemberMemory;
 pub use records::{

@@ -19,7 +19,7 @@ pub struct GroupView {
     pub state: GroupState,
     /// The number of members.
     pub members: usize,
-    /// The subscribed topics; empty for a classic group.
+    /// The subscribed topics, as far as they are known.
     pub topics: Vec<TopicName>,
     /// The committed offsets: topic, partition and the next offset to read.
     pub offsets: Vec<(TopicName, i32, Offset)>,
@@ -53,7 +53,8 @@ impl GroupCoordinator {
             }
             None => {
                 let group = &self.groups[id];
-                (GroupType::Classic, group.state, group.members.len(), Vec::new())
+                let topics = group.subscribed_topics.iter().flatten().cloned().collect();
+                (GroupType::Classic, group.state, group.members.len(), topics)
             }
         };
         GroupView {

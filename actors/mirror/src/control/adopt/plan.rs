@@ -173,7 +173,15 @@ impl Local {
         let mut results =
             stream::iter(begun.map(|(_, comparison)| comparison)).buffered(CONCURRENT_TOPICS);
         let mut names = both.iter().map(|(it, _)| it.name.to_string());
-        let mut plan = AdoptionPlan::default();
+        let theirs: BTreeSet<_> =
+            metadata.topics.iter().filter_map(|it| Some(it.name.as_ref()?.as_str())).collect();
+        let ours = image.topics().filter(|it| filter.selects(&it.name) && !is_reserved(&it.name));
+        let only_here = ours.filter(|it| {
+            let is_copy = image.mirrored_topic(it.id).is_some_and(|it| it.state.is_copy());
+            !is_copy && !theirs.contains(&*it.name) && !it.name.starts_with("diverged.")
+        });
+        let only_here = only_here.map(|it| it.name.to_string()).collect();
+        let mut plan = AdoptionPlan { only_here, ..AdoptionPlan::default() };
         let mut topics = Vec::new();
         while let Some(result) = results.next().await
             && let Some(name) = names.next()
@@ -235,8 +243,9 @@ impl Local {
         let evidence = histories.iter().map(|it| it.evidence).max().unwrap_or_default();
         if !are_related && !matches!(evidence, Evidence::Same | Evidence::Empty) {
             return Err(refusal(
-                "it has another history than the source's topic: delete it here, or leave it out \
-                 with --exclude-topic",
+                "it has another history than the source's topic, so its records exist nowhere \
+                 else: save them with `ottla cat` and delete it here, or leave it out with \
+                 --exclude-topic",
             ));
         }
         let has_tail = partitions.iter().any(|it| it.local_end > it.common_end);

@@ -29,6 +29,9 @@ const OFFSET_HEADER: &str = "ottla.diverged.offset";
 const CHUNK_BYTES: i32 = 1 << 20;
 /// The most reads with which the records of a partition are counted.
 const COUNTED_CHUNKS: usize = 8;
+/// A partition uses this fraction of the free space before it asks again, because other partitions
+/// and producers write meanwhile.
+const ROOM_DIVISOR: u64 = 16;
 const PRODUCE_TIMEOUT_MS: i32 = 4_000;
 /// The last version of Produce with topic names.
 const PRODUCE_BY_NAME: i16 = 12;
@@ -174,6 +177,7 @@ impl Local {
         if tail.remaining() > 0 && self.host.image().topic(saved_as).is_some() {
             tail.next = tail.next.max(self.saved_end(&target).await.map_err(failed)?);
         }
+        let mut allowance = 0;
         while tail.remaining() > 0 {
             let mut from = tail.next;
             let batches = tail.read().await?;
@@ -183,11 +187,28 @@ impl Local {
                 let packed = packed.map_err(|it| log.error(it))?.map_err(|it| log.error(it))?;
                 let Some((batch, next)) = packed else { break };
                 self.create_like(topic, saved_as).await?;
+                let bytes = batch.len() as u64;
+                if allowance < bytes {
+                    allowance = self.allowance(&target, bytes).await?;
+                }
+                allowance -= bytes;
                 self.append(&target, batch).await.map_err(failed)?;
                 from = next;
             }
         }
         Ok(())
+    }
+
+    /// How much may be appended to `target` now, which is at least `bytes`. These appends are
+    /// ordinary Produce requests, which the brokers would let take the producers' space.
+    async fn allowance(&self, target: &TopicPartition, bytes: u64) -> Result<u64, ApiError> {
+        match self.host.least_room(target).await {
+            Some((broker, room)) if room < bytes => Err(refusal(format!(
+                "saving {target} is paused: the rest of the disk of broker {broker} is kept for \
+                 producers"
+            ))),
+            known => Ok(known.map_or(0, |(_, room)| room / ROOM_DIVISOR).max(bytes)),
+        }
     }
 
     /// The former offset after that of the last saved record.

@@ -40,6 +40,23 @@ fn offsets_of_a_group_expire_from_when_it_was_left() {
 }
 
 #[test]
+fn a_copied_offset_is_kept_for_the_whole_retention_after_its_last_renewal_was_due() {
+    let mut harness = Harness::new();
+    let member = harness.stable_one();
+    assert_eq!(harness.machine().scan_groups(None, 1)[0].topics, ["t".into()]);
+    harness.leave(&[(&member, None)]);
+    let mut request = committing(GROUP, "", -1, "t", 1);
+    request.topics[0].partitions[0].committed_leader_epoch = ottla_wire::base::COPIED_OFFSET_EPOCH;
+    harness.call("c", Request::Commit(request.clone()));
+    harness.advance(WEEK / 2);
+    harness.call("c", Request::Commit(request));
+    harness.advance(WEEK + COPY_RENEWAL_MS.unsigned_abs());
+    assert_eq!(harness.fetch_all(false).unwrap().len(), 1);
+    harness.advance(2 * COPY_RENEWAL_MS.unsigned_abs());
+    assert_eq!(harness.state(), GroupState::Dead);
+}
+
+#[test]
 fn old_clients_set_the_offset_retention() {
     let mut harness = Harness::new();
     let mut request = committing(GROUP, "", -1, "t", 1);
