@@ -17,6 +17,7 @@ pub mod controller;
 pub mod coordinator;
 mod dead_letters;
 pub mod group;
+mod health;
 pub mod interbroker;
 mod lifecycle;
 pub mod login;

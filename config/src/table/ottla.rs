@@ -43,6 +43,15 @@ pub(super) static KEYS: &[Definition] = &[
         .between(100, 86_400_000)
         .cluster_wide(),
     key(
+        "ottla.balancer.max.disk.percent",
+        Kind::Int,
+        "How full the balancer makes a disk. It goes further only where other programs fill the \
+         disk, and the logs can still double.",
+    )
+    .default("80")
+    .between(1, 100)
+    .cluster_wide(),
+    key(
         "ottla.balancer.mode",
         Kind::String,
         "Which replicas move by themselves. off: none. heal: those on dead brokers, in shared \

@@ -13,6 +13,7 @@ const DEAD_BROKER_MS: &str = "ottla.balancer.dead.broker.ms";
 const SETTLE_MS: &str = "ottla.balancer.settle.ms";
 const INTERVAL_MS: &str = "ottla.balancer.interval.ms";
 const EXCLUDED_TOPICS: &str = "ottla.balancer.excluded.topics";
+pub(crate) const MAX_DISK_PERCENT: &str = "ottla.balancer.max.disk.percent";
 
 /// The longest time between rounds while replicas are moving.
 pub(crate) const BUSY_INTERVAL_MS: u64 = 1_000;
@@ -53,18 +54,19 @@ pub struct Config {
     pub(crate) dead_broker_ms: u64,
     pub(crate) settle_ms: u64,
     pub(crate) interval_ms: u64,
+    pub(crate) max_disk_percent: u64,
     excluded_topics: BTreeSet<String>,
 }
 
 impl Config {
     /// The features by which a node registers the values in its static settings.
     pub fn features(settings: &Settings) -> impl Iterator<Item = (String, i16, i16)> {
-        [MODE, DEAD_BROKER_MS, SETTLE_MS, INTERVAL_MS, EXCLUDED_TOPICS].into_iter().filter_map(
-            |key| {
-                let (text, _) = settings.values().given(key)?;
-                Some((format!("{key}={text}"), 1, 1))
-            },
-        )
+        let keys =
+            [MODE, DEAD_BROKER_MS, SETTLE_MS, INTERVAL_MS, EXCLUDED_TOPICS, MAX_DISK_PERCENT];
+        keys.into_iter().filter_map(|key| {
+            let (text, _) = settings.values().given(key)?;
+            Some((format!("{key}={text}"), 1, 1))
+        })
     }
 
     /// Reads the settings from the metadata.
@@ -78,6 +80,7 @@ impl Config {
             dead_broker_ms,
             settle_ms: longest(image, SETTLE_MS).min(dead_broker_ms),
             interval_ms: longest(image, INTERVAL_MS).min(dead_broker_ms.max(BUSY_INTERVAL_MS)),
+            max_disk_percent: number(image, MAX_DISK_PERCENT, u64::min),
             excluded_topics: excluded.map(|name| name.trim().to_owned()).collect(),
         }
     }
@@ -92,10 +95,15 @@ impl Config {
 
 /// The longest time that is set for `key`, or else its default.
 fn longest(image: &MetadataImage, key: &str) -> u64 {
+    number(image, key, u64::max)
+}
+
+/// The number that `choose` prefers among those that are set for `key`, or else its default.
+fn number(image: &MetadataImage, key: &str, choose: fn(u64, u64) -> u64) -> u64 {
     let definition = ottla_config::broker(key).expect("the key is defined");
-    let millis = |text: &str| definition.parse(text).ok()?.to_string().parse::<u64>().ok();
-    let set = values(image, key).into_iter().filter_map(millis).max();
-    set.or_else(|| millis(definition.default?)).expect("the key has a default")
+    let parse = |text: &str| definition.parse(text).ok()?.to_string().parse::<u64>().ok();
+    let set = values(image, key).into_iter().filter_map(parse).reduce(choose);
+    set.or_else(|| parse(definition.default?)).expect("the key has a default")
 }
 
 /// The values of `key` that count. Those of fenced brokers do only if no other node has one, so

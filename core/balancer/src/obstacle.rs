@@ -8,6 +8,8 @@ use ottla_metadata::reports::ReportedObstacle;
 use ottla_placement::{Obstacle as PlanObstacle, Reason};
 use ottla_wire::base::TopicPartition;
 
+use crate::config::MAX_DISK_PERCENT;
+
 /// The maximum number of listed obstacles of one kind.
 const MAX_PER_KIND: usize = 3;
 
@@ -116,6 +118,9 @@ impl fmt::Display for Obstacle {
                 "the new replica of {partition} is not catching up: check its brokers, or raise \
                  ottla.reassignment.rate above its traffic"
             ),
+            Self::Plan(obstacle @ PlanObstacle::NoRoom { .. }) if self.is_alert() => {
+                write!(f, "{obstacle}: start it, add a broker, or raise {MAX_DISK_PERCENT}")
+            }
             Self::Plan(obstacle) if self.is_alert() => {
                 write!(f, "{obstacle}: start it, or add a broker")
             }

@@ -38,7 +38,8 @@ impl<'a> Survey<'a> {
         config: &'a Config,
         brokers: &mut Brokers,
     ) -> Self {
-        let mut planner = Planner::default();
+        let mut planner =
+            Planner { max_disk_percent: Some(config.max_disk_percent), ..Planner::default() };
         let mut assigned = BTreeSet::new();
         let mut targets = Vec::with_capacity(image.partition_count());
         for topic in image.topics() {
@@ -144,6 +145,20 @@ impl<'a> Survey<'a> {
         let damaged = self.image.damaged_replicas(self.topic(at).id, at.partition);
         let broker = damaged.iter().find(|id| self.image.is_alive(**id))?.0;
         Some(Obstacle::Damaged { partition: at.clone(), broker })
+    }
+}
+
+impl DirReport {
+    /// About how many bytes copies may write here before the broker pauses them.
+    #[must_use]
+    pub fn room_for_copies(&self) -> u64 {
+        LogDir { free: self.free_bytes, ..log_dir(self, false) }.room_for_copies()
+    }
+
+    /// Whether the directory has a replica of `partition`.
+    #[must_use]
+    pub fn hosts(&self, partition: &TopicPartition) -> bool {
+        self.logs.iter().any(|log| log.partition() == *partition)
     }
 }
 

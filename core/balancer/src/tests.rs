@@ -219,6 +219,19 @@ fn a_dead_broker_is_replaced_after_its_time_except_in_excluded_topics() {
 }
 
 #[test]
+fn healing_stops_at_the_ceiling_until_that_is_raised() {
+    let mut rig = Rig::new(4);
+    rig.create("large", &[25 * GB; 32]);
+    rig.stop(4);
+    rig.run(20 * MINUTE);
+    rig.assert_waits("raise ottla.balancer.max.disk.percent");
+    assert!((1..=3).all(|id| (775 * GB..=800 * GB).contains(&rig.bytes_on(id))));
+    rig.set("ottla.balancer.max.disk.percent", "100");
+    rig.run(5 * MINUTE);
+    assert_eq!(rig.bytes_on(4), 0);
+}
+
+#[test]
 fn a_broker_that_keeps_restarting_does_not_prevent_healing() {
     let mut rig = Rig::new(6);
     rig.stop(1);

@@ -11,10 +11,12 @@ mod apply;
 mod assignment;
 mod balancer;
 mod brokers;
+mod bucket_use;
 mod bucket_writer;
 mod candidates;
 mod cluster_defaults;
 mod codec;
+mod copied_dirs;
 mod cordon;
 mod create_partitions;
 mod create_topics;
@@ -54,18 +56,20 @@ mod restored;
 mod rules;
 mod saved_topics;
 mod scram;
+mod settings;
 mod shared_map;
 mod snapshot;
 mod successor;
 mod takeover;
 mod tiered;
 mod timeline;
+mod unclean;
 mod update_features;
 mod view;
 
 pub use alter_configs::{
-    ConfigAlteration, ConfigOperation, ResourceAlteration, alter_configs, read_incremental,
-    read_replace,
+    ConfigAlteration, ConfigOperation, ResourceAlteration, alter_configs, altered_settings,
+    read_incremental, read_replace,
 };
 pub use api_error::ApiError;
 pub use apply::{ApplyError, ImageDelta};
@@ -78,10 +82,12 @@ pub use brokers::{
     log_dirs_failed, register_broker, resign_in_dirs, resign_user_topics_in_dirs,
     unregister_broker,
 };
+pub use bucket_use::BucketUse;
 pub use bucket_writer::{
     Announcement, BucketFence, BucketTakeover, BucketWriter, CommitId, WriterChange,
 };
 pub use codec::{CodecError, Writer};
+pub use copied_dirs::skip_leader_epochs;
 pub use cordon::{CORDONED_LOG_DIRS, cordons_all};
 pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};

@@ -113,6 +113,9 @@ pub struct LossReport {
     /// The nodes that the active controller currently hears from. The metadata does not tell yet
     /// if several went down at once.
     pub running: Vec<BrokerId>,
+    /// Whether the logs are copies, and the metadata may be as old as they are.
+    #[serde(default)]
+    pub may_reuse_epochs: bool,
 }
 
 impl LossReport {

@@ -118,6 +118,8 @@ impl MetadataRestore {
     fn registration(&self, mut saved: RegisterBrokerRecord) -> MetadataRecord {
         // The new machines have their own files. Topics keep the saved defaults as overrides.
         saved.clear_defaults();
+        saved.clear_bucket_use();
+        saved.clear_files();
         MetadataRecord::RegisterBroker(RegisterBrokerRecord {
             incarnation_id: self.timeline.restore_id(),
             endpoints: Vec::new(),

@@ -106,6 +106,7 @@ pub(crate) struct Layout<'a> {
     pub(crate) topics: Vec<Range<usize>>,
     /// Empty until [`count`](Self::count) is called.
     pub(crate) totals: Totals,
+    max_disk_percent: Option<u64>,
 }
 
 /// A log that a broker has reported.
@@ -118,7 +119,8 @@ struct ReportedLog {
 
 impl<'a> Layout<'a> {
     pub(crate) fn new(planner: &'a Planner, placement: &'a Placement) -> Self {
-        let mut layout = Self { receivers: planner.brokers.len(), ..Self::default() };
+        let (receivers, max_disk_percent) = (planner.brokers.len(), planner.max_disk_percent);
+        let mut layout = Self { receivers, max_disk_percent, ..Self::default() };
         layout.add_brokers(planner, placement);
         let indexes: BTreeMap<_, _> = layout.brokers.iter().map(|it| it.id).zip(0..).collect();
         let logs = layout.reported_logs(placement.len());
@@ -269,6 +271,7 @@ impl<'a> Layout<'a> {
         let is_no_worse = |source: usize| space.is_no_worse_than(&self.dirs[source], bytes);
         !space.report.is_cordoned
             && space.fits(bytes)
+            && self.max_disk_percent.is_none_or(|max| space.stays_within(max, bytes))
             && match room {
                 Room::Enough => true,
                 Room::Ample => space.is_ample_for(bytes),

@@ -66,6 +66,8 @@ pub struct Planner {
     /// Partitions that are being reassigned to the given placement. Space is reserved for what
     /// their replicas have yet to copy.
     pub moving: BTreeSet<TopicPartition>,
+    /// How full a plan may make a disk. With `None`, only the producers' [`headroom`] limits it.
+    pub max_disk_percent: Option<u64>,
 }
 
 impl Planner {

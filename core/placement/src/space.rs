@@ -65,6 +65,20 @@ impl LogDir {
         Space::new(self).fits(bytes)
     }
 
+    /// About how many bytes copies may write before they reach the producers' [`headroom`].
+    pub fn room_for_copies(&self) -> u64 {
+        if self.total == 0 {
+            return u64::MAX;
+        }
+        let kept = self.min_free() + headroom(Space::new(self).log_bytes);
+        let room = self.free.saturating_sub(kept);
+        room - headroom(room)
+    }
+
+    fn min_free(&self) -> u64 {
+        self.min_free.unwrap_or(DEFAULT_MIN_FREE).min(self.total / MIN_FREE_DIVISOR)
+    }
+
     fn used(&self) -> u64 {
         self.total.saturating_sub(self.free)
     }
@@ -94,10 +108,19 @@ impl<'a> Space<'a> {
 
     /// Whether `bytes` more fit, even if nothing has left the directory by then.
     pub(crate) fn fits(&self, bytes: u64) -> bool {
-        let LogDir { total, free, min_free, .. } = *self.report;
-        let min_free = min_free.unwrap_or(DEFAULT_MIN_FREE).min(total / MIN_FREE_DIVISOR);
+        let LogDir { total, free, .. } = *self.report;
         let added = self.incoming + bytes;
-        total == 0 || free > added + min_free + headroom(self.log_bytes + added)
+        total == 0 || free > added + self.report.min_free() + headroom(self.log_bytes + added)
+    }
+
+    /// Whether the disk is at most `max_percent` full with `bytes` more. What other programs use
+    /// does not count while the logs have room to double.
+    pub(crate) fn stays_within(&self, max_percent: u64, bytes: u64) -> bool {
+        let total = self.report.total;
+        let logs = (self.log_bytes + self.incoming + bytes).saturating_sub(self.outgoing);
+        let free = total.saturating_sub(self.used() + bytes);
+        self.percent_with(bytes) <= max_percent
+            || percent(logs, total) <= max_percent && free >= logs.max(MIN_SPARE)
     }
 
     /// The used bytes of the disk after the moves.

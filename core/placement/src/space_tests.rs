@@ -49,6 +49,26 @@ fn replicas_of_a_dead_broker_are_replaced_only_as_far_as_they_fit() {
 }
 
 #[test]
+fn a_ceiling_limits_healing_unless_other_programs_fill_the_disk() {
+    let before = placed("t", 24, |index| (index..index + 3).map(|it| it % 4 + 1).collect());
+    for (size, free, max_disk_percent, moves) in [
+        (3 * GB, None, Some(80), 18),
+        (4 * GB, None, Some(80), 6),
+        (4 * GB, None, None, 15),
+        (GB, None, Some(20), 6),
+        (GB / 10, Some(10 * GB), Some(80), 18),
+    ] {
+        let mut planner = Planner { dead: [4].into(), max_disk_percent, ..planner(3) };
+        add_disks(&mut planner, &before, |_| 100 * GB, |_| size);
+        planner.dirs.values_mut().for_each(|dirs| dirs[0].free = free.unwrap_or(dirs[0].free));
+        assert_eq!(planner.plan(&before, Goal::Heal).moves.len(), moves, "{size} bytes each");
+        let dir = &planner.dirs[&1][0];
+        assert!(dir.has_room_for(dir.room_for_copies()));
+        assert!(!dir.has_room_for(dir.room_for_copies() + GB));
+    }
+}
+
+#[test]
 fn a_small_new_broker_gets_only_what_it_has_room_for() {
     let before = placed("t", 12, |_| vec![1]);
     let mut planner = planner(2);

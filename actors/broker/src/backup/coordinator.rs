@@ -86,7 +86,10 @@ impl Rounds {
         let uses_bucket = host.is_backup_enabled()
             || !timeline.id.is_nil()
             || image.has_tiered_logs() && timeline.restored_point == 0;
-        uses_bucket && !timeline.is_drill() && host.coordinator() == Some(host.broker_id)
+        uses_bucket
+            && !timeline.is_drill()
+            && !host.is_trial()
+            && host.coordinator() == Some(host.broker_id)
     }
 
     /// Runs a round, and returns the time until the next.

@@ -62,7 +62,7 @@ impl BackupHandle {
                 return;
             }
         }
-        if is_alone {
+        if is_alone && !host.is_trial() {
             drop(timeout(RELEASE_TIMEOUT, host.bucket.release()).await);
         }
     }

@@ -11,6 +11,7 @@
 //! | `owner` | answers challenges for the bucket, and takes it over on request |
 //! | `last_point` | the restore point before a clean stop |
 //! | `upkeep` | what is uploaded again, and the maintenance between rounds |
+//! | `problems` | the saved records that logs have lost, and the entries for the list of problems |
 //! | `status` | the report for operators, and the requests for a restore point |
 //!
 //! docs/internals/backup.md explains why a restore point is consistent.
@@ -19,6 +20,7 @@ mod coordinator;
 mod last_point;
 mod owner;
 mod packer;
+mod problems;
 mod protocol;
 mod round;
 mod status;
@@ -33,7 +35,7 @@ use std::time::Duration;
 use actix::Addr;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_config::Settings;
-use ottla_metadata::MetadataImage;
+use ottla_metadata::{BucketUse, MetadataImage};
 use ottla_remote::{Bucket, Identity};
 use ottla_runtime::{Supervisor, watch};
 use ottla_wire::base::BrokerId;
@@ -67,6 +69,13 @@ impl BackupHost {
 
     fn is_backup_enabled(&self) -> bool {
         self.settings.is_backup_enabled()
+    }
+
+    /// Whether this broker runs on a copy that is being tried. A single commit to the bucket would
+    /// leave the original behind, which then refuses records.
+    fn is_trial(&self) -> bool {
+        let image = self.image.load();
+        image.broker(self.broker_id).is_some_and(|it| it.bucket_use() == Some(BucketUse::Trial))
     }
 
     /// The time between two rounds.
@@ -107,6 +116,7 @@ struct Shared {
     paused_micros: AtomicU64,
     /// Packs with a lower sequence number were not uploaded by this process.
     first_sequence: AtomicU64,
+    losses: problems::Losses,
 }
 
 /// A broker's handle to its backup. Without a bucket it is empty, and starts nothing.
@@ -135,6 +145,7 @@ impl BackupHandle {
             started_at: OnceLock::new(),
             paused_micros: AtomicU64::new(0),
             first_sequence: AtomicU64::new(u64::MAX),
+            losses: problems::Losses::default(),
         })))
     }
 

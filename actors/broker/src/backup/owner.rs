@@ -12,6 +12,7 @@ use ottla_metadata::{ApiError, BucketFence, MetadataImage, MetadataLevel, Timeli
 use ottla_remote::{BucketError, CHALLENGE_POLL, MetadataLog, TakeoverStep};
 use tokio::time::{sleep, timeout};
 
+use super::problems::{END_OF_TRIAL, TRIAL};
 use super::protocol::{Failure, POLL_TIME, PeerRequest, PeerResponse};
 use super::status::reported;
 use super::{BackupHandle, Shared};
@@ -80,6 +81,7 @@ impl Shared {
         let host = &self.host;
         // The rounds report a store that fails.
         if self.fence().is_none()
+            && !host.is_trial()
             && host.coordinator() == Some(host.broker_id)
             && host.bucket.answer_challenge().await == Ok(true)
         {
@@ -94,6 +96,9 @@ impl Shared {
         self.end_startup_pause().await;
         let host = &self.host;
         let url = host.bucket.url();
+        if host.is_trial() {
+            tracing::warn!(url, "{TRIAL}; {END_OF_TRIAL}");
+        }
         let mut logged = None;
         let mut last_takeover = host.image.load().bucket_writer().takeover;
         loop {
@@ -125,7 +130,7 @@ impl Shared {
     async fn end_startup_pause(&self) {
         let Some(_pause) = self.startup_pause.lock().take() else { return };
         let announced = || self.host.image.load().bucket_writer().announcements.last().copied();
-        let Some(at_start) = announced() else { return };
+        let Some(at_start) = announced().filter(|_| !self.host.is_trial()) else { return };
         let look = timeout(FIRST_LOOK_TIMEOUT, self.host.bucket.has_commits_after(at_start));
         if look.await != Ok(Ok(true)) {
             return;
@@ -181,6 +186,7 @@ impl BackupHandle {
     pub fn ownership_doubt(&self) -> Option<String> {
         let shared = self.0.as_ref()?;
         match shared.fence() {
+            _ if shared.host.is_trial() => Some(format!("{TRIAL}; {END_OF_TRIAL}")),
             Some(fence) => fence.refuses_records().then(|| fence.message()),
             None => shared.awaits_verdict().then(|| BucketError::Contested.to_string()),
         }
@@ -197,6 +203,9 @@ impl BackupHandle {
         image.require_level(MetadataLevel::BUCKET_OWNER, "takeovers of the bucket")?;
         if image.is_drill() {
             return Err(refusal("this cluster is a drill: run `ottla backup promote` first"));
+        }
+        if shared.host.is_trial() {
+            return Err(refusal(&format!("{TRIAL}; {END_OF_TRIAL}")));
         }
         let writer = image.bucket_writer();
         let has_written = !writer.announcements.is_empty() || writer.takeover.is_some();

@@ -19,7 +19,7 @@ const DISABLED: &str =
 /// The pause after a request has not reached the coordinator.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// A round that is this late is reported, even if no failure is known.
-const OVERDUE: Duration = Duration::from_secs(60);
+pub(super) const OVERDUE: Duration = Duration::from_secs(60);
 
 /// The rounds are counted from 1, and only those that this process coordinates.
 pub(super) struct Status {

@@ -180,6 +180,7 @@ impl Upload {
         };
         let mut merge_budget = self.merge_budget.get();
         let saved = self.base.log(key);
+        self.shared.note_loss(&self.base, log, &summary.epochs);
         let repair = saved.and_then(|saved| plan_repair(saved, &local, &self.renewal.lost));
         let change = repair.or_else(|| plan(saved, &local, &mut merge_budget));
         self.merge_budget.set(merge_budget);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use ottla_balancer::{DirMove, DirReport, FutureReport, LogReport};
@@ -64,6 +65,24 @@ impl BalancerHandles {
         let json = json.ok_or_else(|| format!("broker {broker} runs an earlier release"))?;
         let decode = move || serde_json::from_slice(&json).map_err(|error| error.to_string());
         blocking(decode).await.map_err(|error| error.to_string())??
+    }
+
+    /// Of those `brokers` that respond, the one with the least room for copies, and that room. It
+    /// is the room in the directory of `partition`, if the broker has that, and else in the best.
+    pub(crate) async fn least_room(
+        &self,
+        brokers: Vec<BrokerId>,
+        partition: Option<&TopicPartition>,
+    ) -> Option<(BrokerId, u64)> {
+        let rooms = brokers.into_iter().map(async |broker| {
+            let response = self.ask(broker, BalancerRequest::DescribeDirs).await;
+            let Ok(BalancerResponse::Dirs(dirs)) = response else { return None };
+            let rank = |dir: &DirReport| {
+                (partition.is_some_and(|it| dir.hosts(it)), !dir.is_cordoned, dir.room_for_copies())
+            };
+            dirs.iter().map(rank).max().map(|(.., room)| (broker, room))
+        });
+        join_all(rooms).await.into_iter().flatten().min_by_key(|(_, room)| *room)
     }
 
     /// Serves a request.

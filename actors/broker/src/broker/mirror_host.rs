@@ -8,9 +8,10 @@ use ottla_client::Transport;
 use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_mirror::{Host, Transports};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::{Broker, InProcess};
+use crate::balancer::BalancerHandles;
 use crate::controller::ControllerHandle;
 
 /// Lets a serving broker control mirrors, whose sources it reaches over `network`.
@@ -21,6 +22,7 @@ pub(super) fn attach(broker: &Broker, network: Arc<dyn Transport>) {
         cluster_id: Arc::clone(&node.cluster_id),
         image: Arc::clone(&node.image),
         controller: node.controller.clone(),
+        balancer: node.balancer_handles(),
         has_authorizer: node.access.is_some(),
     };
     let transports = Transports { local: Arc::new(InProcess::new(broker)), network };
@@ -32,6 +34,7 @@ struct MirrorHost {
     cluster_id: Arc<str>,
     image: Arc<ArcSwap<MetadataImage>>,
     controller: ControllerHandle,
+    balancer: BalancerHandles,
     has_authorizer: bool,
 }
 
@@ -54,6 +57,15 @@ impl Host for MirrorHost {
 
     fn has_authorizer(&self) -> bool {
         self.has_authorizer
+    }
+
+    fn least_room<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
+    ) -> LocalBoxFuture<'a, Option<(BrokerId, u64)>> {
+        let image = self.image.load();
+        let replicas = image.partition(&partition.topic, partition.partition).map(|it| &it.isr);
+        Box::pin(self.balancer.least_room(replicas.cloned().unwrap_or_default(), Some(partition)))
     }
 
     fn change(&self, change: MirrorChange) -> LocalBoxFuture<'_, Result<MirrorOutcome, ApiError>> {

@@ -438,6 +438,9 @@ fn start_error(node: &Node, error: ControllerError) -> StartError {
             (error::key_of_id(&node.settings).to_owned(), node.broker_id.to_string());
         return StartError::Setting(SettingError::Conflict { key, value, reason });
     }
+    if let Some(missing) = lifecycle::missing_bucket_setting(node) {
+        return StartError::Setting(missing);
+    }
     let mut dirs = node.storage.dirs().iter();
     if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().startup_error()) {
         return StartError::LogDir(full);

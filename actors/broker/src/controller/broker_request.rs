@@ -7,8 +7,9 @@ use ottla_metadata::{
     WriterChange, alter_isr, apply_balancer_changes, assign_directories, cancel_copies,
     change_tiered_ranges, controlled_shutdown, elect_preferred_leaders, end_merges, hand_over,
     mark_damaged_replicas, record_log_bounds, recover_replicas, report_disk_pressure,
-    resign_in_dirs, resign_user_topics_in_dirs,
+    resign_in_dirs, resign_user_topics_in_dirs, skip_leader_epochs,
 };
+use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -112,7 +113,17 @@ impl BrokerRequest {
             Self::BeginTimeline(id) => {
                 vec![MetadataRecord::Timeline(Timeline { id: *id, ..image.timeline() })]
             }
-            Self::ChangeBucketWriter { timeline, change } => change.records(image, *timeline),
+            Self::ChangeBucketWriter { timeline, change } => {
+                let records = change.records(image, *timeline);
+                // The cluster that has fenced this one may have written in its next leader epochs.
+                let leaves_other_history = matches!(change, WriterChange::TakeOver(..))
+                    && image.bucket_writer().fence.is_some()
+                    && !records.is_empty();
+                match leaves_other_history {
+                    true => skip_leader_epochs(image, records, None, now().wall_ms),
+                    false => records,
+                }
+            }
             Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),
             Self::Balance(changes) => apply_balancer_changes(image, changes),

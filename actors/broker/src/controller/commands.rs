@@ -24,7 +24,8 @@ use ottla_metadata::{
     ScramChange, allocate_producer_ids, alter_configs, alter_partitions, alter_scram,
     bootstrap_scram, create_partitions, create_topics, delete_topics, import_metadata,
     initial_balancer_mode, is_internal_topic, log_dirs_failed, register_with_losses,
-    skip_past_producer_ids, take_over, too_many_partitions, unregister_broker, update_features,
+    skip_leader_epochs, skip_past_producer_ids, take_over, too_many_partitions, unregister_broker,
+    update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, TopicName};
@@ -182,9 +183,12 @@ impl Command {
             Self::RegisterBroker { record, losses } => {
                 let min_isr = rules.min_insync_replicas();
                 let mut records = register_with_losses(image, (**record).clone(), losses, min_isr);
+                if losses.may_reuse_epochs {
+                    let broker = Some(record.broker_id);
+                    records = skip_leader_epochs(image, records, broker, now().wall_ms);
+                }
                 records.extend(skip_past_producer_ids(image, record.broker_id, now().wall_ms));
                 records.extend(initial_balancer_mode(image));
-                records.extend(initial_unclean_election(image, rules));
                 records.extend(rules.keep_restored_settings(image, record.broker_id));
                 confirm(records)
             }
@@ -206,8 +210,8 @@ impl Command {
     }
 }
 
-/// The record that enables unclean elections in a new cluster, if the settings do. Like
-/// `min.insync.replicas`, this must not depend on which node decides.
+/// The record that keeps unclean elections enabled after a takeover, if the settings enable them.
+/// The files alone would not, because Kafka's registrations do not declare them.
 fn initial_unclean_election(
     image: &MetadataImage,
     rules: &SettingsRules,

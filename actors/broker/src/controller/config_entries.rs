@@ -1,10 +1,11 @@
 //! Lists the effective value and the synonyms of each setting of a resource, for the
 //! DescribeConfigs and CreateTopics responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{
-    Definition, Kind, Layer, SchemaRules, Scope, Settings, Standing, is_queue_extension,
+    Definition, Holder, Kind, Layer, SchemaRules, Scope, Settings, Standing, inherited_value,
+    is_queue_extension,
 };
 use ottla_runtime::{LOGGERS, ROOT_LOGGER, log_levels};
 
@@ -60,6 +61,39 @@ fn source_of(layer: Layer) -> i8 {
     }
 }
 
+/// How a layer shows a stored text that does not apply. The entry itself has the value that does,
+/// so that a tool which writes descriptions back activates nothing.
+fn as_inactive(text: &str) -> String {
+    format!("{text} (inactive)")
+}
+
+/// The layer of a topic's or group's own value of a key, and that value if it applies.
+fn own_layer(
+    holder: Holder,
+    overrides: &BTreeMap<String, String>,
+    key: &str,
+    source: i8,
+) -> (Option<Synonym>, Option<String>) {
+    let Some(text) = overrides.get(key) else { return (None, None) };
+    let applies = !holder.remark(key, text).is_some_and(|it| it.is_inactive());
+    let value = Some(if applies { text.clone() } else { as_inactive(text) });
+    (Some(Synonym { name: key.to_owned(), value, source }), applies.then(|| text.clone()))
+}
+
+/// The entry of an unknown key. It may hold a secret, so its `layers` have no values.
+fn unknown_entry(name: &str, layers: Vec<Synonym>) -> Entry {
+    Entry {
+        name: name.to_owned(),
+        value: None,
+        read_only: true,
+        source: layers.first().map_or(source::DEFAULT, |layer| layer.source),
+        sensitive: true,
+        layers,
+        kind: 0,
+        doc: "",
+    }
+}
+
 /// The layers of the broker key `name`. As in Kafka, the list starts at the key's own first layer,
 /// even if a synonym in another unit takes precedence.
 fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synonym> {
@@ -78,7 +112,11 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
         }
         let chain = settings.values().chain(name);
         let found = chain.into_iter().find(|(_, layer)| source_of(*layer) == wanted);
-        found.map(|(text, _)| text.to_owned())
+        found.map(|(text, _)| text.to_owned()).or_else(|| {
+            let layers = [Layer::DynamicBroker, Layer::DynamicDefaultBroker];
+            let layer = layers.into_iter().find(|layer| source_of(*layer) == wanted)?;
+            settings.values().inactive(name, layer).map(as_inactive)
+        })
     };
     let layers = sources.into_iter().flat_map(|source| {
         names.iter().filter_map(move |name| Some((source, *name, at(source, name)?)))
@@ -106,22 +144,32 @@ pub(crate) fn topic_entries(
     settings: &Settings,
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Entry> {
-    let keys = ottla_config::topic_definitions().iter().filter(|it| !it.internal);
-    let keys = keys.filter(|it| is_listed(it.name, overrides));
-    keys.map(|definition| {
-        let own = overrides.get(definition.name);
+    some_topic_entries(settings, overrides, |_| true)
+}
+
+/// Like [`topic_entries`], without the work for the known keys that are not wanted.
+pub(crate) fn some_topic_entries(
+    settings: &Settings,
+    overrides: &BTreeMap<String, String>,
+    is_wanted: impl Fn(&'static str) -> bool,
+) -> Vec<Entry> {
+    let keys = ottla_config::topic_definitions().iter().filter(|it| is_wanted(it.name));
+    let keys = keys.filter(|it| {
+        overrides.contains_key(it.name) || !it.internal && is_listed(it.name, overrides)
+    });
+    let known = keys.map(|definition| {
+        let (layer, own) =
+            own_layer(Holder::Topic, overrides, definition.name, source::DYNAMIC_TOPIC);
         let server = definition.synonyms.first();
         let inherited = server.map(|it| broker_layers(settings, it.name, definition.sensitive()));
-        let own_layer = own.map(|value| Synonym {
-            name: definition.name.to_owned(),
-            value: Some(value.clone()),
-            source: source::DYNAMIC_TOPIC,
-        });
-        let layers = own_layer.into_iter().chain(inherited.into_iter().flatten()).collect();
-        let value = own.cloned().or_else(|| inherited_value(settings, definition));
-        entry(definition, value, false, layers)
-    })
-    .collect()
+        let layers = layer.into_iter().chain(inherited.into_iter().flatten()).collect();
+        entry(definition, own.or_else(|| inherited_value(settings, definition)), false, layers)
+    });
+    let unknown = overrides.keys().filter(|key| ottla_config::topic(key).is_none()).map(|key| {
+        let layer = Synonym { name: key.clone(), value: None, source: source::DYNAMIC_TOPIC };
+        unknown_entry(key, vec![layer])
+    });
+    known.chain(unknown).collect()
 }
 
 /// The effective settings of a topic with these overrides, without keys that have no value.
@@ -134,20 +182,6 @@ pub fn topic_settings(
     entries.filter_map(|entry| Some((entry.name, entry.value?))).collect()
 }
 
-/// The value that a topic or group key inherits from the broker's settings, or else its default.
-fn inherited_value(settings: &Settings, definition: &Definition) -> Option<String> {
-    let given = definition.synonyms.iter().find_map(|synonym| {
-        let (text, _) = settings.values().given(synonym.name)?;
-        if synonym.factor == 1 {
-            return Some(text.to_owned());
-        }
-        let number: i64 = text.trim().parse().ok()?;
-        let scaled = if number < 0 { -1 } else { number.saturating_mul(synonym.factor) };
-        Some(scaled.to_string())
-    });
-    given.or_else(|| definition.default.map(str::to_owned))
-}
-
 /// Builds an entry whose value is `text` in canonical form, or hidden if it is sensitive.
 fn entry(
     definition: &Definition,
@@ -157,7 +191,7 @@ fn entry(
 ) -> Entry {
     let sensitive = definition.sensitive();
     let value = text.filter(|_| !sensitive).map(|text| {
-        let parsed = definition.parse_as(definition.name, &text);
+        let parsed = definition.parse_stored(definition.name, &text);
         parsed.map_or(text, |value| value.to_string())
     });
     Entry {
@@ -190,26 +224,17 @@ pub(crate) fn logger_entries() -> Vec<Entry> {
 }
 
 fn broker_entry(settings: &Settings, name: &str) -> Entry {
-    let dynamic_only = || Some((None, ottla_config::lookup(Scope::DynamicBroker, name)?));
-    let found = ottla_config::definition_of(name).or_else(dynamic_only);
-    let Some((listener, definition)) = found else {
-        // An unknown key may hold a secret, so its value is hidden.
-        let layers = broker_layers(settings, name, true);
-        return Entry {
-            name: name.to_owned(),
-            value: None,
-            read_only: true,
-            source: layers.first().map_or(source::DEFAULT, |layer| layer.source),
-            sensitive: true,
-            layers,
-            kind: 0,
-            doc: "",
-        };
+    let Some(definition) = Holder::Broker.definition(name) else {
+        return unknown_entry(name, broker_layers(settings, name, true));
     };
-    let text = settings.get(name).or(if listener.is_some() { None } else { definition.default });
-    let text = text.map(str::to_owned);
+    // A key with a listener's prefix has no default of its own.
+    let text = settings.get(name).or(definition.default.filter(|_| definition.name == name));
+    // A stored `listeners` keeps the listeners that it lacks closed, also if it is invalid.
+    let closing =
+        settings.values().inactive(name, Layer::DynamicBroker).filter(|_| name == "listeners");
+    let text = closing.or(text).map(str::to_owned);
     let layers = broker_layers(settings, name, definition.sensitive());
-    Entry { name: name.to_owned(), ..entry(definition, text, definition.read_only(), layers) }
+    Entry { name: name.to_owned(), ..entry(definition, text, definition.refuses_updates(), layers) }
 }
 
 /// All settings of this broker: Kafka's keys, and any other key that is configured.
@@ -224,15 +249,10 @@ pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
         }
         current && !definition.internal && !is_foreign && !definition.name.starts_with("ottla.")
     });
-    let mut names: BTreeMap<&str, ()> = known.map(|definition| (definition.name, ())).collect();
-    names.extend(settings.values().fixed().map(|(name, _)| (name, ())));
-    // Keys that can only be set dynamically are listed only if they are set.
-    let set = ottla_config::resource_definitions().iter().filter(|definition| {
-        let is_set = settings.values().given(definition.name).is_some();
-        definition.scope == Scope::DynamicBroker && is_set
-    });
-    names.extend(set.map(|definition| (definition.name, ())));
-    names.keys().map(|name| broker_entry(settings, name)).collect()
+    let mut names: BTreeSet<&str> = known.map(|definition| definition.name).collect();
+    names.extend(settings.values().fixed().map(|(name, _)| name));
+    names.extend(settings.values().dynamic_keys());
+    names.into_iter().map(|name| broker_entry(settings, name)).collect()
 }
 
 /// The dynamic cluster-wide broker defaults.
@@ -244,7 +264,15 @@ pub(crate) fn default_broker_entries(
         let mut entry = broker_entry(settings, name);
         entry.layers.retain(|layer| layer.source == source::DYNAMIC_DEFAULT_BROKER);
         entry.source = entry.layers.first().map_or(source::DEFAULT, |layer| layer.source);
-        entry.value = (!entry.sensitive).then(|| value.clone());
+        let text = match Holder::Cluster.remark(name, value).is_some_and(|it| it.is_inactive()) {
+            // What applies instead, but not this broker's own dynamic value.
+            true => {
+                let fixed = settings.values().fixed().find(|(key, _)| key == name);
+                fixed.map(|(_, it)| &*it.text).or_else(|| Holder::Cluster.definition(name)?.default)
+            }
+            false => Some(value.as_str()),
+        };
+        entry.value = text.filter(|_| !entry.sensitive).map(str::to_owned);
         entry
     };
     cluster.iter().map(one).collect()
@@ -256,19 +284,14 @@ pub(crate) fn resource_entries(
     scope: Scope,
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Entry> {
-    let own_source = match scope {
-        Scope::Group => source::DYNAMIC_GROUP,
-        _ => source::DYNAMIC_CLIENT_METRICS,
+    let (holder, own_source) = match scope {
+        Scope::Group => (Holder::Group, source::DYNAMIC_GROUP),
+        _ => (Holder::ClientMetrics, source::DYNAMIC_CLIENT_METRICS),
     };
     let keys = ottla_config::resource_definitions().iter().filter(|it| it.scope == scope);
     let keys = keys.filter(|it| is_listed(it.name, overrides));
     keys.map(|definition| {
-        let own = overrides.get(definition.name);
-        let own_layer = own.map(|value| Synonym {
-            name: definition.name.to_owned(),
-            value: Some(value.clone()),
-            source: own_source,
-        });
+        let (layer, own) = own_layer(holder, overrides, definition.name, own_source);
         let below = match (scope, definition.synonyms.first()) {
             (Scope::Group, Some(synonym)) => broker_layers(settings, synonym.name, false),
             (Scope::Group, None) => vec![Synonym {
@@ -278,8 +301,8 @@ pub(crate) fn resource_entries(
             }],
             _ => Vec::new(),
         };
-        let layers = own_layer.into_iter().chain(below).collect();
-        let value = own.cloned().or_else(|| inherited_value(settings, definition));
+        let layers = layer.into_iter().chain(below).collect();
+        let value = own.or_else(|| inherited_value(settings, definition));
         entry(definition, value, false, layers)
     })
     .collect()

@@ -63,7 +63,7 @@ fn has_registered_since(registered: &BrokerImage, remembered: Option<&BrokerImag
 
 /// Compares the broker's logs with the cluster's metadata. The logs must be open and the node's
 /// image current. `previous` is the metadata that was on disk at the start.
-pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossReport {
+pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>, is_copy: bool) -> LossReport {
     let image = node.image.load_full();
     let is_takeover = node.storage.dirs().iter().any(|dir| dir.log_dir().is_taken_over())
         && image.broker(node.broker_id).is_none_or(|it| it.is_placeholder());
@@ -97,17 +97,21 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
     let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
     let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
     let previous = KnownPartitions::new(&previous, &image, node.broker_id);
-    LossReport { logs, others, pending: unreported_pending(node), previous, running }
+    // Metadata that knows of a later run has also seen the leader epochs of that run.
+    let may_reuse_epochs = is_copy && outdated.is_empty();
+    let pending = unreported_pending(node);
+    LossReport { logs, others, pending, previous, running, may_reuse_epochs }
 }
 
 /// Judges the logs of a broker outside a cluster, which has only its directories to go by.
-pub(super) async fn assess_standalone(node: &Node) -> LossReport {
+pub(super) async fn assess_standalone(node: &Node, is_copy: bool) -> LossReport {
     if node.storage.may_have_pending() {
         // Applying the metadata opens the logs.
         node.controller.await_catch_up().await;
     }
     let worst = worst_condition(node, &BTreeSet::new());
-    LossReport { pending: unreported_pending(node), ..LossReport::uniform(worst) }
+    let pending = unreported_pending(node);
+    LossReport { pending, may_reuse_epochs: is_copy, ..LossReport::uniform(worst) }
 }
 
 /// The condition of an undamaged log in the worst of the directories.

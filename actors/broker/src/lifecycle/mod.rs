@@ -2,6 +2,7 @@
 //! and runs the actors that look after its lease, its leaderships and its log directories.
 
 mod actor;
+mod bucket;
 mod leader;
 mod legacy_loss;
 mod log_dirs;
@@ -10,4 +11,5 @@ mod registration;
 mod start;
 mod take_in;
 
+pub(crate) use bucket::missing_bucket_setting;
 pub(crate) use start::{ClusterAccess, Import, join_cluster, start};

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use ottla_cluster::timing::session_feature;
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, DiskPressure, LossReport, RegisterBrokerRecord};
+use ottla_metadata::{
+    BrokerEndpoint, BucketUse, DiskPressure, LossReport, MetadataImage, RegisterBrokerRecord,
+};
 use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
-use super::loss;
+use super::{bucket, loss};
 use crate::controller::ControllerError;
 use crate::node::Node;
 
@@ -19,27 +21,50 @@ const MAX_MERGE_WAIT: Duration = Duration::from_secs(10);
 /// Registers this process under `node.incarnation_id`.
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     if node.controller.cluster().is_none() {
-        node.previous_image.store(None);
-        let losses = loss::assess_standalone(node).await;
-        report(node, losses).await?;
+        let last_run = LastRun::of(node, &node.previous_image.swap(None).unwrap_or_default());
+        let losses = loss::assess_standalone(node, last_run.is_copy).await;
+        report(node, last_run, losses).await?;
         finish_takeover(node).await;
         await_merges(node).await;
         return Ok(());
     }
     // The logs are judged against all committed metadata, which this also opens.
     node.controller.await_catch_up().await;
+    if bucket::missing_bucket_setting(node).is_some() {
+        return Err(ControllerError::Unavailable);
+    }
+    let last_run = LastRun::of(node, &node.image.load());
     // Until now the image may have lacked ACLs, so the authorizer has used the one from the disk.
     let previous = node.previous_image.swap(None).unwrap_or_default();
-    let losses = loss::assess(node, previous).await;
+    let losses = loss::assess(node, previous, last_run.is_copy).await;
     node.repair_handles().mark_damaged().await;
-    report(node, losses).await?;
+    report(node, last_run, losses).await?;
     record_incarnation(node).await;
     finish_takeover(node).await;
     Ok(())
 }
 
-async fn report(node: &Node, losses: LossReport) -> Result<(), ControllerError> {
-    node.controller.register_broker(registration(node), losses).await?;
+/// What the node's previous registration shows.
+#[derive(Clone, Copy)]
+struct LastRun {
+    /// Whether a log directory has been copied since, as when a backup of it is put back.
+    is_copy: bool,
+    bucket_use: Option<BucketUse>,
+}
+
+impl LastRun {
+    fn of(node: &Node, image: &MetadataImage) -> Self {
+        let registered = image.broker(node.broker_id);
+        let mut dirs = node.storage.dirs().iter().filter(|dir| dir.is_online());
+        let is_copy = registered.is_some_and(|it| {
+            dirs.any(|dir| it.had_other_files(dir.id(), dir.log_dir().file_identity()))
+        });
+        Self { is_copy, bucket_use: registered.and_then(|it| it.bucket_use()) }
+    }
+}
+
+async fn report(node: &Node, last_run: LastRun, losses: LossReport) -> Result<(), ControllerError> {
+    node.controller.register_broker(registration(node, last_run), losses).await?;
     node.storage.dirs().iter().for_each(|dir| dir.log_dir().progress().on_reported());
     Ok(())
 }
@@ -79,7 +104,7 @@ fn serves(node: &Node) -> bool {
     !node.settings.listeners.is_empty()
 }
 
-fn registration(node: &Node) -> RegisterBrokerRecord {
+fn registration(node: &Node, last_run: LastRun) -> RegisterBrokerRecord {
     let listeners = node.listeners.get().map(Vec::as_slice).unwrap_or_default();
     // Metadata responses omit a broker without an endpoint, also for the clients in its process.
     let in_process = (listeners.is_empty() && serves(node)).then(|| BrokerEndpoint {
@@ -114,6 +139,14 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         ..RegisterBrokerRecord::default()
     };
     record.declare_defaults(&ottla_config::declared_defaults(&node.settings));
+    if node.settings.values().given(ottla_config::UNCLEAN_ELECTION).is_some() {
+        record.declare_unclean_elections(node.settings.unclean_leader_election_enable);
+    }
+    let configured = bucket::configured_use(&node.settings);
+    record.declare_bucket_use(configured.after(last_run.bucket_use, last_run.is_copy));
+    for dir in node.storage.dirs().iter().filter(|dir| dir.is_online()) {
+        record.declare_files(dir.id(), dir.log_dir().file_identity());
+    }
     if node.settings.cordoned_log_dirs == node.settings.log_dirs {
         record.cordon();
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_coordinator::group::GroupView;
 use ottla_metadata::quota::QuotaKind;
-use ottla_metadata::reports::DamageReport;
+use ottla_metadata::reports::{DamageReport, ReportedProblem};
 use ottla_metadata::{MetadataImage, is_internal_topic};
 use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask, now};
 use ottla_wire::base::{BrokerId, HashMap, HashSet, Offset, TopicName, TopicPartition};
@@ -88,6 +88,8 @@ pub(super) struct Broker {
     pub(super) cleaner: CleanerView,
     pub(super) backup: Option<crate::backup::BackupMetrics>,
     pub(super) repair: DamageReport,
+    /// This broker's entries in the list of problems.
+    pub(super) findings: Vec<ReportedProblem>,
     pub(super) balancer: Option<Arc<crate::balancer::BalancerStatus>>,
     pub(super) tier: crate::partition::TierView,
     pub(super) mirrors: Vec<MirrorReport>,
@@ -304,6 +306,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         mirrors: node.mirror_fetchers.reports(&node.image.load()),
         mirror_health: node.mirror_control.health(),
         repair: node.repair.report(node.storage.damaged(), |_| false),
+        findings: if is_serving { crate::health::current_problems(node) } else { Vec::new() },
         balancer: node.balancer.load_full(),
         tier: node.partitions.tier().view(),
         is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),

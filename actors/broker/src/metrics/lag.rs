@@ -57,7 +57,8 @@ fn partitions_of(group: &GroupView, image: &MetadataImage) -> Vec<GroupLag> {
     let offsets = group.offsets.iter().filter(|(.., offset)| offset.0 >= 0);
     let committed: BTreeMap<_, _> =
         offsets.map(|(topic, index, offset)| ((topic, *index), *offset)).collect();
-    let subscribed = group.topics.iter().filter(|_| group.group_type == GroupType::Consumer);
+    let commits = matches!(group.group_type, GroupType::Classic | GroupType::Consumer);
+    let subscribed = group.topics.iter().filter(|_| commits);
     let topics: BTreeSet<_> = committed.keys().map(|(topic, _)| *topic).chain(subscribed).collect();
     let mut lags = Vec::new();
     for topic in topics {

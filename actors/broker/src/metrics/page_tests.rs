@@ -89,6 +89,7 @@ fn large() -> MetricsSnapshot {
         mirrors: Vec::new(),
         mirror_health: Vec::new(),
         repair: Default::default(),
+        findings: Vec::new(),
         balancer: Default::default(),
         tier: Default::default(),
         is_cleaner_paused: false,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use actix::{Context, Handler, Message};
 use ottla_log::partition::{PartitionError, ReadPlan, ReadView, TieredHistory};
+use ottla_metadata::reports::ReportedSpace;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicId, TopicPartition};
 
@@ -122,6 +123,17 @@ impl Partitions {
     ) -> Result<u64, PartitionError> {
         let (reply, response) = ReplyPort::oneshot();
         self.send(partition, ReadForUpload::Query(UploadQuery::BytesBelow { end, reply }));
+        response.await
+    }
+
+    /// What a log would free if it started at `start`.
+    pub(crate) async fn space_below(
+        &self,
+        partition: &TopicPartition,
+        start: Offset,
+    ) -> Result<ReportedSpace, PartitionError> {
+        let (reply, response) = ReplyPort::oneshot();
+        self.send(partition, ReadForUpload::Query(UploadQuery::Space { start, reply }));
         response.await
     }
 

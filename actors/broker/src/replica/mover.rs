@@ -215,7 +215,8 @@ impl Mover {
     /// its space back to the producers, and starts again when there is room for more than it had.
     async fn check_room(&mut self, target: &StorageDir) -> Result<(), Interruption> {
         let copied = self.copy.as_ref().map_or(0, |it| it.copy.bytes());
-        if self.awaited_room == 0 || target.has_room_for_copy(self.awaited_room, copied) {
+        let needed = self.awaited_room;
+        if needed == 0 || target.has_room_for_copy(self.partition(), needed, copied) {
             self.awaited_room = 0;
             return Ok(());
         }
@@ -305,7 +306,7 @@ impl Mover {
             }
         };
         let bytes = records.as_ref().map_or(0, |slice| slice.length);
-        if bytes > 0 && !to.has_room_for_copy(bytes.into(), copy.bytes()) {
+        if bytes > 0 && !to.has_room_for_copy(self.partition(), bytes.into(), copy.bytes()) {
             tracing::warn!(
                 partition = %self.partition(),
                 to = %to.log_dir().path().display(),

@@ -23,7 +23,8 @@ use ottla_wire::base::{HashMap, HashSet};
 
 use super::{Request, denied};
 use crate::controller::config_entries::{
-    Entry, broker_entries, default_broker_entries, logger_entries, resource_entries, topic_entries,
+    Entry, broker_entries, default_broker_entries, logger_entries, resource_entries,
+    some_topic_entries,
 };
 use crate::node::Node;
 
@@ -39,11 +40,23 @@ struct RequestedResource {
     keys: Option<HashSet<StrBytes>>,
 }
 
+impl RequestedResource {
+    /// About how many settings are looked up for it. Only a topic's are looked up one by one.
+    fn steps(&self) -> usize {
+        let is_topic = self.kind == ResourceType::Topic.code();
+        self.keys.as_ref().filter(|_| is_topic).map_or(SETTINGS, |keys| keys.len().min(SETTINGS))
+    }
+
+    fn wants(&self, key: &'static str) -> bool {
+        self.keys.as_ref().is_none_or(|keys| keys.contains(&StrBytes::from_static_str(key)))
+    }
+}
+
 /// Responds from the metadata image and the effective settings.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeConfigsRequest>() else { return };
     let requested = dedup(std::mem::take(&mut body.resources));
-    let steps = requested.len().saturating_mul(SETTINGS);
+    let steps: usize = requested.iter().map(RequestedResource::steps).sum();
     let Some(request) = request.reserve(steps.saturating_mul(SETTING_BYTES)) else { return };
     request.offload_if_long(steps, move |request| {
         let image = request.node.image.load_full();
@@ -122,7 +135,7 @@ fn entries(
             if image.topic(&name).is_none() {
                 return Err(ApiError::bare(ResponseError::UnknownTopicOrPartition));
             }
-            Ok(topic_entries(&settings, &own(kind)))
+            Ok(some_topic_entries(&settings, &own(kind), |key| requested.wants(key)))
         }
         ResourceType::Broker if name.is_empty() => {
             Ok(default_broker_entries(&settings, &own(kind)))

@@ -7,7 +7,9 @@ use kafka_protocol::messages::DescribeClusterResponse;
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::mirror::MirrorRequest;
-use ottla_metadata::reports::{BackupRequest, BalancerReport, RecoveryRequest};
+use ottla_metadata::reports::{
+    BackupRequest, BalancerReport, HealthRequest, RecoveryRequest, SettingsReport,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -29,6 +31,8 @@ pub(super) const OPERATIONS: &[(i32, Handler)] = &[
     (PeerRequest::TAG, super::backup::handle_peer),
     (BalancerReport::TAG, super::balancer::handle),
     (BalancerRequest::TAG, super::balancer::handle_peer),
+    (SettingsReport::TAG, super::settings_changes::report),
+    (HealthRequest::TAG, super::health::handle),
     (RecoveryRequest::TAG, super::topic_recovery::handle),
 ];
 

@@ -45,7 +45,10 @@ async fn execute(request: &Request, body: RecoveryRequest) -> Result<Response, A
     }
     Ok(match body {
         RecoveryRequest::Start(options) => {
-            let report = Box::pin(host.start(&options)).await?;
+            let image = host.image.load_full();
+            let brokers = image.brokers().filter(|it| it.is_active()).map(|it| it.id).collect();
+            let least_room = request.node.balancer_handles().least_room(brokers, None).await;
+            let report = Box::pin(host.start(&options, least_room)).await?;
             if !options.dry_run && report.state != RecoveryState::Finished {
                 let time = rfc3339(report.point.time_ms);
                 let change = format!("{} from {} at {time}", report.name, report.topic);

@@ -11,7 +11,7 @@ use super::messages::{
     FindBoundaries, FindEpochEnd, FindOffset, Job, ListLogs, ListProducers, LogSize, MoveLogStart,
     ReadLog,
 };
-use super::ops::LogOp;
+use super::ops::{LogOp, Wait};
 use super::replies::{ProducerInfo, ReadOutcome};
 use super::slot::Slot;
 use super::verification::ReadRisk;
@@ -284,6 +284,10 @@ impl StorageActor {
             Ok(start) => {
                 slot.partition.notify(LogStartMoved(start));
                 self.dir.log_dir().update_log_checkpoints(slot.log.log());
+                // Retention runs before the next append, which would keep an emptied segment.
+                if slot.has_obsolete_segment() {
+                    self.slots.enqueue(msg.log, LogOp::Retain, Wait::Turn);
+                }
                 self.publish_damage(msg.log);
                 self.push_job(Job::WriteLogStart(start, msg.reply));
             }

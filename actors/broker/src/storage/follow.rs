@@ -22,6 +22,7 @@ use super::messages::{AckPort, LogId};
 use super::offload::OffloadTask;
 use super::ops::LogOp;
 use super::replies::ReplicateReply;
+use super::room::Copier;
 use super::slot::{Slot, WriteReply};
 
 /// Sent by the partition actor to the storage actor: apply a follower action; the reply is
@@ -162,13 +163,17 @@ impl StorageActor {
         let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         slot.was_mirrored |= msg.is_mirrored;
-        let is_paused = msg.is_adding
-            && slot.copied_upto.is_none()
-            && !slot.admit_copy(&self.dir, self.core, msg.records().len() as u64);
+        let (copier, bytes) = (slot.copier(&msg), msg.records().len() as u64);
+        let is_paused = copier.is_some_and(|it| !slot.admit_copy(&self.dir, self.core, it, bytes))
+            && !slot.allows_probe(&msg, now);
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
         if !msg.is_merge() && (is_paused || slot.log.check_free_space().is_err()) {
+            slot.admission = None;
             let log = slot.log.log();
+            if copier == Some(Copier::Mirror) && self.dir.is_online() {
+                return msg.reply.send(Err(PartitionError::NoRoom));
+            }
             if msg.leader_start.min(log.log_end_offset()) <= log.log_start_offset() {
                 return msg.reply.send(Err(NOT_OPEN));
             }
@@ -210,6 +215,7 @@ impl StorageActor {
             }
         };
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
+        slot.admission = None;
         let mirrored_bytes = matches!(message.action, FollowerAction::Mirror(_))
             .then_some(message.records().len() as u64);
         let FollowLog { epoch, committed, is_adding, mut reply, .. } = message;
@@ -258,6 +264,39 @@ impl Slot {
         let lost =
             log.lost_tail_start().unwrap_or(end)..self.dropped_tail_end.take().unwrap_or(end);
         (!lost.is_empty()).then_some(lost)
+    }
+
+    /// The copy that a follower action serves, if it needs room. One that only removes records
+    /// never waits.
+    fn copier(&mut self, message: &FollowLog) -> Option<Copier> {
+        if message.is_adding && self.copied_upto.is_none() {
+            return Some(Copier::Move);
+        }
+        if !message.is_mirrored {
+            self.awaited_room = 0;
+            return None;
+        }
+        match message.action {
+            FollowerAction::Mirror(MirrorWrite::Append { .. } | MirrorWrite::Locate) => {
+                Some(Copier::Mirror)
+            }
+            FollowerAction::Append(_) | FollowerAction::ReportPosition => {
+                Some(Copier::MirrorFollower)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a paused mirror may go on to fetch, which it does now and then: the response tells
+    /// it of the source's deletions, and those may free the room that it waits for.
+    fn allows_probe(&mut self, message: &FollowLog, now: Tick) -> bool {
+        const INTERVAL_MS: u64 = 10_000;
+        let is_due = matches!(message.action, FollowerAction::Mirror(MirrorWrite::Locate))
+            && self.next_probe_ms <= now.monotonic_ms;
+        if is_due {
+            self.next_probe_ms = now.monotonic_ms + INTERVAL_MS;
+        }
+        is_due
     }
 
     /// Whether applying a follower action may truncate the log.

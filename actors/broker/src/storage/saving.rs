@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32};
 use actix::{Context, Handler, Message};
 use ottla_log::partition::{LeaderEpochCache, PartitionError, ReadPlan, TieredHistory};
 use ottla_log::storage::Expired;
+use ottla_metadata::reports::ReportedSpace;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::Offset;
 
@@ -71,7 +72,7 @@ pub(crate) struct LogSummary {
     pub(crate) epochs: LeaderEpochCache,
 }
 
-/// A question of the uploader, or about the records that it has moved to the bucket.
+/// A question of the uploader, or about the records that leave the disk.
 pub(crate) enum UploadQuery {
     Summary(ReplyPort<Result<LogSummary, PartitionError>>),
     TieredHistory {
@@ -81,6 +82,11 @@ pub(crate) enum UploadQuery {
     BytesBelow {
         end: Offset,
         reply: ReplyPort<Result<u64, PartitionError>>,
+    },
+    /// What the log start offset `start` would free.
+    Space {
+        start: Offset,
+        reply: ReplyPort<Result<ReportedSpace, PartitionError>>,
     },
     /// Reads below the log start offset.
     Deleted {
@@ -124,6 +130,12 @@ impl StorageActor {
                 let bytes = log.bytes_below(end);
                 self.handles.used(id, &mut self.slots);
                 reply.send(bytes.map_err(|error| self.read_failed(id, error)));
+            }
+            UploadQuery::Space { start, reply } => {
+                let (freed_bytes, next) = log.log().segments_below(start);
+                let next = next.map(|it| (it.end_offset, u64::from(it.size)));
+                let is_disk_full = log.log().health().is_rejecting();
+                reply.send(Ok(ReportedSpace { freed_bytes, next, is_disk_full }));
             }
             UploadQuery::Deleted { start, max_bytes, plan, reply } => {
                 let read = log.read_deleted(start, max_bytes, plan.limit).and_then(|mut slice| {

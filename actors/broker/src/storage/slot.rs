@@ -15,6 +15,7 @@ use super::handles::HandleUse;
 use super::messages::{AppendLog, HighWatermark, LogId, LogSize};
 use super::offload::Offloaded;
 use super::ops::{LogOp, OpQueue, Wait};
+use super::room::Admission;
 use super::write_back::{Dirty, DirtyShare};
 
 /// One open log.
@@ -56,8 +57,12 @@ pub(super) struct Slot {
     pub(super) was_mirrored: bool,
     /// The offset at which the log caught up, as a replica that a reassignment is adding.
     pub(super) copied_upto: Option<Offset>,
-    /// The bytes for which such a replica has found no room; 0 unless it is paused.
+    /// The bytes for which a copy has found no room; 0 unless it is paused.
     pub(super) awaited_room: u64,
+    /// The monotonic time from which a paused mirror may next look at its source.
+    pub(super) next_probe_ms: u64,
+    /// The room for the copied records that are being written.
+    pub(super) admission: Option<Admission>,
     /// The end of a lost tail that the log has dropped as a follower, until it leads.
     pub(super) dropped_tail_end: Option<Offset>,
 }
@@ -114,6 +119,8 @@ impl Slot {
             was_mirrored: false,
             copied_upto: None,
             awaited_room: 0,
+            next_probe_ms: 0,
+            admission: None,
             dropped_tail_end: None,
         }
     }

@@ -32,6 +32,9 @@ pub(super) struct Sweep {
     pending: VecDeque<LogId>,
     /// The followers' logs whose leaders have deleted segments. They do not wait for a round.
     pub(super) trimmed: BTreeSet<LogId>,
+    /// The logs with segments below the start offset that retention could not delete yet, for
+    /// example before an fsync or an upload. They are tried again once `trimmed` is done.
+    held: BTreeSet<LogId>,
     /// The logs whose retention has waited for the cleaner or for a repair in this round.
     delayed: BTreeSet<LogId>,
     /// The logs whose checkpoint entries may be stale.
@@ -57,6 +60,7 @@ impl Sweep {
             measure_in: 0,
             pending: VecDeque::new(),
             trimmed: BTreeSet::new(),
+            held: BTreeSet::new(),
             delayed: BTreeSet::new(),
             touched: Vec::new(),
             unsynced: Vec::new(),
@@ -149,6 +153,9 @@ impl StorageActor {
             let Some(id) = self.sweep.trimmed.pop_first() else { break };
             self.submit(id, LogOp::Retain);
         }
+        if self.sweep.trimmed.is_empty() {
+            self.sweep.trimmed.append(&mut self.sweep.held);
+        }
         if self.sweep.pending.is_empty() {
             // When the disk is full, run retention without waiting for the next interval.
             if now.monotonic_ms < self.sweep.retention_at && !self.is_disk_full() {
@@ -193,6 +200,9 @@ impl StorageActor {
         self.sweep.touched(id, slot);
         if slot.log.log().is_retention_delayed() {
             self.sweep.delayed.insert(id);
+        }
+        if retained.is_ok() && slot.has_obsolete_segment() {
+            self.sweep.held.insert(id);
         }
         let awaits_snapshot = slot.log.awaits_snapshot();
         self.handles.used(id, &mut self.slots);
@@ -281,6 +291,11 @@ impl StorageActor {
 }
 
 impl Slot {
+    /// Whether deleted records fill a segment, which still takes its space.
+    pub(super) fn has_obsolete_segment(&self) -> bool {
+        self.log.log().has_segment_below_start() && self.log.log().size_in_bytes() > 0
+    }
+
     /// Deletes segments that exceed time or size retention, and notifies the partition of the new
     /// log start offset.
     pub(super) fn retain(&mut self, now: Tick) -> Result<(), StorageError> {

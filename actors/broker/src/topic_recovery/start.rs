@@ -14,6 +14,7 @@ use ottla_metadata::reports::{RecoveryOptions, RecoveryReport, RecoveryState, Re
 use ottla_metadata::{ApiError, validate_topic_name};
 use ottla_remote::{Bucket, BucketError, SavedImage, TopicSearch, rfc3339};
 use ottla_runtime::now;
+use ottla_wire::base::BrokerId;
 
 use super::RecoveryHost;
 use super::progress::planned;
@@ -30,10 +31,12 @@ fn refusal(text: impl Display) -> ApiError {
 }
 
 impl RecoveryHost {
-    /// Begins a recovery. If the same one has begun before, only reports on it.
+    /// Begins a recovery. If the same one has begun before, only reports on it. `least_room` is
+    /// the broker with the least room for copies, and that room.
     pub(crate) async fn start(
         &self,
         options: &RecoveryOptions,
+        least_room: Option<(BrokerId, u64)>,
     ) -> Result<RecoveryReport, ApiError> {
         let RecoveryOptions { topic, name, time_ms, dry_run } = options;
         validate_topic_name(topic)?;
@@ -75,6 +78,10 @@ impl RecoveryHost {
             })?;
         let Some(created) = outcome.topics.first() else { return self.describe(name).await };
         warnings.extend(differences(&plan, created));
+        let brokers = image.brokers().filter(|it| it.is_active()).count() as u64;
+        let copies = u64::from(created.replication_factor.unsigned_abs());
+        let share = plan.source.bytes.saturating_mul(copies) / brokers.max(1);
+        warnings.extend(least_room.and_then(|(broker, room)| lack_of_room(broker, room, share)));
         Ok(RecoveryReport {
             state: if *dry_run { RecoveryState::Planned } else { RecoveryState::Running },
             warnings,
@@ -185,6 +192,18 @@ fn expiry(settings: &Settings, catalog: &Catalog, plan: &SavedTopic) -> Option<S
         format!(
             "the next retention check may delete the records that are older than \
              retention.ms={retention_ms}: raise that at once, or read them in a restore drill"
+        )
+    })
+}
+
+/// Points out a broker that has less `room` than its `share` of the new replicas.
+fn lack_of_room(broker: BrokerId, room: u64, share: u64) -> Option<String> {
+    (share > room).then(|| {
+        format!(
+            "each broker needs about {} MB, and broker {broker} has room for {} MB: the recovery \
+             will pause before it takes the producers' space, until you free some or cancel it",
+            share.div_ceil(1_000_000),
+            room / 1_000_000
         )
     })
 }

@@ -1,5 +1,7 @@
 //! Settings of topics, brokers, groups and other resources.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -13,6 +15,9 @@ use ottla_wire::base::BrokerId;
 use super::{Admin, Refusal, owned, text};
 use crate::cluster::EndpointType;
 use crate::{ClientError, Route};
+
+/// The most resources in one DescribeConfigs request, which bounds the broker's memory for it.
+const RESOURCES_PER_REQUEST: usize = 250;
 
 /// The type of a configurable resource (`ConfigResource.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -142,16 +147,33 @@ impl Admin {
         names: &[String],
         synonyms: bool,
     ) -> Result<Vec<Settings>, ClientError> {
+        self.describe_config_keys(kind, names, &[], synonyms).await
+    }
+
+    /// Like [`describe_configs`](Self::describe_configs), for only these `keys` unless there are
+    /// none.
+    ///
+    /// # Errors
+    /// No response was received.
+    #[doc(hidden)]
+    pub async fn describe_config_keys(
+        &self,
+        kind: ResourceKind,
+        names: &[String],
+        keys: &[&str],
+        synonyms: bool,
+    ) -> Result<Vec<Settings>, ClientError> {
+        let keys = (!keys.is_empty()).then(|| Vec::from_iter(keys.iter().map(|key| text(key))));
         let mut all = Vec::with_capacity(names.len());
         // Only a broker itself knows its own settings, so each broker gets a separate request. Any
-        // broker can describe cluster-wide resources, so those share one request.
-        let step = if route(kind, names.first()) == Route::Any { names.len().max(1) } else { 1 };
+        // broker can describe cluster-wide resources, so those share requests.
+        let step = if route(kind, names.first()) == Route::Any { RESOURCES_PER_REQUEST } else { 1 };
         for some in names.chunks(step) {
             let resources = some.iter().map(|name| {
                 DescribeConfigsResource::default()
                     .with_resource_type(kind.code())
                     .with_resource_name(text(name))
-                    .with_configuration_keys(None)
+                    .with_configuration_keys(keys.clone())
             });
             let resources: Vec<_> = resources.collect();
             let build = move |version: i16| {
@@ -160,10 +182,13 @@ impl Admin {
             };
             let response =
                 self.request_with(route(kind, some.first()), i16::MAX, build, |_| 0).await?;
+            let results: BTreeMap<_, _> = response
+                .results
+                .iter()
+                .map(|found| (found.resource_name.as_str(), found))
+                .collect();
             for name in some {
-                let result =
-                    response.results.iter().find(|found| found.resource_name.as_str() == name);
-                all.push(match result {
+                all.push(match results.get(name.as_str()) {
                     Some(found) => Refusal::check(found.error_code, found.error_message.as_ref())
                         .map(|()| found.configs.iter().map(entry).collect()),
                     None => Ok(Vec::new()),

@@ -194,6 +194,12 @@ pub(crate) fn classify_dir(name: &str) -> DirKind {
     }
 }
 
+/// Whether a directory of this name holds a log that was set aside.
+#[must_use]
+pub fn is_stray_dir(name: &str) -> bool {
+    classify_dir(name) == DirKind::Stray
+}
+
 /// The name for a deleted partition's directory: `topic-N.<uuid>-delete`, with the topic shortened
 /// to keep the name within 255 bytes (`UnifiedLog.logDeleteDirName`).
 #[must_use]

@@ -9,7 +9,9 @@ mod balancer;
 mod cleaner;
 mod clients;
 mod damage;
+mod health;
 mod http;
+mod settings;
 mod topic_recovery;
 
 pub use actors::{ActorReport, ReportedActor, ReportedExit, ReportedKind};
@@ -21,5 +23,9 @@ pub use balancer::{BalancerReport, ReportedMove, ReportedObstacle};
 pub use cleaner::{CleanerReport, ReportedFailure};
 pub use clients::{ClientIdentity, ClientReport, ReportedClient};
 pub use damage::{DamageReport, ReportedDamage};
+pub use health::{
+    HealthRequest, ProblemKind, ProblemSeverity, ReportedLog, ReportedProblem, ReportedSpace,
+};
 pub use http::HttpReport;
+pub use settings::{SettingNotice, SettingsReport};
 pub use topic_recovery::{RecoveryOptions, RecoveryReport, RecoveryRequest, RecoveryState};

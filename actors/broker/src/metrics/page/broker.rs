@@ -1,5 +1,6 @@
 //! Metrics of the process, the cluster, requests, disks and actors.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use kafka_protocol::error::ResponseError;
@@ -204,6 +205,15 @@ impl Page<'_> {
             "Total size of the disk.",
             space().map(|(labels, (_, size))| (labels, size)),
         )
+    }
+
+    pub(super) fn findings(&mut self, broker: &Broker) -> fmt::Result {
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for it in &broker.findings {
+            let labels = [("kind", it.kind.name()), ("severity", it.severity.name())];
+            *counts.entry(labels).or_default() += 1;
+        }
+        self.gauges("ottla_problems", "Problems of this broker that `ottla doctor` lists.", counts)
     }
 
     pub(super) fn actors(&mut self, broker: &Broker) -> fmt::Result {

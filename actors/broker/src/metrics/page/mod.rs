@@ -67,6 +67,7 @@ impl Collector for MetricsSnapshot {
         page.requests(broker)?;
         page.access(broker)?;
         page.disks(broker)?;
+        page.findings(broker)?;
         page.actors(broker)
     }
 }

@@ -85,6 +85,12 @@ fn identity(disk: &dyn Disk, dir: &Path) -> u64 {
 }
 
 impl LogDir {
+    /// A number that differs for a copy of the directory that was made file by file.
+    #[must_use]
+    pub fn file_identity(&self) -> u64 {
+        identity(&*self.env.disk, &self.path)
+    }
+
     /// Records that the process `id` has registered, and so has reported any loss. Blocks on fsync.
     ///
     /// # Errors

@@ -15,6 +15,8 @@ use crate::storage::{DirHealth, Disk, StorageError};
 #[derive(Debug, Default)]
 pub(super) struct Deletions {
     waiting: VecDeque<(u64, Vec<PathBuf>)>,
+    /// The offset at which the log was last emptied. The segments below it skip the delay.
+    emptied_at: Offset,
 }
 
 /// Why segments were deleted, for logging.
@@ -136,6 +138,28 @@ impl Log {
     #[must_use]
     pub fn has_segment_below_start(&self) -> bool {
         self.end_of(0) <= self.log_start
+    }
+
+    /// The size of the segments that lie wholly below `start`, and the first segment with records
+    /// that does not.
+    #[must_use]
+    pub fn segments_below(&self, start: Offset) -> (u64, Option<SegmentInfo>) {
+        let below = self.segments().take_while(|it| it.end_offset <= start);
+        let next = self.segments().find(|it| it.end_offset > start && it.size > 0);
+        (below.map(|it| u64::from(it.size)).sum(), next)
+    }
+
+    /// If all records lie below the log start offset, rolls the active segment, so that retention
+    /// can delete them. Their files then do not wait for `file.delete.delay.ms`.
+    pub(crate) fn roll_if_emptied(&mut self, now: Tick) -> Result<(), StorageError> {
+        if self.log_start < self.next_offset {
+            return Ok(());
+        }
+        self.deletions.emptied_at = self.log_start;
+        if self.active.size() == 0 {
+            return Ok(());
+        }
+        self.roll(now).map(drop).or_else(StorageError::ignore_if_transient)
     }
 
     /// Every segment with the next one's base offset, and whether it is the active one.
@@ -276,6 +300,9 @@ impl Log {
             retired.bytes += u64::from(segment.size());
         }
         if count > 0 {
+            if self.first_base_offset() <= self.deletions.emptied_at {
+                self.deletions.waiting.iter_mut().for_each(|(due, _)| *due = 0);
+            }
             self.check_offsets();
             self.validate();
             tracing::debug!(

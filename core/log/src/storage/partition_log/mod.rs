@@ -176,7 +176,16 @@ impl PartitionLog {
             Some(range) => self.prepare_local_retention(now, range, high)?,
             None => high,
         };
+        let unrolled = self.log.active_base_offset();
+        // On a full disk, retention deletes the active segment without waiting for a snapshot.
+        if !self.log.health().is_rejecting() {
+            self.log.roll_if_emptied(now)?;
+        }
         let before = self.log.active_base_offset();
+        if before != unrolled {
+            self.changed = true;
+            self.take_snapshot()?;
+        }
         let settled = if self.awaits_snapshot() { high.min(self.synced.reached) } else { high };
         let first = self.log.first_base_offset();
         // Segments may have been deleted before an error.

@@ -240,6 +240,31 @@ fn retries_of_deleted_records_are_deduplicated_after_power_loss() {
 }
 
 #[test]
+fn an_emptied_log_gives_its_files_back_at_once_and_remembers_its_producers() {
+    let (disk, mut log) = fresh();
+    let now = Tick::at(1000);
+    append(&mut log, 0, batch(7, 0, 0, 3)).expect("appended");
+    let (end, bytes) = (log.log().log_end_offset(), log.log().size_in_bytes());
+    let (freed, next) = log.log().segments_below(Offset(2));
+    assert_eq!((freed, next.map(|it| it.end_offset)), (0, Some(end)));
+    assert_eq!(log.log().segments_below(end), (bytes, None));
+
+    log.advance_log_start(end).expect("moved");
+    assert_eq!(log.apply_retention(now, end).expect("healthy").segments, 0);
+    // A record that follows the deletion must not keep the deleted ones on the disk.
+    append(&mut log, 0, batch(8, 0, 0, 1)).expect("appended");
+    let job = log.take_closed_flush_job(now).expect("healthy").expect("something to sync");
+    log.flushed(job.run().expect("synced"));
+    assert_eq!(log.apply_retention(now, end).expect("healthy").bytes, bytes);
+    log.take_deletions(now).expect("no delay").run().expect("deleted");
+
+    let recovery_point = log.log().recovery_point();
+    let state = LogState { recovery_point, log_start: end, ..LogState::default() };
+    let mut log = open(&disk.restart(Survival::Synced), state);
+    assert!(append(&mut log, 0, batch(7, 0, 0, 3)).expect("known").duplicate);
+}
+
+#[test]
 fn recovery_honours_the_flush_policy_before_serving() {
     let (disk, mut log) = fresh();
     append(&mut log, 0, batch(7, 0, 0, 4)).expect("appended");

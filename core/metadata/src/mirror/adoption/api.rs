@@ -46,6 +46,8 @@ pub struct AdoptionPlan {
     pub topics: Vec<AdoptedTopic>,
     /// The topics that cannot be adopted.
     pub refused: Vec<SkippedTopic>,
+    /// The selected topics that the source does not have.
+    pub only_here: Vec<String>,
     /// The first name that remains to be compared.
     pub next: Option<String>,
 }
