@@ -21,6 +21,9 @@ use ottla_wire::messages::{
 /// A coordinator's answer about a group. The outer error means that there was none.
 pub type Answer<T> = Result<Result<T, Refusal>, ClientError>;
 
+/// The groups that are asked about at a time, so that other clients wait behind few requests.
+pub(crate) const GROUPS_PER_PAGE: usize = 200;
+
 /// The error for a response that lacks the requested group.
 pub(crate) const MISSING: ClientError = ClientError::Refused(ResponseError::UnknownServerError);
 
@@ -72,8 +75,15 @@ pub async fn describe_listed(
     admin: &Admin,
     listed: &[ListedGroup],
 ) -> Result<Vec<GroupDescription>, ClientError> {
-    let each = listed.iter().map(|it| describe_as(admin, &it.group_id, type_named(&it.group_type)));
-    join_all(each).await.into_iter().filter_map(|it| it.map(Result::ok).transpose()).collect()
+    let mut all = Vec::new();
+    for page in listed.chunks(GROUPS_PER_PAGE) {
+        let each =
+            page.iter().map(|it| describe_as(admin, &it.group_id, type_named(&it.group_type)));
+        for found in join_all(each).await {
+            all.extend(found?.ok());
+        }
+    }
+    Ok(all)
 }
 
 /// Describes a group whose type is known.

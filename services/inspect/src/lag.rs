@@ -9,7 +9,7 @@ use ottla_client::{Admin, ClientError, IsolationLevel};
 use ottla_coordinator::group::{Aborted, Lag, LagOffsets, Scan};
 use ottla_wire::base::{Offset, ProducerId, TopicName, TopicPartition};
 
-use crate::groups::{GroupType, type_of};
+use crate::groups::{GROUPS_PER_PAGE, GroupType, type_of};
 use crate::share_offsets::{self, ShareOffset};
 
 /// A fetch size that suffices for a marker or an empty batch.
@@ -21,6 +21,11 @@ const SCAN_BYTES: i32 = 1 << 20;
 const SCAN_ROUNDS: usize = 64;
 /// The fetch size per partition in each round of the search for a timestamp.
 const AGE_BYTES: [i32; 5] = [2 << 10, 32 << 10, SCAN_BYTES, SCAN_BYTES, SCAN_BYTES];
+
+/// The most partitions in one request, which bounds a broker's memory and time for it.
+const PARTITIONS_PER_REQUEST: usize = 1_000;
+/// After this many pages of groups with a timeout, the remaining groups are not waited for.
+const MAX_LATE_PAGES: usize = 2;
 
 /// An offset for each partition.
 type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -87,7 +92,7 @@ impl LagQuery<'_> {
     /// # Errors
     /// The client is closed. Offsets that cannot be fetched make the lag unknown instead.
     pub async fn measure(&self, admin: &Admin) -> Result<LagSample, ClientError> {
-        let samples = join_all(self.groups.iter().map(|group| position(admin, group))).await;
+        let samples = positions(admin, self.groups).await;
         let consumed: Vec<_> =
             self.groups.iter().zip(&samples).map(|(group, it)| consumed(group, it)).collect();
         let wanted: BTreeSet<&TopicName> = consumed.iter().flatten().collect();
@@ -219,7 +224,12 @@ impl Logs {
         if tails.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let read = admin.read_stable(&tails, MARKER_BYTES).await?;
+        let mut read = BTreeMap::new();
+        for page in
+            join_all(pages(&tails).iter().map(|it| admin.read_stable(it, MARKER_BYTES))).await
+        {
+            read.extend(page?);
+        }
         let is_unreadable = |at: &TopicPartition, tail: Offset| {
             let Some(Ok(read)) = read.get(at) else { return false };
             let mut scan = Scan::at(tail);
@@ -313,9 +323,35 @@ fn advance(scan: &mut Scan, read: &StableBatches) {
     scan.advance_over(&read.batches, &aborted.collect::<Vec<_>>());
 }
 
-async fn position(admin: &Admin, group: &GroupDescription) -> GroupSample {
+/// Splits the partitions of a lookup into requests.
+fn pages<T: Copy>(all: &BTreeMap<TopicPartition, T>) -> Vec<BTreeMap<TopicPartition, T>> {
+    let all = Vec::from_iter(all.iter().map(|(at, value)| (at.clone(), *value)));
+    all.chunks(PARTITIONS_PER_REQUEST).map(|page| page.iter().cloned().collect()).collect()
+}
+
+async fn positions(admin: &Admin, groups: &[GroupDescription]) -> Vec<GroupSample> {
+    let (mut all, mut late_pages) = (Vec::new(), 0);
+    let late = Some(ClientError::TimedOut);
+    for page in groups.chunks(GROUPS_PER_PAGE) {
+        if late_pages == MAX_LATE_PAGES {
+            all.extend(page.iter().map(|it| GroupSample { error: late.clone(), ..described(it) }));
+            continue;
+        }
+        let found = join_all(page.iter().map(|group| position(admin, group))).await;
+        let is_late = |it: &GroupSample| it.error.as_ref().is_some_and(ClientError::is_retriable);
+        late_pages += usize::from(found.iter().any(is_late));
+        all.extend(found);
+    }
+    all
+}
+
+fn described(group: &GroupDescription) -> GroupSample {
     let (state, members) = (group.state.clone(), group.members.len());
-    let mut sample = GroupSample { kind: type_of(group), state, members, ..GroupSample::default() };
+    GroupSample { kind: type_of(group), state, members, ..GroupSample::default() }
+}
+
+async fn position(admin: &Admin, group: &GroupDescription) -> GroupSample {
+    let mut sample = described(group);
     let committed = match sample.kind {
         GroupType::Share => share_offsets::list(admin, &group.id).await.map(|shared| {
             sample.shared = shared;
@@ -359,7 +395,10 @@ async fn offsets_with(
     which: OffsetSpec,
     isolation: IsolationLevel,
 ) -> Result<Offsets, ClientError> {
-    let wanted = partitions.map(|at| (at.clone(), which)).collect();
-    let found = admin.offsets_with(&wanted, isolation).await?;
-    Ok(found.into_iter().filter_map(|(at, found)| Some((at, found.ok()??.offset))).collect())
+    let wanted = pages(&partitions.map(|at| (at.clone(), which)).collect());
+    let mut all = Offsets::new();
+    for page in join_all(wanted.iter().map(|page| admin.offsets_with(page, isolation))).await {
+        all.extend(page?.into_iter().filter_map(|(at, found)| Some((at, found.ok()??.offset))));
+    }
+    Ok(all)
 }

@@ -1,26 +1,43 @@
 //! Samples the offsets of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use ottla_client::admin::{GroupDescription, Reassignment};
+use ottla_client::admin::{GroupDescription, Node, Reassignment};
 use ottla_client::{Admin, ClientError, Transport};
 use ottla_coordinator::group::{Lag, LagOffsets};
+use ottla_metadata::reports::ProblemSeverity;
 use ottla_wire::base::{Offset, TopicPartition};
+use tokio::time::timeout;
 
-use crate::counted;
-use crate::lag::{GroupSample, LagQuery, LagSample};
+use crate::groups::{GroupType, describe_listed, is_of_connect_workers, type_named};
+use crate::lag::{GroupSample, LagQuery, LagSample, PartitionLag};
 use crate::probe::{is_quorum_lost, reach_broker};
 use crate::queues::{self, Queue};
 use crate::transactions::HeldBack;
+use crate::{counted, problems};
 
-/// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
-/// than the interval between samples.
+/// The number of groups in [`Selection::First`].
 pub(crate) const MAX_GROUPS: usize = 500;
+/// How long a sample waits for the brokers' own problems.
+const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The groups that a sample covers.
+#[derive(Clone, Copy, Debug)]
+pub enum Selection<'a> {
+    /// All of them.
+    All,
+    /// A fixed number, for a caller that keeps many samples.
+    First,
+    /// Those with these ids, and only the topics that they consume.
+    Only(&'a BTreeSet<&'a str>),
+}
 
 /// A snapshot of a cluster's offsets and health.
 #[derive(Clone, Debug)]
@@ -54,6 +71,8 @@ pub struct Health {
     pub quorum_lost: bool,
     /// What open transactions hide from the groups.
     pub held_back: Option<HeldBack>,
+    /// The errors and warnings that the brokers report, worst first.
+    pub problems: Vec<String>,
 }
 
 impl Health {
@@ -67,7 +86,11 @@ impl Health {
             (self.under_replicated > 0, format!("{} under-replicated", self.under_replicated)),
         ];
         let wrong = parts.into_iter().filter_map(|(is_so, text)| is_so.then_some(text));
-        let wrong: Vec<_> = wrong.chain(self.held_back.as_ref().map(ToString::to_string)).collect();
+        let mut wrong = Vec::from_iter(wrong.chain(self.held_back.iter().map(ToString::to_string)));
+        wrong.extend(self.problems.first().cloned());
+        if let others @ 1.. = self.problems.len().saturating_sub(1) {
+            wrong.push(counted(others, "more problem"));
+        }
         (!wrong.is_empty()).then(|| wrong.join(" · "))
     }
 }
@@ -88,6 +111,15 @@ impl Sample {
 
 /// Fetches the latest offsets of all partitions and the committed offsets of all groups.
 pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, ClientError> {
+    take_of(admin, transport, Selection::All).await
+}
+
+/// Like [`take`], for the selected groups.
+pub async fn take_of(
+    admin: &Admin,
+    transport: &dyn Transport,
+    selection: Selection<'_>,
+) -> Result<Sample, ClientError> {
     let Brokers { reached, unreachable } = brokers(admin, transport).await?;
     let quorum_lost = is_quorum_lost(admin).await;
     let topics = admin.list_topics().await?;
@@ -101,13 +133,21 @@ pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, Cl
     };
     let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
     health.down.extend(unreachable);
-    let listed = if can_list { Some(groups(admin).await) } else { None };
+    if !quorum_lost {
+        let asked = timeout(PROBLEMS_TIMEOUT, problems::collect(admin, reached, false)).await;
+        let found = asked.iter().flatten().filter(|it| it.severity > ProblemSeverity::Note);
+        health.problems = found.map(problems::sentence).collect();
+    }
+    let listed = if can_list { Some(groups(admin, selection).await) } else { None };
     // A coordinator does not answer while its partition lacks replicas.
     let listed = listed.filter(|it| !matches!(it, Err(ClientError::TimedOut))).transpose()?;
     let (has_groups, groups) = (listed.is_some(), listed.unwrap_or_default());
     let at = tokio::time::Instant::now().into_std();
-    let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
-    let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
+    let all_ends = !matches!(selection, Selection::Only(_));
+    let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends };
+    let LagSample { mut groups, ends, stable_ends } = query.measure(admin).await?;
+    let hidden = Some(ClientError::Refused(ResponseError::GroupAuthorizationFailed));
+    groups.retain(|_, group| group.error != hidden);
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
     let queues = queues::measure(admin, &groups, &topics, &|_, _| true).await;
     Ok(Sample { at, ends, stable_ends, health, groups, queues, has_groups })
@@ -167,12 +207,38 @@ pub(crate) async fn brokers(
 }
 
 /// Describes the groups, omitting those that were deleted since they were listed.
-async fn groups(admin: &Admin) -> Result<Vec<GroupDescription>, ClientError> {
+async fn groups(
+    admin: &Admin,
+    selection: Selection<'_>,
+) -> Result<Vec<GroupDescription>, ClientError> {
     let mut listed = admin.list_groups().await?;
-    listed.truncate(MAX_GROUPS);
-    let mut groups = crate::groups::describe_listed(admin, &listed).await?;
-    groups.retain(|group| !crate::groups::is_of_connect_workers(group));
+    match selection {
+        Selection::All => {}
+        Selection::First => listed.truncate(MAX_GROUPS),
+        Selection::Only(ids) => listed.retain(|it| ids.contains(it.group_id.as_str())),
+    }
+    let mut groups = Vec::new();
+    listed.retain(|it| without_members(it).map(|group| groups.push(group)).is_none());
+    groups.extend(describe_listed(admin, &listed).await?);
+    groups.retain(|group| !is_of_connect_workers(group));
     Ok(groups)
+}
+
+/// Describes an empty group from its listing, which has all that a sample needs. Most groups of a
+/// large cluster are empty.
+fn without_members(listed: &ListedGroup) -> Option<GroupDescription> {
+    let kind = type_named(&listed.group_type);
+    (listed.group_state.as_str() == "Empty").then(|| GroupDescription {
+        id: listed.group_id.to_string(),
+        is_consumer: kind == GroupType::Consumer,
+        state: listed.group_state.to_string(),
+        protocol_type: kind.name().to_owned(),
+        assignor: String::new(),
+        epoch: (kind != GroupType::Classic).then_some(0),
+        target_epoch: None,
+        coordinator: Node { id: -1, host: String::new(), port: 0 },
+        members: Vec::new(),
+    })
 }
 
 /// Builds a sample of topic `t` and group `g`, with offsets by partition, for tests.
@@ -185,11 +251,13 @@ pub fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sa
             .collect()
     };
     let (ends, committed) = (by_partition(ends), by_partition(committed));
-    let lag = ends.iter().map(|(at, end)| {
-        Lag::of(LagOffsets { committed: committed.get(at).copied(), start: None, end: Some(*end) })
-    });
-    let (state, lag) = ("Stable".to_owned(), lag.sum());
-    let group = GroupSample { state, committed, lag, ..GroupSample::default() };
+    let partitions = BTreeMap::from_iter(ends.iter().map(|(at, end)| {
+        let next = committed.get(at).copied();
+        let lag = Lag::of(LagOffsets { committed: next, start: None, end: Some(*end) });
+        (at.clone(), PartitionLag { lag, next })
+    }));
+    let (state, lag) = ("Stable".to_owned(), partitions.values().map(|it| it.lag).sum());
+    let group = GroupSample { state, committed, lag, partitions, ..GroupSample::default() };
     let groups = BTreeMap::from([("g".to_owned(), group)]);
     Sample {
         at,

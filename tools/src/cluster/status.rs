@@ -39,6 +39,8 @@ fn to_text(status: &Assessment) -> String {
     ];
     lines.extend(table(&status.nodes));
     lines.extend(status.balancer.iter().flat_map(balancer_lines));
+    lines.extend((!status.notes.is_empty()).then(String::new));
+    lines.extend(status.notes.iter().map(|note| format!("Note: {note}")));
     lines.push(format!("\nStatus: {}", status.verdict.name()));
     lines.extend(status.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")

@@ -1,11 +1,13 @@
 //! `ottla trim TOPIC`: deletes a topic's oldest records, up to an offset or a time.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError};
 use ottla_config::spelling::time_ms;
+use ottla_inspect::space::{HelpfulTrim, TrimSpace};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
@@ -18,10 +20,16 @@ use crate::kit::{
 pub const TOOL: Tool = Tool {
     name: "trim",
     about: "Delete the oldest records of a topic",
-    actions: &[Action::deletes_matches("")],
+    actions: &[Action::deletes_matches("").previews()],
     spec,
     run,
 };
+
+/// The name of the obstacle for `--before` on a full disk.
+const FREES_NOTHING: &str = "frees-nothing";
+
+/// Each partition's current and new log start offset.
+type Plan = BTreeMap<TopicPartition, (i64, i64)>;
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -38,6 +46,13 @@ fn spec() -> Spec {
              (2026-01-31T18:30). Late records that follow newer ones in the log are kept.",
         )
         .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
+        .flag("dry-run", "Only count the records and the bytes that would be freed.")
+        .value(
+            "ignore",
+            Kind::Text,
+            "obstacle",
+            "With frees-nothing: apply --before even if it frees no space on a full disk.",
+        )
         .bootstrap()
         .command_config()
         .output()
@@ -55,6 +70,10 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let time = given.value("before")?.map(|text| time_ms(text, now_ms())).transpose();
     let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
     let output = given.output()?;
+    if given.value("ignore")?.is_some_and(|name| name != FREES_NOTHING) {
+        return Err(given.usage(&format!("--ignore accepts only {FREES_NOTHING}")));
+    }
+    let is_dry_run = given.has("dry-run");
     block_on(async {
         let admin = given.admin()?;
         let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
@@ -65,40 +84,93 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             counted(usize::try_from(count).unwrap_or(0), "record"),
             counted(partitions.len(), "partition")
         );
-        if count > 0 {
-            given.confirm(&format!("Delete {what}"))?;
+        let starts = plan.iter().map(|(at, (_, to))| (at.partition, Offset(*to))).collect();
+        let space = TrimSpace::measure(&admin, topic, &starts).await;
+        if let Some(helpful) = space.as_ref().and_then(TrimSpace::helpful_trim) {
+            let advice = frees_nothing(topic, &helpful);
+            if time.is_some() && count > 0 && !given.has("ignore") {
+                return Err(Stop::error(format!(
+                    "{topic} was not trimmed: {advice}. To delete the records anyway, add --ignore \
+                     {FREES_NOTHING}"
+                )));
+            }
+            eprintln!("WARN {advice}");
         }
-        let before = plan.iter().filter(|(_, (from, to))| from < to);
-        let before: BTreeMap<_, _> =
-            before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
-        for (at, result) in admin.delete_records_of(&before).await? {
-            result.map_err(|error| match error {
-                ClientError::Refused(ResponseError::PolicyViolation) => Stop::error(format!(
-                    "{topic} was not trimmed: its cleanup.policy does not include delete. A \
-                     compacted topic keeps the last record of each key, until a null value \
-                     deletes it"
-                )),
-                error => Stop::error(format!("{at}: {error}")),
-            })?;
+        if !is_dry_run {
+            if count > 0 {
+                given.confirm(&format!("Delete {what}"))?;
+            }
+            delete(&admin, topic, &plan).await?;
         }
-        if output == Output::Table {
-            return out.line(format!("Deleted {what} on {}.", given.cluster_label()));
+        let freed = space.as_ref().map(TrimSpace::freed_bytes);
+        if output != Output::Table {
+            return output.print(&rows(&plan, freed.as_ref()), out).map(drop);
         }
-        let rows = plan.iter().map(|(at, (from, to))| {
-            let (topic, partition) = (&*at.topic, at.partition);
-            json!({"topic": topic, "partition": partition, "deleted": to - from, "start": to})
-        });
-        output.print(&rows.collect::<Value>(), out).map(drop)
+        let verb = if is_dry_run { "Would delete" } else { "Deleted" };
+        out.line(format!("{verb} {what} on {}.", given.cluster_label()))?;
+        match freed.map(|freed| freed_text(freed.values().sum())) {
+            Some(text) if is_dry_run => out.line(text)?,
+            // Scripts read the one line on stdout.
+            Some(text) if count > 0 => {
+                out.flush()?;
+                eprintln!("{text}");
+            }
+            _ => {}
+        }
+        Ok(())
     })
 }
 
-/// Returns each partition's current and new log start offset.
+fn frees_nothing(topic: &str, helpful: &HelpfulTrim) -> String {
+    let HelpfulTrim { partition, start, bytes } = helpful;
+    format!(
+        "a disk is full, and this trim frees nothing on it, because only whole segments are \
+         deleted. `ottla trim {topic} --partition {partition} --offset {start}` deletes more \
+         records and frees {bytes} bytes"
+    )
+}
+
+fn freed_text(bytes: u64) -> String {
+    match bytes {
+        0 => "That frees 0 bytes: a segment stays until all of its records are deleted.".to_owned(),
+        _ => format!("That frees {bytes} bytes in all replicas."),
+    }
+}
+
+fn rows(plan: &Plan, freed: Option<&BTreeMap<i32, u64>>) -> Value {
+    let rows = plan.iter().map(|(at, (from, to))| {
+        json!({
+            "topic": &*at.topic,
+            "partition": at.partition,
+            "deleted": to - from,
+            "start": to,
+            "freedBytes": freed.and_then(|freed| freed.get(&at.partition)),
+        })
+    });
+    rows.collect()
+}
+
+async fn delete(admin: &Admin, topic: &str, plan: &Plan) -> Result<(), Stop> {
+    let before = plan.iter().filter(|(_, (from, to))| from < to);
+    let before: BTreeMap<_, _> = before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
+    for (at, result) in admin.delete_records_of(&before).await? {
+        result.map_err(|error| match error {
+            ClientError::Refused(ResponseError::PolicyViolation) => Stop::error(format!(
+                "{topic} was not trimmed: its cleanup.policy does not include delete. A compacted \
+                 topic keeps the last record of each key, until a null value deletes it"
+            )),
+            error => Stop::error(format!("{at}: {error}")),
+        })?;
+    }
+    Ok(())
+}
+
 async fn plan(
     admin: &Admin,
     partitions: &[TopicPartition],
     offset: Option<i64>,
     time: Option<i64>,
-) -> Result<BTreeMap<TopicPartition, (i64, i64)>, Stop> {
+) -> Result<Plan, Stop> {
     let starts = kit::offsets(admin, partitions, OffsetSpec::Earliest).await?;
     let ends = kit::offsets(admin, partitions, OffsetSpec::Latest).await?;
     let last = ends.values().copied().max().unwrap_or(0);

@@ -94,8 +94,8 @@ async fn record(client: &Client, shared: &Shared) -> Result<(), Error> {
     let mut previous_time = Duration::MAX;
     loop {
         let begun = Instant::now();
-        let taken =
-            timeout(SAMPLE_TIMEOUT, sample::take(&admin, &*client.config().transport)).await;
+        let taking = sample::take_of(&admin, &*client.config().transport, sample::Selection::First);
+        let taken = timeout(SAMPLE_TIMEOUT, taking).await;
         let sample = taken.ok().and_then(Result::ok).filter(|it| it.has_groups);
         let time = begun.elapsed();
         // A failed or a single slow sample means an outage and not a large cluster.

@@ -30,6 +30,9 @@ const ADVERTISED: &str = "start the broker if it is down; if it is running, it a
 const OWN_ADDRESS: &str =
     "set advertised.listeners of each broker to that broker's own address, and restart it";
 
+/// How the finding for a full disk begins.
+const DISK_FULL: &str = "disk full";
+
 /// The APIs that every client needs.
 const NEEDED: [ApiKey; 12] = [
     ApiKey::Produce,
@@ -57,7 +60,7 @@ pub fn check_free_space(
     rules: FreeSpaceConfig,
 ) -> Option<(Severity, String, &'static str)> {
     if space.free < rules.capped_for(space).min_free.max(1) {
-        let what = format!("disk full, {space}: writes are rejected");
+        let what = format!("{DISK_FULL}, {space}: writes are rejected");
         let advice = "delete records or topics, lower the retention, or enlarge the disk; do not \
              delete files in the directory by hand";
         return Some((Severity::Error, what, advice));
@@ -108,13 +111,13 @@ pub async fn check_cluster(
     let has_quorum = quorum(admin, &directory, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
-    let mut have_all_responded = true;
+    let mut responsive = Vec::new();
     for broker in found.brokers.iter().filter(|it| !shared.contains(&it.broker_id.0)) {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
         if !check_broker(admin, transport, broker, &place, &mut section).await {
-            have_all_responded = false;
             continue;
         }
+        responsive.push(broker.broker_id.0);
         let Some(settings) = settings_of(admin, broker, &place, &mut section).await else {
             continue;
         };
@@ -122,16 +125,14 @@ pub async fn check_cluster(
         match admin.describe_log_dirs(broker.broker_id.0).await {
             Ok(found) => log_dirs(&place, &found, free_space_rules(&settings), &mut dirs),
             Err(error) => {
-                dirs.add(
-                    Severity::Warning,
-                    &*place,
-                    format!("cannot describe its log directories: {error}"),
-                    "",
-                );
+                let what = format!("cannot describe its log directories: {error}");
+                dirs.add(Severity::Warning, &*place, what, "");
             }
         }
         super::cleaner::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         super::damage::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
+        let id = BrokerId(broker.broker_id.0);
+        super::stored_settings::check(admin, id, first_settings.is_none(), &mut section).await;
         if first_settings.is_none() {
             super::defaults::check(&directory, &settings, &mut section);
             check_settings(&broker.host, &settings, &mut section).await;
@@ -140,11 +141,15 @@ pub async fn check_cluster(
     }
     let is_misdirected = |advice: &str| [ADVERTISED, OWN_ADDRESS].contains(&advice);
     let is_reached = !section.findings.iter().any(|line| is_misdirected(&line.advice));
+    let have_all_responded = responsive.len() + shared.len() == found.brokers.len();
+    let has_full_disk = dirs.findings.iter().any(|it| it.what.starts_with(DISK_FULL));
+    let problems = crate::problems::collect(admin, responsive, has_quorum).await;
     // List disk problems first: they often cause the others.
     sections.extend(match dirs.findings.is_empty() {
         true => [section, dirs],
         false => [dirs, section],
     });
+    sections.extend(super::problems::check(problems, has_quorum, has_full_disk));
     if !is_reached {
         // A broker is not reachable at its advertised address. Skip the topic and group checks,
         // whose requests would go to that address too.
@@ -161,14 +166,24 @@ pub async fn check_cluster(
         if have_all_responded {
             sections.extend(super::placement::check(admin).await);
         }
-        sections.extend(super::mirrors::check(admin).await);
-        sections.extend(super::balancer::check(admin).await);
-        sections.extend(super::recoveries::check(admin).await);
-        sections.extend(super::transactions::check(admin).await);
-        sections.push(super::groups::check(admin, transport).await?);
-        sections.extend(super::schemas::check(admin).await);
-        sections.extend(super::connectors::check(admin).await);
+        check_services(admin, transport, sections).await?;
     }
+    Ok(())
+}
+
+/// Checks what runs only while there is a quorum.
+async fn check_services(
+    admin: &Admin,
+    transport: &dyn Transport,
+    sections: &mut Vec<Section>,
+) -> Result<(), ClientError> {
+    sections.extend(super::mirrors::check(admin).await);
+    sections.extend(super::balancer::check(admin).await);
+    sections.extend(super::recoveries::check(admin).await);
+    sections.extend(super::transactions::check(admin).await);
+    sections.push(super::groups::check(admin, transport).await?);
+    sections.extend(super::schemas::check(admin).await);
+    sections.extend(super::connectors::check(admin).await);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Checks the consumer groups of a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::admin::GroupFilter;
@@ -10,7 +10,8 @@ use ottla_log::storage::check::Severity;
 
 use super::report::Section;
 use crate::counted;
-use crate::sample::{self, Sample};
+use crate::groups::GroupType;
+use crate::sample::{self, Sample, Selection};
 
 /// A rebalance that is still in progress after this long is reported.
 const REBALANCE: Duration = Duration::from_secs(3);
@@ -20,8 +21,8 @@ const MIN_LAG: i64 = 1_000;
 /// groups; the long one gives every consumer time to commit (`auto.commit.interval.ms`).
 const SAMPLE_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
-/// Reports groups that are stuck in a rebalance, have a growing or unknown lag, or have committed
-/// offsets beyond the log end.
+/// Reports groups that are stuck in a rebalance, have a growing or unknown lag, never commit, or
+/// have committed offsets beyond the log end.
 pub(super) async fn check(
     admin: &Admin,
     transport: &dyn Transport,
@@ -39,11 +40,12 @@ pub(super) async fn check(
     section.summary = counted(all.len(), "group");
     if !all.is_empty() {
         let first = sample::take(admin, transport).await?;
+        unchecked(&first, &mut section);
         ahead_of_logs(&first, &mut section);
         unknown_lag(&first, &mut section);
         super::queues::check(admin, &first, &mut section).await;
         not_ready(&first, &mut section);
-        falling_behind(admin, transport, first, &mut section).await?;
+        progress(admin, transport, &first, &mut section).await?;
     }
     let before = rebalancing(admin).await?;
     if before.is_empty() {
@@ -67,25 +69,39 @@ async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
 }
 
-async fn falling_behind(
+/// Reports the groups that fall behind or do not commit, which takes several samples to tell.
+async fn progress(
     admin: &Admin,
     transport: &dyn Transport,
-    first: Sample,
+    first: &Sample,
     section: &mut Section,
 ) -> Result<(), ClientError> {
     let mut suspects: Vec<_> =
-        first.groups.keys().filter(|id| lag(id, &first).records >= MIN_LAG).collect();
-    let mut last = first.clone();
+        first.groups.keys().filter(|id| lag(id, first).records >= MIN_LAG).collect();
+    let mut silent: Vec<_> =
+        first.groups.keys().filter(|id| uncommitted_topic(id, first).is_some()).collect();
+    let mut last = None;
     for pause in SAMPLE_DELAYS {
-        if suspects.is_empty() {
+        let ids: BTreeSet<_> = suspects.iter().chain(&silent).map(|id| id.as_str()).collect();
+        if ids.is_empty() {
             break;
         }
         tokio::time::sleep(pause).await;
-        last = sample::take(admin, transport).await?;
-        suspects.retain(|id| falls_behind(id, &first, &last));
+        let now = sample::take_of(admin, transport, Selection::Only(&ids)).await?;
+        suspects.retain(|id| falls_behind(id, first, &now));
+        silent.retain(|id| uncommitted_topic(id, &now).is_some());
+        last = Some(now);
+    }
+    let Some(last) = last else { return Ok(()) };
+    for id in silent {
+        let topic = uncommitted_topic(id, &last).unwrap_or_default();
+        let what = format!("has members, but no committed offset for {topic}: its lag is unknown");
+        let advice = "unless it has just started or stores its offsets elsewhere, a member may \
+                      hang on its first record: see the members' logs";
+        section.add(Severity::Warning, id.as_str(), what, advice);
     }
     for id in suspects {
-        let (from, to) = (lag(id, &first), lag(id, &last));
+        let (from, to) = (lag(id, first), lag(id, &last));
         let seconds = (last.at - first.at).as_secs();
         let what =
             format!("is falling behind: its lag grew from {from} to {to} records in {seconds} s");
@@ -93,6 +109,38 @@ async fn falling_behind(
         section.add(Severity::Warning, id.as_str(), what, advice);
     }
     Ok(())
+}
+
+/// Finds a topic with records that the members of a group consume without having committed in any
+/// of its partitions.
+fn uncommitted_topic<'a>(id: &str, sample: &'a Sample) -> Option<&'a str> {
+    let group = sample.groups.get(id).filter(|it| it.members > 0 && it.error.is_none())?;
+    // The console consumer makes up such a group, and does not commit for it.
+    if group.kind == GroupType::Share || id.starts_with("console-consumer-") {
+        return None;
+    }
+    let committed: BTreeSet<_> = group.committed.keys().map(|at| &at.topic).collect();
+    let unknown = group.partitions.iter().filter(|(_, it)| it.lag.uncommitted > 0);
+    unknown.map(|(at, _)| &at.topic).find(|topic| !committed.contains(topic)).map(|it| &**it)
+}
+
+/// Says which groups the other checks leave out.
+fn unchecked(sample: &Sample, section: &mut Section) {
+    let advice = "repeat the check once all brokers and coordinators respond";
+    if !sample.has_groups {
+        section.add(Severity::Note, "cluster", "the groups' offsets were not checked", advice);
+    }
+    let mut by_error = BTreeMap::<_, (&str, usize)>::new();
+    for (id, group) in &sample.groups {
+        if let Some(error) = &group.error {
+            by_error.entry(error.to_string()).or_insert((id, 0)).1 += 1;
+        }
+    }
+    for (error, (first, count)) in by_error {
+        let groups = counted(count, "group");
+        let what = format!("the offsets of {groups} were not checked, including {first}: {error}");
+        section.add(Severity::Note, "cluster", what, advice);
+    }
 }
 
 /// Reports groups with committed offsets beyond the log end, as after a restore. They may skip new
@@ -159,5 +207,19 @@ mod tests {
         assert!(falls_behind("g", &first, &look(9_000, 2_000)));
         assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "no new records");
         assert!(!falls_behind("g", &first, &look(11_000, 6_000)), "its next commit is due");
+    }
+
+    #[test]
+    fn members_that_have_committed_nothing_for_a_topic_with_records_are_found() {
+        let is_found = |members, end, committed: &[(i32, i64)]| {
+            let now = Instant::now().into_std();
+            let mut sample = sample::example(now, &[(0, end), (1, end)], committed);
+            sample.groups.get_mut("g").unwrap().members = members;
+            uncommitted_topic("g", &sample) == Some("t")
+        };
+        assert!(is_found(1, 500, &[]));
+        assert!(!is_found(0, 500, &[]), "no members");
+        assert!(!is_found(1, 0, &[]), "no records");
+        assert!(!is_found(1, 500, &[(0, 7)]), "one partition has had no new records");
     }
 }

@@ -13,11 +13,14 @@ mod mirrors;
 mod offline;
 mod overridden;
 mod placement;
+mod problems;
 mod queues;
 mod recoveries;
 mod replay;
+mod replicas;
 mod report;
 mod schemas;
+mod stored_settings;
 mod topics;
 mod transactions;
 

@@ -2,6 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::check::Severity;
 use ottla_metadata::reports::{RecoveryReport, RecoveryState};
 
@@ -30,6 +31,10 @@ fn section_of(report: &RecoveryReport) -> Section {
     let what = report.problem.as_deref().unwrap_or("clients do not see the topic yet");
     let (severity, advice) = match report.state {
         RecoveryState::Blocked => (Severity::Error, recoveries::advice(report)),
+        _ if what.ends_with(&PartitionError::NoRoom.to_string()) => {
+            let cancel = format!("ottla backup recover {} --cancel", report.name);
+            (Severity::Warning, format!("free disk space, or run `{cancel}`"))
+        }
         _ => (Severity::Warning, "the recovery goes on by itself".to_owned()),
     };
     section.add(severity, &report.name, what, advice);

@@ -15,6 +15,7 @@ use super::min_isr::Replication;
 use super::offline::{self, start_or_replace};
 use super::report::Section;
 use crate::counted;
+use crate::space::{SIZE_KEYS, oversized_segments};
 
 /// The maximum number of partitions per DescribeTopicPartitions response.
 const PARTITIONS_PER_RESPONSE: i32 = 2_000;
@@ -43,11 +44,16 @@ pub(super) async fn check(
     }
     topic_states(&listed, &moving, &live, &controllers, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
-    let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
+    let keys = [["min.insync.replicas"].as_slice(), &SIZE_KEYS].concat();
+    let of_topics = admin.describe_config_keys(ResourceKind::Topic, &names, &keys, false).await?;
+    let mut oversized = Vec::new();
     for (topic, settings) in listed.iter().zip(&of_topics) {
         let Ok(settings) = settings else { continue };
         min_isr(topic, &moving, settings, &mut section);
+        oversized.extend(oversized_segments(settings).map(|_| name_of(topic)));
     }
+    size_limits(&oversized, &mut section);
+    super::replicas::check(admin, &listed, &mut section).await;
     for internal in INTERNAL_TOPICS {
         internal_topic(internal, &listed, settings, live.len(), &mut section);
     }
@@ -176,6 +182,17 @@ fn min_isr(
     let advice =
         "start the brokers of the missing replicas, or lower the topic's min.insync.replicas";
     section.add(Severity::Error, name, what, advice);
+}
+
+/// Reports the topics whose segments are larger than their size limit.
+fn size_limits(topics: &[&str], section: &mut Section) {
+    let place = match topics {
+        [] => return,
+        [only] => (*only).to_owned(),
+        [first, others @ ..] => format!("{first} and {} more", others.len()),
+    };
+    let what = "retention.bytes is below segment.bytes, so a partition grows to a whole segment";
+    section.add(Severity::Note, place, what, "lower segment.bytes too");
 }
 
 /// Checks that there are enough brokers to auto-create a topic with the default replication factor.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_metadata::reports::ProblemSeverity;
 use ottla_metadata::{BrokerImage, MetadataLevel, is_internal_topic};
 use ottla_wire::base::{BrokerId, host_and_port};
 use serde::Serialize;
@@ -12,6 +13,7 @@ use super::survey::{PartitionState, Survey};
 use crate::counted;
 use crate::nodes::NO_CONTROLLER_ROLE;
 use crate::probe::NO_QUORUM;
+use crate::problems::sentence;
 
 /// How long the quorum leader may not have heard from a running controller.
 const MAX_SILENCE_MS: i64 = 2_000;
@@ -119,6 +121,8 @@ pub struct Assessment {
     pub verdict: Verdict,
     /// What is wrong, in words.
     pub problems: Vec<String>,
+    /// What else the brokers report, although clients are served.
+    pub notes: Vec<String>,
     /// The moves of replicas, if the balancer responds.
     pub balancer: Option<BalancerStatus>,
 }
@@ -148,6 +152,12 @@ pub(super) fn assess(survey: &Survey) -> Assessment {
         status.add(Verdict::Degraded, format!("node {id} {NO_CONTROLLER_ROLE}"));
     }
     status.assess_partitions(survey);
+    for problem in &survey.problems {
+        match problem.severity {
+            ProblemSeverity::Error => status.add(Verdict::Unavailable, sentence(problem)),
+            _ => status.notes.push(sentence(problem)),
+        }
+    }
     status
 }
 
@@ -267,6 +277,7 @@ impl Assessment {
 mod tests {
     use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
     use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+    use ottla_metadata::reports::{ProblemKind, ReportedProblem};
     use ottla_wire::base::TopicPartition;
 
     use super::*;
@@ -321,6 +332,19 @@ mod tests {
             it.quorum.as_mut().unwrap().current_voters[2].last_fetch_timestamp = 1_000;
         });
         degraded(silent, "node 9 does not respond");
+    }
+
+    #[test]
+    fn a_broker_that_refuses_records_outweighs_intact_metadata() {
+        let reporting = |severity| {
+            let (place, what) = ("broker 1".to_owned(), "says so".to_owned());
+            let (kind, advice) = (ProblemKind::NotServing, String::new());
+            after(|it, _| it.problems.push(ReportedProblem { severity, kind, place, what, advice }))
+        };
+        let refusing = reporting(ProblemSeverity::Error);
+        assert_problem(&refusing, Verdict::Unavailable, "broker 1 says so");
+        let serving = reporting(ProblemSeverity::Warning);
+        assert_eq!((serving.verdict, serving.notes.len()), (Verdict::Healthy, 1));
     }
 
     #[test]

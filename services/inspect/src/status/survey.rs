@@ -17,12 +17,13 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::ResourceKind;
 use ottla_client::{Admin, ClientConfig, ClientError, Route};
+use ottla_metadata::reports::ReportedProblem;
 use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::balancer::{self, BalancerStatus};
-use crate::nodes;
 use crate::probe::{api_versions, finalized_level, reach_broker};
+use crate::{nodes, problems};
 
 /// How long a broker may take to respond before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +46,8 @@ pub(super) struct Survey {
     pub(super) level: Option<i16>,
     pub(super) partitions: Vec<PartitionState>,
     pub(super) balancer: Option<BalancerStatus>,
+    /// What the responding brokers find wrong, if there is a quorum.
+    pub(super) problems: Vec<ReportedProblem>,
 }
 
 /// The state of one partition.
@@ -97,7 +100,15 @@ pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> 
     // The metadata of a broker that reaches the quorum leader is current.
     views.sort_by_key(|view| view.quorum.is_none());
     let route = views.first().map_or(Route::Any, |view| view.route.clone());
+    // Without a quorum, every broker would only report its consequences.
+    let has_quorum = views.iter().any(|view| view.quorum.is_some());
+    let asked = views.iter().filter_map(|view| match view.route {
+        Route::Broker(id) if has_quorum => Some(id.0),
+        _ => None,
+    });
+    let problems = problems::collect(&prober, Vec::from_iter(asked), true).await;
     Ok(Survey {
+        problems,
         cluster_id: cluster.cluster_id.to_string(),
         unreachable,
         quorum: views.iter_mut().find_map(|view| view.quorum.take()),
@@ -183,7 +194,8 @@ async fn look_up_min_isr(
     let short = partitions.iter().filter(|it| it.isr_size < it.replication_factor);
     let mut topics: Vec<_> = short.map(|it| it.name.topic.to_string()).collect();
     topics.dedup();
-    let settings = admin.describe_configs(ResourceKind::Topic, &topics, false).await?;
+    let keys = ["min.insync.replicas"];
+    let settings = admin.describe_config_keys(ResourceKind::Topic, &topics, &keys, false).await?;
     let values = topics.iter().zip(settings).filter_map(|(topic, entries)| {
         let entry = entries.ok()?.into_iter().find(|it| it.name == "min.insync.replicas")?;
         Some((topic.as_str(), entry.value?.parse().ok()?))

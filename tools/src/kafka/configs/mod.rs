@@ -6,14 +6,14 @@ mod options;
 mod quotas;
 mod scram;
 
-use change::{Added, added, deleted, warn_of_unknown, with_origin};
+use change::{Added, added, deleted, notices, warn_of_unknown, with_origin};
 use options::Entities;
 use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use serde_json::json;
 
 use crate::kit::secrets::shown;
-use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on};
+use crate::kit::{Action, Out, ParsedArgs, Stop, Tool, block_on, warn_of_size_limit};
 
 /// The definition of `ottla configs`, also run as `kafka-configs`.
 pub const TOOL: Tool = Tool {
@@ -92,12 +92,20 @@ impl ConfigsCommand<'_> {
                 if self.given.is_native() {
                     warn_of_unknown(resource, add.keys().chain(&delete));
                 }
+                let notices = notices(resource, self.name(), &add);
+                let keys = Vec::from_iter(add.keys().cloned());
                 let mut changes: Vec<ConfigChange> =
                     add.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();
                 changes.extend(delete.into_iter().map(ConfigChange::Delete));
                 let done = admin.alter_configs(resource, self.name(), &changes).await;
                 let done = done.map_err(|error| self.failed(&error))?;
                 done.map_err(|refusal| self.error(&with_origin(&refusal.to_string(), &requested)))?;
+                if self.given.is_native() {
+                    notices.iter().for_each(|notice| eprintln!("WARN {notice}"));
+                }
+                if resource == ResourceKind::Topic {
+                    warn_of_size_limit(admin, self.given, self.name(), keys.iter()).await;
+                }
             }
             None => quotas::alter(self, admin, &add, &delete).await?,
         }

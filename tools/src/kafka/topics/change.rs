@@ -9,7 +9,7 @@ use ottla_config::{Settings, validate_topic};
 use serde_json::json;
 
 use super::{Found, existing, existing_with_size};
-use crate::kit::{Out, ParsedArgs, Stop, counted};
+use crate::kit::{Out, ParsedArgs, Stop, counted, warn_of_size_limit};
 
 /// The replicas of each partition, preferred leader first.
 type Assignment = Vec<Vec<i32>>;
@@ -28,10 +28,11 @@ pub(super) async fn create(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> 
     if given.number::<i32>("partitions")?.is_some_and(|partitions| partitions < 1) {
         return Err(Stop::error("the partition count must be greater than 0"));
     }
-    let name = topic.name.clone();
+    let (name, configs) = (topic.name.clone(), topic.configs.clone());
     let results = admin.create_topics(&[topic], false).await?;
     match first_refusal(results) {
         None => {
+            warn_of_size_limit(admin, given, &name, configs.keys()).await;
             let sentence = format!("Created topic {name}{}.", given.context_suffix());
             given.report(&json!({"created": [name]}), &sentence, out)
         }
@@ -116,7 +117,8 @@ pub(super) async fn alter_settings(
     given: &ParsedArgs,
     out: &mut Out,
 ) -> Result<(), Stop> {
-    let set = configs(given, &given.values("config"))?.into_iter();
+    let configs = configs(given, &given.values("config"))?;
+    let set = configs.clone().into_iter();
     let deleted = given.values("delete-config").into_iter();
     let changes: Vec<_> = set
         .map(|(key, value)| ConfigChange::Set(key, value))
@@ -125,6 +127,7 @@ pub(super) async fn alter_settings(
     let names = existing(admin, given).await?;
     for name in &names {
         admin.alter_configs(ResourceKind::Topic, name, &changes).await??;
+        warn_of_size_limit(admin, given, name, configs.keys()).await;
         out.line(format!("Updated config for topic {name}."))?;
     }
     if given.has("partitions") {

@@ -264,6 +264,10 @@ export interface Assessment {
    */
   nodes: NodeStatus[];
   /**
+   * What else the brokers report, although clients are served.
+   */
+  notes: string[];
+  /**
    * How many have no reachable leader.
    */
   offlinePartitions: number;

@@ -297,6 +297,7 @@ impl View {
             "brokersDown": self.health.down,
             "heldBack": self.health.held_back.as_ref().map_or(0, |held| held.offsets),
             "quorumLost": self.health.quorum_lost,
+            "problems": self.health.problems,
             "topics": topics.collect::<Vec<_>>(),
             "groups": groups.collect::<Vec<_>>(),
             "partitions": partitions.collect::<Vec<_>>(),

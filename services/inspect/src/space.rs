@@ -1,0 +1,140 @@
+//! Tells how much disk space a trim or a size limit frees. Both delete only whole segments.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_client::Admin;
+use ottla_client::admin::{ConfigEntry, ResourceKind};
+use ottla_metadata::reports::{HealthRequest, ReportedSpace};
+use ottla_wire::base::Offset;
+use tokio::time::timeout;
+
+use crate::problems;
+
+/// How long to wait for a broker, which may be down without being fenced yet.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The settings that [`oversized_segments`] reads.
+pub(crate) const SIZE_KEYS: [&str; 3] = ["retention.bytes", "segment.bytes", "cleanup.policy"];
+
+/// What a trim frees in each replica that responds.
+#[derive(Debug)]
+pub struct TrimSpace {
+    /// The reports, each with the index of its partition.
+    replicas: Vec<(i32, ReportedSpace)>,
+}
+
+/// A trim of one partition that frees space on a full disk.
+#[derive(Debug, PartialEq, Eq)]
+pub struct HelpfulTrim {
+    /// The partition's index.
+    pub partition: i32,
+    /// Its new log start offset.
+    pub start: Offset,
+    /// The bytes that this frees on that disk.
+    pub bytes: u64,
+}
+
+impl TrimSpace {
+    /// Asks the replicas about new log `starts`, by partition. `None` if none of them tells.
+    pub async fn measure(
+        admin: &Admin,
+        topic: &str,
+        starts: &BTreeMap<i32, Offset>,
+    ) -> Option<Self> {
+        let mut topics = admin.list_topics().await.ok()?.into_iter();
+        let found = topics.find(|it| it.name.as_ref().is_some_and(|it| it.as_str() == topic))?;
+        let mut by_broker = BTreeMap::<i32, Vec<_>>::new();
+        for partition in &found.partitions {
+            let Some(start) = starts.get(&partition.partition_index) else { continue };
+            let replicas = partition.replica_nodes.iter();
+            for id in replicas.filter(|id| !partition.offline_replicas.contains(id)) {
+                by_broker.entry(id.0).or_default().push((partition.partition_index, *start));
+            }
+        }
+        let pages = by_broker
+            .iter()
+            .flat_map(|(id, all)| all.chunks(HealthRequest::MAX_PARTITIONS).map(|it| (*id, it)));
+        let each = Vec::from_iter(pages).into_iter().map(|(id, page)| async move {
+            let request = HealthRequest::Space { topic: topic.to_owned(), starts: page.to_vec() };
+            let response = timeout(LOOKUP_TIMEOUT, problems::ask(admin, id, &request)).await;
+            let reports: Vec<Option<ReportedSpace>> = response.ok()?.ok()??;
+            let known = page.iter().zip(reports).filter_map(|(at, it)| Some((at.0, it?)));
+            Some(Vec::from_iter(known))
+        });
+        let replicas = Vec::from_iter(join_all(each).await.into_iter().flatten().flatten());
+        (!replicas.is_empty()).then_some(Self { replicas })
+    }
+
+    /// The freed bytes of each partition, in all of its replicas together.
+    pub fn freed_bytes(&self) -> BTreeMap<i32, u64> {
+        let mut freed = BTreeMap::new();
+        for (partition, report) in &self.replicas {
+            *freed.entry(*partition).or_default() += report.freed_bytes;
+        }
+        freed
+    }
+
+    /// If the trim frees nothing on the full disks, the one that frees their largest next segment.
+    pub fn helpful_trim(&self) -> Option<HelpfulTrim> {
+        let full = || self.replicas.iter().filter(|(_, it)| it.is_disk_full);
+        if full().any(|(_, it)| it.freed_bytes > 0) {
+            return None;
+        }
+        let trims = full().filter_map(|(partition, report)| {
+            report.next.map(|(start, bytes)| HelpfulTrim { partition: *partition, start, bytes })
+        });
+        trims.max_by_key(|it| it.bytes)
+    }
+}
+
+/// Returns `retention.bytes` and `segment.bytes` if a partition outgrows the first, because one
+/// segment is larger.
+pub(crate) fn oversized_segments(settings: &[ConfigEntry]) -> Option<(i64, i64)> {
+    let [limit, segment, policy] =
+        SIZE_KEYS.map(|key| settings.iter().find(|it| it.name == key)?.value.as_deref());
+    let (limit, segment) = (limit?.parse().ok()?, segment?.parse().ok()?);
+    ((1..segment).contains(&limit) && policy?.contains("delete")).then_some((limit, segment))
+}
+
+/// The notice for a topic whose `changed` settings have left it with a size limit that it will
+/// exceed.
+pub async fn size_limit_notice(admin: &Admin, topic: &str, changed: &[&str]) -> Option<String> {
+    changed.iter().find(|key| SIZE_KEYS.contains(key))?;
+    let names = [topic.to_owned()];
+    let found = admin.describe_config_keys(ResourceKind::Topic, &names, &SIZE_KEYS, false).await;
+    let (limit, segment) = oversized_segments(&found.ok()?.pop()?.ok()?)?;
+    Some(format!(
+        "retention.bytes={limit} is below segment.bytes={segment}: retention deletes whole \
+         segments, so each partition of {topic} can still grow to {segment} bytes. Lower \
+         segment.bytes too"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replica(partition: i32, freed_bytes: u64, is_disk_full: bool) -> (i32, ReportedSpace) {
+        let next = Some((Offset(70), 100 + u64::from(partition.unsigned_abs())));
+        (partition, ReportedSpace { freed_bytes, next, is_disk_full })
+    }
+
+    #[test]
+    fn only_a_trim_that_frees_nothing_on_a_full_disk_needs_another() {
+        let helpful = |replicas| TrimSpace { replicas }.helpful_trim();
+        assert_eq!(helpful(vec![replica(0, 0, false)]), None);
+        assert_eq!(helpful(vec![replica(0, 0, true), replica(1, 5, true)]), None);
+        assert_eq!(
+            helpful(vec![replica(0, 0, true), replica(1, 0, true), replica(2, 5, false)]),
+            Some(HelpfulTrim { partition: 1, start: Offset(70), bytes: 101 })
+        );
+    }
+
+    #[test]
+    fn the_freed_bytes_count_every_replica() {
+        let replicas = vec![replica(0, 5, false), replica(0, 7, false), replica(1, 0, false)];
+        assert_eq!(TrimSpace { replicas }.freed_bytes(), [(0, 12), (1, 0)].into());
+    }
+}
