@@ -92,6 +92,25 @@ groups:
           summary: "{{ $labels.instance }} runs but does not serve"
           description: Its /readyz gives the reason.
 
+      - alert: OttlaRecordsRefused
+        expr: >-
+          ottla_problems{job=~"ottla.*", severity="error"} > 0
+          and on (job, instance) ottla_ready{job=~"ottla.*"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses records for partitions that it leads ({{ $labels.kind }})"
+          description: "`ottla doctor` names the cause and the remedy."
+
+      - alert: OttlaBrokerProblem
+        # The bucket has its own alerts.
+        expr: ottla_problems{job=~"ottla.*", severity="warning", kind!="bucket"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} needs an operator ({{ $labels.kind }})"
+          description: "`ottla doctor` names the cause and the remedy."
+
       - alert: OttlaLogDirectoryOffline
         expr: ottla_log_dir_online{job=~"ottla.*"} == 0
         for: 1m
@@ -180,6 +199,17 @@ groups:
         annotations:
           summary: "The lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions"
           description: They have no leader, or the group's coordinator cannot reach it. The lag metrics are too low meanwhile.
+
+      - alert: OttlaConsumerNeverCommits
+        expr: >-
+          ottla_consumergroup_lag_unknown_partitions{job=~"ottla.*", reason="uncommitted", consumergroup!~"console-consumer-.*"} > 0
+          and on (job, consumergroup, topic) kafka_consumergroup_current_offset_sum{job=~"ottla.*"} == 0
+          and on (job, consumergroup) kafka_consumergroup_members{job=~"ottla.*"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} has members, but no committed offset for {{ $labels.topic }}"
+          description: A member may hang on its first record. Silence this for a group that stores its offsets elsewhere.
 
       - alert: OttlaQueueDroppedRecords
         expr: >-

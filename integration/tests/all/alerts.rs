@@ -47,7 +47,8 @@ fn assert_firing(before: &Scrape, after: &Scrape, expected: &[&str], ignored: &s
             let up = ("up".to_owned(), f64::from(u8::from(page.is_some())));
             for (series, value) in page.iter().flat_map(|page| page.0.clone()).chain([up]) {
                 let (name, labels) = series.split_once('{').unwrap_or((&series, "}"));
-                if rules.contains(&format!("{name}{{")) {
+                // A scrape may catch a new leader in the instant before it serves.
+                if rules.contains(&format!("{name}{{")) && !labels.contains("not_serving") {
                     let series = format!("{name}{{job=\"ottla\",instance=\"{node}\",{labels}");
                     let absent = || format!("stale{}", " _".repeat(MINUTES));
                     let both = values.entry(series).or_insert_with(|| [absent(), absent()]);
@@ -106,6 +107,8 @@ const QUORUM_LOST: [&str; 3] = ["NodeDown", "NodeNotReady", "NoActiveController"
 const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderElection"];
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
+const CONSUMER_HANGS: [&str; 1] = ["ConsumerNeverCommits"];
+const DISK_FULL: [&str; 3] = ["RecordsRefused", DISK_SPACE_LOW, "BrokerProblem"];
 const JOBS_FAIL: [&str; 3] = ["QueueDeadLettersStuck", "QueueDroppedRecords", "QueueDeadLetters"];
 const BUCKET_LOST: [&str; 2] = ["BucketFailing", "BackupBehind"];
 const QUEUE_BEHIND: [&str; 1] = ["QueueBehind"];
@@ -133,7 +136,8 @@ fn every_alert_is_caused_by_a_test() {
         &CLEANER_STUCK,
         &LOG_DAMAGED,
         &TRANSACTION_HANGS,
-        &[DISK_SPACE_LOW],
+        &CONSUMER_HANGS,
+        &DISK_FULL,
     ];
     assert_eq!(shipped.collect::<BTreeSet<_>>(), BTreeSet::from_iter(caused.concat()));
 }
@@ -205,10 +209,42 @@ fn a_slow_consumer_and_a_failed_disk_raise_alerts() {
 fn a_filling_disk_raises_an_alert() {
     let disk = SmallDisk::mount();
     let mut broker = disk.broker().set("ottla.metrics.listener", "127.0.0.1:0").start();
+    let address = broker.bootstrap();
+    assert_eq!(run("produce t", &address, "a\n").code, 0);
     let healthy = vec![Page::scrape(&mut broker)];
     assert_firing(&healthy, &healthy, &[], "");
+    let mut with_problem = |severity: &str| {
+        let series = format!("ottla_problems{{kind=\"disk_full\",severity=\"{severity}\"}}");
+        let page = || Page::scrape(&mut broker).filter(|it| it.0.contains_key(&series));
+        vec![Some(wait_for("the problem", Duration::from_secs(60), page))]
+    };
+
     disk.fill();
-    assert_firing(&healthy, &vec![Page::scrape(&mut broker)], &[DISK_SPACE_LOW], "");
+    assert_firing(&healthy, &with_problem("error"), &DISK_FULL[..2], "");
+    for words in ["cluster status", "top --once --interval 0.05"] {
+        let said = run(words, &address, "");
+        assert!(said.out.contains("refuses records for t-0"), "{said:?}");
+        assert_eq!(said.code, i32::from(words == "cluster status"), "{said:?}");
+    }
+    assert_eq!(run("topics delete t", &address, "").code, 0);
+    assert_firing(&healthy, &with_problem("warning"), &DISK_FULL[1..], "");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_member_that_never_commits_raises_an_alert() {
+    let mut cluster = Observed::start_with(1, &monitored());
+    cluster.succeed("produce t", "first\n");
+    let (healthy, address) = (cluster.scrape(), cluster.nodes.bootstrap());
+    let consume = "consume t --group g --from-beginning --max-messages 2 --timeout-ms 60000 \
+                   --command-property enable.auto.commit=false";
+    let hanging = std::thread::scope(|scope| {
+        scope.spawn(|| run(consume, &address, ""));
+        let hanging = cluster.wait_for_metric("ottla_consumergroup_lag_unknown_partitions", 1.0);
+        cluster.succeed("produce t", "second\n");
+        hanging
+    });
+    assert_alerts(&healthy, &hanging, &CONSUMER_HANGS);
 }
 
 #[test]

@@ -48,6 +48,7 @@ mod data_dirs;
 mod dead_letters;
 #[cfg(test)]
 mod disaster_recovery;
+mod disk_space;
 mod documents;
 mod downloads;
 mod dynamic_settings;

@@ -4,6 +4,7 @@
 
 use ottla_integration::binary;
 use ottla_integration::cluster::free_ports;
+use ottla_integration::installed::require_namespaces;
 use ottla_integration::tools::Python;
 use tempfile::TempDir;
 
@@ -12,7 +13,8 @@ use crate::postgres::database::Database;
 /// Each node takes three ports, and each procedure at most two new clusters.
 const PORTS: usize = 100;
 
-/// Runs the named procedures, or without names those that the seed chooses.
+/// Runs the named procedures, or without names those that the seed chooses. `--strict` may precede
+/// them.
 fn run(seed: u32, procedures: &str) {
     run_in(TempDir::new().unwrap(), seed, procedures);
 }
@@ -48,6 +50,15 @@ fn a_short_sequence_loses_only_what_was_announced() {
 fn a_cluster_grows_and_heals_unattended() {
     // The balancer avoids full disks, and this machine's may be one. The run needs about 300 MB.
     run_in(TempDir::new_in("/dev/shm").unwrap(), 2, "unattended_growth");
+}
+
+#[test]
+#[ignore = "full"]
+fn outages_are_reported_on_small_disks_with_dedicated_controllers_and_an_authorizer() {
+    require_namespaces();
+    let procedures = "--strict another_program_fills_the_disks most_controllers_are_lost \
+                      crash_of_a_node take_over_is_undone total_loss";
+    run(2, procedures);
 }
 
 #[test]

@@ -124,6 +124,7 @@ const MODULES: [Layers; 5] = [
             "backup",
             "balancer",
             "node",
+            "health",
             "lifecycle",
             "zookeeper",
             "requests",

@@ -2,7 +2,9 @@
 
 import http.client
 import json
+import os
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -10,6 +12,8 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 LIMIT_SECONDS = 120
+# The size of each node's disk on a strict host.
+DISK_BYTES = 96 << 20
 T = TypeVar("T")
 Result = subprocess.CompletedProcess[str]
 
@@ -36,10 +40,21 @@ def eventually(check: Callable[[], T]) -> T:
     return check()
 
 
-class Host:
-    """The directory, ports and processes of one run."""
+def enter_mount_namespace() -> None:
+    """Starts this program again in a namespace in which it may mount disks."""
+    if not os.environ.get("IN_MOUNT_NAMESPACE"):
+        command = ["unshare", "--map-root-user", "--mount", sys.executable, "-u", *sys.argv]
+        os.execvpe("unshare", command, {**os.environ, "IN_MOUNT_NAMESPACE": "1"})
 
-    def __init__(self, program: str, home: Path, ports: list[int]) -> None:
+
+class Host:
+    """The directory, ports and processes of one run.
+
+    A strict host gives each node a small disk, and each cluster dedicated controllers.
+    """
+
+    def __init__(self, program: str, home: Path, ports: list[int], is_strict: bool) -> None:
+        self.is_strict = is_strict
         self.program = program
         self.home = home
         self.ports = ports
@@ -93,6 +108,10 @@ class Node:
         self.http_address = host.new_address()
         self.controller_address = host.new_address()
         self.process: subprocess.Popen[bytes] | None = None
+        if host.is_strict:
+            self.data.mkdir()
+            mount = ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(self.data)]
+            subprocess.run(mount, check=True)
 
     def configure(self, settings: dict[str, object]) -> None:
         listeners = f"PLAINTEXT://{self.address}"
@@ -103,6 +122,10 @@ class Node:
             "listeners": listeners,
             "ottla.http.listener": f"http://{self.http_address}",
         }
+        if settings.get("process.roles") == "broker":
+            own["listeners"] = f"PLAINTEXT://{self.address}"
+        elif settings.get("process.roles") == "controller":
+            own = {"log.dirs": self.data, "listeners": f"CONTROLLER://{self.controller_address}"}
         lines = [f"{key}={value}\n" for key, value in {**own, **settings}.items()]
         (self.host.home / self.file).write_text("".join(lines))
 
@@ -132,29 +155,38 @@ class Cluster:
         self.host = host
         self.nodes = [Node(host, f"{name}-{number + 1}") for number in range(size)]
         self.bootstrap = ",".join(node.address for node in self.nodes)
-        voters = [f"{number}@{it.controller_address}" for number, it in enumerate(self.nodes, 1)]
-        quorum = {
-            "process.roles": "broker,controller",
-            "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": ",".join(voters),
-        }
-        for number, node in enumerate(self.nodes, 1):
-            node.configure({"node.id": number, **(quorum if size > 1 else {}), **settings})
+        dedicated = range(size if host.is_strict else 0)
+        self.controllers = [Node(host, f"{name}-controller-{number + 1}") for number in dedicated]
+        self.all_nodes = self.nodes + self.controllers
+        voters = [
+            f"{number}@{it.controller_address}"
+            for number, it in enumerate(self.all_nodes, 1)
+            if it in (self.controllers or self.nodes)
+        ]
+        for number, node in enumerate(self.all_nodes, 1):
+            role = "controller" if node in self.controllers else "broker"
+            quorum = {
+                "process.roles": role if self.controllers else "broker,controller",
+                "controller.listener.names": "CONTROLLER",
+                "controller.quorum.voters": ",".join(voters),
+            }
+            is_alone = len(self.all_nodes) == 1
+            node.configure({"node.id": number, **({} if is_alone else quorum), **settings})
 
     def start(self) -> None:
-        for node in self.nodes:
+        for node in self.all_nodes:
             node.launch()
-        for node in self.nodes:
+        for node in self.all_nodes:
             eventually(node.expect_started)
 
     def kill(self) -> None:
-        for node in self.nodes:
+        for node in self.all_nodes:
             kill(node.process)
 
     def restore(self, url: str, point: str = "", options: str = "") -> list[Any]:
         """Restores all nodes to one point, by default the newest, and returns their reports."""
         reports = []
-        for node in self.nodes:
+        for node in self.all_nodes:
             choice = f"--time {point}" if point else ""
             output = self.host.run(f"restore {url} {node.file} {choice} {options} --output json")
             reports.append(json.loads(output))

@@ -68,7 +68,7 @@ class Growth:
             ),
         }
         if node not in self.shop.cluster.nodes:
-            settings |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{node.address}"}
+            settings["process.roles"] = "broker"
         if number == WITHOUT_RETENTION:
             del settings["log.retention.ms"]
         node.configure(settings)

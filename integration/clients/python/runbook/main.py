@@ -11,9 +11,10 @@ from contextlib import closing
 from pathlib import Path
 
 import growth  # noqa: F401 (registers its procedure)
+import outages  # noqa: F401 (registers its procedures)
 import standby  # noqa: F401 (registers its procedures)
 from audit import Audit
-from cluster import Host
+from cluster import Host, enter_mount_namespace
 from procedures import PROCEDURES
 from shop import Database, Shop
 
@@ -44,15 +45,20 @@ def main() -> None:
     parser.add_argument("--psql", required=True)
     parser.add_argument("--database-port", required=True, type=int)
     parser.add_argument("--seed", required=True, type=int)
+    strict = "use small disks, dedicated controllers and an authorizer"
+    parser.add_argument("--strict", action="store_true", help=strict)
     parser.add_argument("names", nargs="*", help=", ".join(PROCEDURES))
     options = parser.parse_args()
+    if options.strict:
+        enter_mount_namespace()
     size = 1 if options.seed % 2 else 3
     possible = [name for name, it in PROCEDURES.items() if size in it.sizes]
     if not set(options.names) <= set(possible):
         parser.error(f"the procedures for this seed are {', '.join(possible)}")
     seeded = [name for name in possible if PROCEDURES[name].is_seeded]
     ports = [int(port) for port in options.ports.split(",")]
-    with closing(Host(os.path.abspath(options.ottla), options.home, ports)) as host:
+    program = os.path.abspath(options.ottla)
+    with closing(Host(program, options.home, ports, options.strict)) as host:
         shop = Shop(host, Database(options.psql, options.database_port), size, options.seed)
         run(shop, options.names or shop.random.sample(seeded, PROCEDURES_PER_SEED))
     print(f"{sum(os.times()[:4]):.0f} CPU seconds")

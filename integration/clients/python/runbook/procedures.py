@@ -285,8 +285,9 @@ def wait_until_fenced(shop: Shop, cluster: Cluster) -> None:
         expect(any("ottla backup take-over" in it for it in complaints), complaints)
 
     eventually(expect_advice)
-    result = cluster.attempt("backup now")
-    assert result.returncode != 0, result
+    for words in "backup now", "cluster status":
+        result = cluster.attempt(words)
+        assert result.returncode != 0, result
     clients = shop.clients(cluster)
     try:
         clients.send(clients.producer(seconds=2), "orders", [new_key("forgotten")])

@@ -16,10 +16,11 @@ from cluster import LIMIT_SECONDS, Cluster, Host, eventually, expect, kill
 from ledger import Gap, Ledger, Rollback
 
 DAY = 86_400
+SESSION_SECONDS = 20
 # These only make the test quick and small.
 BRISK: dict[str, object] = {
     "ottla.cores": 1,
-    "broker.session.timeout.ms": 20_000,
+    "broker.session.timeout.ms": SESSION_SECONDS * 1_000,
     "group.initial.rebalance.delay.ms": 0,
     "group.share.record.lock.duration.ms": 15_000,
     "log.initial.task.delay.ms": 100,
@@ -28,6 +29,11 @@ BRISK: dict[str, object] = {
     "offsets.topic.num.partitions": 1,
     "transaction.state.log.num.partitions": 1,
     "share.coordinator.state.topic.num.partitions": 1,
+}
+# Clients are anonymous, and so only the ACLs of `open` decide once they exist.
+AUTHORIZER: dict[str, object] = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true",
 }
 # Each topic with the options that create it.
 TOPICS = {
@@ -62,6 +68,7 @@ class Shop:
         self.url = f"file://{self.bucket}"
         self.settings = {
             **BRISK,
+            **(AUTHORIZER if host.is_strict else {}),
             "ottla.remote.url": self.url,
             "ottla.backup.enable": "true",
             "ottla.backup.interval.ms": 2_000,
@@ -81,6 +88,10 @@ class Shop:
     def open(self) -> None:
         self.bucket.mkdir()
         self.cluster.start()
+        if self.host.is_strict:
+            resources = "--cluster --topic * --group * --transactional-id *"
+            grant = "--allow-principal User:ANONYMOUS --operation All"
+            self.cluster.run(f"acls --add {grant} {resources}")
         replicas = f"--replication-factor {len(self.cluster.nodes)}"
         for topic, options in TOPICS.items():
             self.cluster.run(f"topics --create --topic {topic} {replicas} {options}")
