@@ -30,7 +30,8 @@ pub type Json = Box<RawValue>;
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecordInput {
-    /// The topic that the record was read from. It does not decide where the record goes.
+    /// Ignored like `offset`.
+    // Only the review of a load reads it, to know which subject a schema id came from.
     pub(super) topic: Option<String>,
     /// Ignored like `offset`.
     #[serde(rename = "deliveryCount")]
