@@ -1,5 +1,6 @@
 """Processes, nodes and clusters, and the commands that an operator runs against them."""
 
+import base64
 import http.client
 import json
 import os
@@ -123,7 +124,9 @@ class Node:
             "ottla.http.listener": f"http://{self.http_address}",
         }
         if settings.get("process.roles") == "broker":
-            own["listeners"] = f"PLAINTEXT://{self.address}"
+            # With an authorizer, the HTTP API needs the users of a SASL listener.
+            sasl = f",SASL_PLAINTEXT://{self.controller_address}" if self.host.is_strict else ""
+            own["listeners"] = f"PLAINTEXT://{self.address}{sasl}"
         elif settings.get("process.roles") == "controller":
             own = {"log.dirs": self.data, "listeners": f"CONTROLLER://{self.controller_address}"}
         lines = [f"{key}={value}\n" for key, value in {**own, **settings}.items()]
@@ -204,9 +207,12 @@ class Cluster:
 
         def request() -> Any:
             text = None if body is None else json.dumps(body)
+            headers = {"Content-Type": "application/json"}
+            if self.host.is_strict:
+                headers["Authorization"] = f"Basic {base64.b64encode(b'operator:secret').decode()}"
             address = self.nodes[0].http_address
             with closing(http.client.HTTPConnection(address, timeout=LIMIT_SECONDS)) as connection:
-                connection.request(method, path, text, {"Content-Type": "application/json"})
+                connection.request(method, path, text, headers)
                 response = connection.getresponse()
                 content = response.read()
             expect(response.status < 300, f"{path}: {content!r}")

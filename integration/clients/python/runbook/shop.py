@@ -30,10 +30,12 @@ BRISK: dict[str, object] = {
     "transaction.state.log.num.partitions": 1,
     "share.coordinator.state.topic.num.partitions": 1,
 }
-# Clients are anonymous, and so only the ACLs of `open` decide once they exist.
+# Nodes do not authenticate here, and so an authorizer starts only if they are super users.
 AUTHORIZER: dict[str, object] = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "allow.everyone.if.no.acl.found": "true",
+    "super.users": "User:ANONYMOUS;User:operator",
+    "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+    "ottla.scram.bootstrap.users": "operator=secret",
 }
 # Each topic with the options that create it.
 TOPICS = {
@@ -88,10 +90,6 @@ class Shop:
     def open(self) -> None:
         self.bucket.mkdir()
         self.cluster.start()
-        if self.host.is_strict:
-            resources = "--cluster --topic * --group * --transactional-id *"
-            grant = "--allow-principal User:ANONYMOUS --operation All"
-            self.cluster.run(f"acls --add {grant} {resources}")
         replicas = f"--replication-factor {len(self.cluster.nodes)}"
         for topic, options in TOPICS.items():
             self.cluster.run(f"topics --create --topic {topic} {replicas} {options}")
