@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 use crate::settings::Settings;
 use crate::table;
-use crate::topic_defaults::{STORED_IN_METADATA, explicit_default};
+use crate::topic::{inherited_text, inherited_value};
+use crate::topic_defaults::STORED_IN_METADATA;
 
 /// Values in canonical form, by broker key. A duration is under its key in milliseconds.
 type Defaults = BTreeMap<String, String>;
@@ -41,7 +42,7 @@ pub fn declared_defaults(settings: &Settings) -> BTreeMap<String, String> {
     let of_topics = table::topic_definitions()
         .iter()
         .filter(|it| is_broker(settings) && !STORED_IN_METADATA.contains(&it.name))
-        .filter_map(|it| Some((it.synonyms.first()?.name, explicit_default(settings, it)?)));
+        .filter_map(|it| Some((it.synonyms.first()?.name, inherited_text(settings, it)?)));
     let canonical = of_creation.chain(of_topics).filter_map(|(key, text)| {
         let value = table::broker(key)?.parse(&text).ok()?.to_string();
         let value = if is_retention(key) { keeping_more(key, &value, &value) } else { value };
@@ -206,6 +207,14 @@ impl ClusterDefaults {
 }
 
 impl Settings {
+    /// Whether these settings keep records that the broker key `key` would delete as `text`.
+    pub(crate) fn keeps_more(&self, key: &str, text: &str) -> bool {
+        let topic_key = RETENTION_KEYS.iter().find(|(name, _)| *name == key).map(|(_, it)| it);
+        let own = topic_key.and_then(|it| inherited_value(self, table::topic(it)?));
+        let text = text.trim();
+        own.is_some_and(|own| keeping_more(key, own.trim(), text) != keeping_more(key, text, text))
+    }
+
     /// These static settings with the values that the cluster has `imposed`. A value that this
     /// release rejects is left out.
     #[doc(hidden)]

@@ -7,6 +7,7 @@ use crate::definition::Scope;
 use crate::error::SettingError;
 use crate::offset_reset::ShareOffsetReset;
 use crate::settings::Settings;
+use crate::stored::Holder;
 use crate::table::lookup;
 
 type Overrides = BTreeMap<String, String>;
@@ -171,17 +172,13 @@ fn dead_letter_conflict(settings: &Settings, topic: &str) -> Option<String> {
 /// Whether share groups hold back a topic's records until the time in their header.
 #[must_use]
 pub fn delays_delivery(topic: &Overrides) -> bool {
-    is_on(topic, DELAYED_DELIVERY)
+    Holder::Topic.is_on(topic, DELAYED_DELIVERY)
 }
 
 /// Whether share groups may write dead letters to a topic with these overrides.
 #[must_use]
 pub fn accepts_dead_letters(topic: &Overrides) -> bool {
-    is_on(topic, DEAD_LETTER_ENABLE)
-}
-
-fn is_on(overrides: &Overrides, key: &str) -> bool {
-    overrides.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+    Holder::Topic.is_on(topic, DEAD_LETTER_ENABLE)
 }
 
 /// Whether `key` is a setting of queues that neither Kafka 4.3 nor earlier releases of Ottla know.

@@ -21,6 +21,7 @@ mod schema_rules;
 mod settings;
 #[doc(hidden)]
 pub mod spelling;
+mod stored;
 mod table;
 mod tiering;
 mod topic;
@@ -60,13 +61,19 @@ pub use settings::RemoteUrl;
 pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,
 };
+#[doc(hidden)]
+pub use stored::{Holder, Remark, UNCLEAN_ELECTION, check_change, stored_items};
 pub use table::{broker, definitions, lookup, resource_definitions, topic, topic_definitions};
 #[doc(hidden)]
 pub use tiering::{TieringConfig, validate_tiered_topic, validate_tiering};
+#[doc(hidden)]
+pub use topic::inherited_value;
 pub use topic::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, topic_config, validate_topic,
 };
 #[doc(hidden)]
 pub use topic_defaults::{differing_topic_defaults, restored_topic_defaults, topic_defaults};
 pub use value::Value;
+#[doc(hidden)]
+pub use values::FromValue;
 pub use values::{Given, Layer, Values};

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::stored::Holder;
+
 /// How the subject of a key or value is named, as in Confluent's serializers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectStrategy {
@@ -36,10 +38,10 @@ impl SchemaRules {
     #[must_use]
     pub fn of(overrides: &BTreeMap<String, String>) -> Option<Self> {
         overrides.keys().find(|key| Self::has_key(key))?;
-        let get = |key: String| overrides.get(&key).map_or("", |text| text.trim());
-        let is_on = |key| get(key).eq_ignore_ascii_case("true");
+        let is_on = |key: String| Holder::Topic.is_on(overrides, &key);
         let [key, value] = ["key", "value"].map(|part| {
-            let class = get(format!("confluent.{part}.subject.name.strategy"));
+            let key = format!("confluent.{part}.subject.name.strategy");
+            let class: String = Holder::Topic.value(overrides, &key).unwrap_or_default();
             let strategy = match class.rsplit('.').next() {
                 Some("RecordNameStrategy") => SubjectStrategy::Record,
                 Some("TopicRecordNameStrategy") => SubjectStrategy::TopicRecord,

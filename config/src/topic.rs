@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use crate::definition::Definition;
 use crate::error::SettingError;
 use crate::settings::Settings;
+use crate::stored::Holder;
 use crate::table;
 use crate::value::Value;
-use crate::values::{FromValue, Layer};
+use crate::values::FromValue;
 
 /// The cleanup policy for old segments (`cleanup.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,8 +97,7 @@ macro_rules! topic_config {
             overrides: &BTreeMap<String, String>,
         ) -> TopicConfig {
             let mut config = TopicConfig { $($field: read(settings, overrides, $key),)* };
-            let internal = overrides.get("internal.segment.bytes");
-            if let Some(bytes) = internal.and_then(|text| text.trim().parse().ok()) {
+            if let Some(bytes) = Holder::Topic.value(overrides, "internal.segment.bytes") {
                 config.segment_bytes = bytes;
             }
             config
@@ -140,34 +140,34 @@ pub(crate) fn read<T: FromValue>(
     overrides: &BTreeMap<String, String>,
     key: &str,
 ) -> T {
-    let definition = table::topic(key);
-    let parse = |text: &str| T::from_text(key, definition, Some(text)).ok();
-    let own = overrides.get(key).and_then(|text| parse(text));
-    let inherited = || {
-        let definition = definition?;
-        inherited_text(settings, definition).and_then(|(text, _, _)| parse(&text))
-    };
-    let default = || definition.and_then(|it| it.default).and_then(parse);
-    #[expect(clippy::expect_used, reason = "a test checks that the table's defaults are valid")]
-    own.or_else(inherited).or_else(default).expect("every topic key has a valid default")
+    Holder::Topic.value(overrides, key).unwrap_or_else(|| {
+        let definition = table::topic(key);
+        let text = definition.and_then(|it| inherited_value(settings, it));
+        #[expect(clippy::expect_used, reason = "a test passes each broker key on to its topic key")]
+        T::from_text(key, definition, text.as_deref()).expect("a topic inherits a valid value")
+    })
 }
 
-/// The value that a topic key inherits from the broker's settings, with the broker key and the
-/// configuration layer that it comes from. `None` if none of the broker keys that it falls back on
-/// is set.
-pub(crate) fn inherited_text<'a>(
-    settings: &Settings,
-    definition: &'a Definition,
-) -> Option<(String, &'a str, Layer)> {
-    definition.synonyms.iter().find_map(|synonym| {
-        let (text, layer) = settings.values().given(synonym.name)?;
-        if synonym.factor == 1 {
-            return Some((text.to_owned(), synonym.name, layer));
-        }
-        let number: i64 = text.trim().parse().ok()?;
-        let scaled = if number < 0 { -1 } else { number.saturating_mul(synonym.factor) };
-        Some((scaled.to_string(), synonym.name, layer))
-    })
+/// The value that a topic or group key inherits from the broker's settings, or else its default.
+#[must_use]
+pub fn inherited_value(settings: &Settings, definition: &Definition) -> Option<String> {
+    inherited_text(settings, definition).or_else(|| definition.default.map(str::to_owned))
+}
+
+/// The value that a key inherits from the broker's settings, in its own unit and range. `None` if
+/// none of the broker keys that it falls back on is set.
+pub(crate) fn inherited_text(settings: &Settings, definition: &Definition) -> Option<String> {
+    let (text, _) = definition.synonyms.iter().find_map(|it| settings.values().given(it.name))?;
+    let milliseconds = match definition.name {
+        "retention.ms" => settings.log_retention_ms,
+        "segment.ms" => settings.log_roll_ms,
+        "segment.jitter.ms" => settings.log_roll_jitter_ms,
+        // A topic has no negative interval, which for a broker means that it never flushes.
+        "flush.ms" if settings.log_flush_interval_ms < 0 => i64::MAX,
+        "flush.ms" => settings.log_flush_interval_ms,
+        _ => return Some(text.to_owned()),
+    };
+    Some(milliseconds.to_string())
 }
 
 /// Validates a topic's proposed overrides, like Kafka's `LogConfig.validate`.

@@ -3,27 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::definition::Definition;
 use crate::settings::Settings;
 use crate::table;
 use crate::topic::inherited_text;
 
-/// The keys whose cluster-wide defaults are in the metadata from a cluster's first start.
+/// The keys whose cluster-wide defaults the metadata decides, by rules of their own.
 pub(crate) const STORED_IN_METADATA: [&str; 2] =
     ["min.insync.replicas", "unclean.leader.election.enable"];
-
-/// The value that `settings` give a topic key, unless they leave it to the built-in default.
-pub(crate) fn explicit_default(settings: &Settings, definition: &Definition) -> Option<String> {
-    let inherited = inherited_text(settings, definition).map(|(text, ..)| text);
-    inherited.filter(|text| definition.parse(text).is_ok())
-}
 
 /// The value of each inheritable topic key for a topic without overrides.
 #[must_use]
 pub fn topic_defaults(settings: &Settings) -> BTreeMap<String, String> {
     let inheritable = table::topic_definitions().iter().filter(|it| !it.synonyms.is_empty());
     let values = inheritable.filter_map(|definition| {
-        let valid = explicit_default(settings, definition);
+        let valid = inherited_text(settings, definition);
         Some((definition.name.to_owned(), valid.as_deref().or(definition.default)?.to_owned()))
     });
     values.collect()
@@ -64,7 +57,7 @@ fn raises_retention(settings: &Settings, key: &str, saved: &str) -> bool {
     let limit = |text: &str| text.trim().parse().unwrap_or(u64::MAX);
     let own = table::topic(key).and_then(|definition| inherited_text(settings, definition));
     matches!(key, "retention.ms" | "retention.bytes")
-        && own.is_some_and(|(text, ..)| limit(&text) > limit(saved))
+        && own.is_some_and(|text| limit(&text) > limit(saved))
 }
 
 #[cfg(test)]

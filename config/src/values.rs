@@ -76,6 +76,8 @@ pub struct Values {
     resolved: BTreeMap<String, String>,
     cluster: BTreeMap<String, String>,
     broker: BTreeMap<String, String>,
+    /// The dynamic settings that are stored but do not apply, by key and layer.
+    pub(crate) inactive: BTreeMap<(String, Layer), String>,
     /// The effective values: all layers merged over the defaults.
     effective: Source,
 }
@@ -110,6 +112,7 @@ impl Values {
             resolved: BTreeMap::new(),
             cluster: BTreeMap::new(),
             broker: BTreeMap::new(),
+            inactive: BTreeMap::new(),
             effective: Source::default(),
         };
         values.merge_layers();
@@ -255,12 +258,29 @@ impl Values {
         broker: &BTreeMap<String, String>,
     ) -> Self {
         let mut values = Self { cluster: cluster.clone(), broker: broker.clone(), ..self.clone() };
+        values.inactive.clear();
+        values.pinned.retain(|key| !is_decided_by_cluster(key));
         // Kafka reloads a store when its placeholder is set again. Any other placeholder stays
         // invalid, because it would let a client read the broker's files.
         let is_tls = |key: &str| key.starts_with("ssl.") || key.contains(".ssl.");
         values.broker.retain(|key, text| !is_tls(key) || self.resolved.get(key) != Some(text));
         values.merge_layers();
         values
+    }
+
+    /// The text that is stored for `key` in a dynamic `layer`, if it does not apply.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inactive(&self, key: &str, layer: Layer) -> Option<&str> {
+        let mut entries = self.inactive.iter();
+        entries.find(|((name, at), _)| name == key && *at == layer).map(|(_, text)| text.as_str())
+    }
+
+    /// The keys of all dynamic settings, also of those that do not apply.
+    #[doc(hidden)]
+    pub fn dynamic_keys(&self) -> impl Iterator<Item = &str> {
+        let inactive = self.inactive.keys().map(|(key, _)| key);
+        self.cluster.keys().chain(self.broker.keys()).chain(inactive).map(String::as_str)
     }
 
     /// The explicitly configured value of `key` and its layer, if any.
@@ -326,17 +346,26 @@ impl Values {
     }
 }
 
+/// Whether all nodes must act on one value of `key`, so that the cluster-wide one beats their own.
+pub(crate) fn is_decided_by_cluster(key: &str) -> bool {
+    key.starts_with("ottla.balancer.") || key == crate::UNCLEAN_ELECTION
+}
+
 /// A Rust type that the value of a key can be parsed into.
-pub(crate) trait FromValue: Sized {
+pub trait FromValue: Sized {
     /// Converts a value that has passed the key's rule.
     fn from_value(value: Value) -> Option<Self>;
 
     /// The representation of Kafka's null, if the type has one.
+    #[must_use]
     fn null() -> Option<Self> {
         None
     }
 
     /// Parses `text` with the key's definition.
+    ///
+    /// # Errors
+    /// [`SettingError`] if the text is missing or invalid.
     fn from_text(
         key: &str,
         definition: Option<&Definition>,

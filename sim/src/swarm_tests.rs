@@ -10,7 +10,7 @@ use crate::scenarios::first_seed;
 use crate::swarm::outage::Outage;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 15] = [
+pub(crate) const BUGS: [Bug; 16] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -26,6 +26,7 @@ pub(crate) const BUGS: [Bug; 15] = [
     Bug::SlowWriteReloadsCoordinator,
     Bug::SelfFencedObserverPolls,
     Bug::SuccessorRenewsSession,
+    Bug::SettingParsedTwice,
 ];
 
 #[test]

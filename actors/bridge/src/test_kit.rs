@@ -20,12 +20,4 @@ impl ConfigRules for TopicRules {
             _ => Ok(()),
         }
     }
-
-    fn is_list(&self, _: ResourceType, _: &str) -> bool {
-        false
-    }
-
-    fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
-        None
-    }
 }

@@ -9,8 +9,9 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse,
     OffsetCommitResponse, OffsetDeleteResponse,
 };
-use ottla_config::{Definition, Scope, definition_of, lookup};
-use ottla_metadata::{ResourceType, ScramChange};
+use ottla_config::{Definition, Holder};
+use ottla_metadata::reports::{SettingNotice, SettingsReport};
+use ottla_metadata::{ConfigResource, MetadataImage, ResourceType, ScramChange};
 use ottla_sasl::ScramMechanism;
 use ottla_wire::base::{HashMap, HashSet, Principal};
 
@@ -150,15 +151,9 @@ impl Requester {
     pub(crate) fn altered(&self, kind: i8, name: &str, settings: impl Iterator<Item = String>) {
         let settings = summarize(settings).unwrap_or_else(|| "none".to_owned());
         let Self { principal, client, address } = self;
-        let of = match ResourceType::from_code(kind) {
-            Some(ResourceType::Topic) => format!("topic {name}"),
-            Some(ResourceType::Group) => format!("group {name}"),
-            Some(ResourceType::ClientMetrics) => format!("client metrics {name}"),
-            Some(ResourceType::BrokerLogger) => format!("log of broker {name}"),
-            Some(ResourceType::Broker) if name.is_empty() => "all brokers".to_owned(),
-            Some(ResourceType::Broker) => format!("broker {name}"),
-            None => name.to_owned(),
-        };
+        let resource =
+            ResourceType::from_code(kind).map(|kind| ConfigResource { kind, name: name.into() });
+        let of = resource.map_or_else(|| name.to_owned(), |it| it.label());
         tracing::info!(of, settings, principal, client, %address, "settings changed");
     }
 
@@ -257,13 +252,34 @@ impl Requester {
     }
 }
 
+/// Logs the settings of `resources` that do not do what their text suggests.
+pub(crate) fn log_setting_notices(
+    image: &MetadataImage,
+    resources: impl Iterator<Item = ConfigResource>,
+) {
+    let report = SettingsReport::of(resources.flat_map(|it| image.setting_notices(&it)).collect());
+    for SettingNotice { place, what, advice, is_warning } in report.notices {
+        match is_warning {
+            true => tracing::warn!(of = place, "{what}; {advice}"),
+            false => tracing::info!(of = place, "{what}"),
+        }
+    }
+    if report.omitted > 0 {
+        tracing::info!(count = report.omitted, "further notices about settings are not logged");
+    }
+}
+
 /// Formats one setting change for the log, with secrets hidden. `operation` is Kafka's code: 0 is
 /// SET, 1 DELETE, 2 APPEND, 3 SUBTRACT.
 #[must_use]
 pub(crate) fn setting(kind: i8, key: &str, operation: i8, value: Option<&str>) -> String {
     let is_secret = match ResourceType::from_code(kind) {
-        Some(ResourceType::Topic) => lookup(Scope::Topic, key).is_none_or(Definition::sensitive),
-        Some(ResourceType::Broker) => definition_of(key).is_none_or(|(_, it)| it.sensitive()),
+        Some(ResourceType::Topic) => {
+            Holder::Topic.definition(key).is_none_or(Definition::sensitive)
+        }
+        Some(ResourceType::Broker) => {
+            Holder::Broker.definition(key).is_none_or(Definition::sensitive)
+        }
         _ => false,
     };
     let value = if is_secret { "(hidden)" } else { value.unwrap_or_default() };

@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use ottla_config::Settings;
+use ottla_config::{Settings, stored_items};
 use ottla_metadata::{ConfigResource, MetadataImage};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, TopicPartition};
@@ -39,18 +39,22 @@ impl Side {
         partition: &TopicPartition,
     ) -> bool {
         let names = |entry: &str| {
-            entry.trim() == "*"
-                || entry.trim().split_once(':').is_some_and(|(index, id)| {
+            entry == "*"
+                || entry.split_once(':').is_some_and(|(index, id)| {
                     (index.parse(), id.parse()) == (Ok(partition.partition), Ok(broker.0))
                 })
         };
-        self.listed(image, partition).split(',').any(names)
+        self.listed(image, partition).any(names)
     }
 
-    /// The topic's list of throttled replicas; empty if it has none.
-    fn listed<'a>(self, image: &'a MetadataImage, partition: &TopicPartition) -> &'a str {
+    /// The entries of the topic's list of throttled replicas.
+    fn listed<'a>(
+        self,
+        image: &'a MetadataImage,
+        partition: &TopicPartition,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
         let config = image.config(&ConfigResource::topic(&partition.topic));
-        config.and_then(|config| config.get(self.keys().1)).map_or("", |list| list.trim())
+        config.into_iter().flat_map(move |config| stored_items(config, self.keys().1))
     }
 
     /// Returns the keys of two settings: the broker's throttle rate, and the topic's list of
@@ -96,7 +100,7 @@ pub(crate) struct Limit<'a> {
     throttle: &'a Throttle,
     image: &'a MetadataImage,
     broker: BrokerId,
-    rate: f64,
+    pub(crate) rate: f64,
 }
 
 impl Throttle {
@@ -110,9 +114,9 @@ impl Throttle {
         image: &'a MetadataImage,
         broker: BrokerId,
     ) -> Option<Limit<'a>> {
-        let of = |resource| image.config(&resource)?.get(self.side.keys().0)?.parse::<f64>().ok();
+        let of = |resource| image.setting::<i64>(&resource, self.side.keys().0);
         let own = of(ConfigResource::broker(broker));
-        let rate = own.or_else(|| of(ConfigResource::all_brokers()))?;
+        let rate = own.or_else(|| of(ConfigResource::all_brokers()))? as f64;
         // A rate of 0 is a valid limit: it stops throttled copying until the rate is changed.
         Some(Limit { throttle: self, image, broker, rate })
     }
@@ -135,8 +139,8 @@ impl Limit<'_> {
         };
         let is_bystander = || {
             !state.adding_replicas.contains(&follower)
-                && Side::Leader.listed(image, partition) != "*"
-                && !Side::Follower.listed(image, partition).is_empty()
+                && Side::Leader.listed(image, partition).next() != Some("*")
+                && Side::Follower.listed(image, partition).next().is_some()
                 && !Side::Follower.covers(image, follower, partition)
         };
         !state.isr.contains(&follower) && self.covers(partition) && !is_bystander()

@@ -4,6 +4,7 @@
 
 mod authorizer;
 mod derive;
+mod dynamic;
 mod listener_keys;
 mod listeners;
 mod quorum;
@@ -292,67 +293,6 @@ impl Settings {
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, SettingError> {
         Self::of(Values::of([Source::new(Layer::Override, None, pairs)], Source::default()))
-    }
-
-    /// Builds new settings with the dynamic ones replaced. `cluster` holds the cluster-wide
-    /// defaults, `broker` the settings of this broker.
-    ///
-    /// # Errors
-    /// [`SettingError`] for an invalid setting.
-    pub fn with_dynamic(
-        &self,
-        cluster: &BTreeMap<String, String>,
-        broker: &BTreeMap<String, String>,
-    ) -> Result<Self, SettingError> {
-        const MIN_ISR: &str = "min.insync.replicas";
-        let values = self.values.with_dynamic(cluster, broker);
-        // The controller keeps the ELR by the cluster's minimum. A leader with a lower one would
-        // commit records that the replicas in the ELR lack, so `--override` can only raise it.
-        let of_cluster = cluster.get(MIN_ISR).and_then(|text| text.trim().parse::<i32>().ok());
-        let lowers = of_cluster.is_some_and(|minimum| self.min_insync_replicas < minimum);
-        Self::of(if self.quorum.is_some() && lowers { values.unpin(MIN_ISR) } else { values })
-    }
-
-    /// Like [`Self::with_dynamic`], but leaves out each dynamic setting that is invalid, and passes
-    /// its error to `rejected`. The metadata log may hold an invalid setting that an earlier
-    /// release accepted. Such a setting must not disable the valid ones, such as a retention time.
-    #[must_use]
-    pub fn with_valid_dynamic(
-        &self,
-        cluster: &BTreeMap<String, String>,
-        broker: &BTreeMap<String, String>,
-        mut rejected: impl FnMut(&SettingError),
-    ) -> Self {
-        let (mut cluster, mut broker) = (cluster.clone(), broker.clone());
-        loop {
-            let error = match self.with_dynamic(&cluster, &broker) {
-                Ok(settings) => return settings,
-                Err(error) => error,
-            };
-            rejected(&error);
-            // Drop the dynamic setting that the error names, and try again. If the error names no
-            // dynamic key, the setting at fault is unknown, so keep the current settings.
-            if error
-                .key()
-                .and_then(|key| broker.remove(key).or_else(|| cluster.remove(key)))
-                .is_none()
-            {
-                return self.clone();
-            }
-        }
-    }
-
-    /// Validates dynamic settings like [`Self::with_dynamic`], but lets them take precedence over
-    /// `--override`, because they must also be valid after a restart without that override.
-    ///
-    /// # Errors
-    /// [`SettingError`] for an invalid setting.
-    pub fn check_dynamic(
-        &self,
-        cluster: &BTreeMap<String, String>,
-        broker: &BTreeMap<String, String>,
-    ) -> Result<Self, SettingError> {
-        Self::of(self.values.with_dynamic(cluster, broker).unpinned())
     }
 
     /// The connection limit key, if any, that is 0 under these settings and so prevents all clients

@@ -330,7 +330,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "unclean.leader.election.enable",
             Kind::Boolean,
             "Whether a replica outside the ISR may become leader, at the risk of losing \
-             records. A value from a file applies when the cluster is bootstrapped.",
+             records. Files enable it only if all that set it agree.",
         )
         .default("false")
         .high()

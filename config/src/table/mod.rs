@@ -30,7 +30,7 @@ mod transaction;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use crate::definition::{Definition, Scope};
+use crate::definition::{Definition, Scope, Standing};
 
 /// The broker keys, grouped by area. Within an area, keys that have no effect for the same reason
 /// form a group of their own.
@@ -67,6 +67,15 @@ impl Definition {
             && !READ_AT_STARTUP.contains(&self.name)
             && !self.name.starts_with("sasl.")
             && self.name != "ssl.client.auth"
+    }
+
+    /// Whether a dynamic update of this broker key is refused. Kafka accepts SASL settings, but a
+    /// removed user would keep its access, and the passwords would be in the metadata log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuses_updates(&self) -> bool {
+        let is_unused = matches!(self.standing, Standing::Noted(_)) && !self.sensitive();
+        self.read_only() || self.name.starts_with("sasl.") && !is_unused
     }
 }
 

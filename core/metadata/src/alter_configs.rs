@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
+use ottla_config::{Holder, Kind, Remark};
 use ottla_wire::base::Bug;
 use ottla_wire::codec::LONGEST_TEXT;
 use serde::{Deserialize, Serialize};
@@ -104,33 +105,22 @@ fn alter_one(
     let Some(kind) = kind else {
         return invalid(format!("Unknown resource type {}", request.kind));
     };
-    let resource = ConfigResource { kind, name: request.name.clone() };
-    check_name(context, &resource)?;
+    let named = ConfigResource { kind, name: request.name.clone() };
+    check_name(context, &named)?;
+    let resource = named.respelled().unwrap_or_else(|| named.clone());
+    let holder = resource.holder().expect("the name is valid");
     let existing = context.image.config(&resource).cloned().unwrap_or_default();
-    let wanted = match alteration {
-        ConfigAlteration::Incremental(operations) => {
-            incremental(context, kind, &existing, operations)?
-        }
-        ConfigAlteration::Replace(settings) => {
-            // No client can read the generated key, so none could repeat it here.
-            let gone = existing
-                .keys()
-                .filter(|key| !settings.contains_key(*key) && *key != CONNECT_SECRET);
-            let set = settings.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
-            set.chain(gone.map(|key| (key.clone(), None))).collect()
-        }
-    };
+    let wanted = changes_of(holder, &existing, alteration)?;
     check_values(wanted.iter().filter_map(|(_, value)| value.as_deref()))?;
-    let mut after = existing.as_ref().clone();
-    for (key, value) in &wanted {
-        match value {
-            Some(value) => after.insert(key.clone(), value.clone()),
-            None => after.remove(key),
-        };
-    }
+    let after = with_changes(&existing, &wanted);
     context.rules.validate(&resource, &after, &existing)?;
-    if matches!(kind, ResourceType::Topic | ResourceType::Group) {
-        context.rules.check_supported(context.image, &resource, &after)?;
+    let check_supported = |it| context.rules.check_supported(context.image, &resource, it);
+    // What is stored already blocks no change of another key.
+    if matches!(kind, ResourceType::Topic | ResourceType::Group)
+        && let Err(error) = check_supported(&after)
+        && check_supported(&existing).err().as_ref() != Some(&error)
+    {
+        return Err(error);
     }
     check_min_isr(&resource, &after, &existing)?;
     if existing.get(CONNECT_SECRET).zip(after.get(CONNECT_SECRET)).is_some_and(|(a, b)| a != b) {
@@ -152,15 +142,69 @@ fn alter_one(
     let changed = |(key, value): &(String, Option<String>)| {
         kind == ResourceType::Broker || existing.get(key) != value.as_ref()
     };
-    let record = |(name, value)| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: kind.code(),
-            resource_name: resource.name.clone(),
-            name,
-            value,
-        })
+    let record = |of: &ConfigResource, name, value| {
+        let (resource_type, resource_name) = (kind.code(), of.name.clone());
+        MetadataRecord::Config(ConfigRecord { resource_type, resource_name, name, value })
     };
-    Ok(wanted.into_iter().filter(changed).map(record).collect())
+    // Earlier releases stored the settings of broker `01` under that name, where nothing read them.
+    let misnamed = context.image.config(&named).filter(|_| named != resource);
+    let stale = wanted.iter().filter(|(key, _)| misnamed.is_some_and(|it| it.contains_key(key)));
+    let mut records: Vec<_> = stale.map(|(key, _)| record(&named, key.clone(), None)).collect();
+    records.extend(wanted.into_iter().filter(changed).map(|(key, it)| record(&resource, key, it)));
+    Ok(records)
+}
+
+/// The new text of each key that is set, or `None` for one that is deleted.
+type Changes = Vec<(String, Option<String>)>;
+
+/// The settings that `alteration` makes of the `existing` ones. They are not validated.
+pub fn altered_settings(
+    holder: Holder,
+    existing: &BTreeMap<String, String>,
+    alteration: &ConfigAlteration,
+) -> Result<BTreeMap<String, String>, ApiError> {
+    Ok(with_changes(existing, &changes_of(holder, existing, alteration)?))
+}
+
+fn changes_of(
+    holder: Holder,
+    existing: &BTreeMap<String, String>,
+    alteration: &ConfigAlteration,
+) -> Result<Changes, ApiError> {
+    match alteration {
+        ConfigAlteration::Incremental(operations) => incremental(holder, existing, operations),
+        ConfigAlteration::Replace(settings) => {
+            // No client can read the generated key, so none could repeat it here.
+            let gone = existing
+                .keys()
+                .filter(|key| !settings.contains_key(*key) && *key != CONNECT_SECRET);
+            let set = settings
+                .iter()
+                .map(|(key, text)| (key.clone(), Some(text_to_store(holder, key, text))));
+            Ok(set.chain(gone.map(|key| (key.clone(), None))).collect())
+        }
+    }
+}
+
+fn with_changes(
+    existing: &BTreeMap<String, String>,
+    changes: &Changes,
+) -> BTreeMap<String, String> {
+    let mut after = existing.clone();
+    for (key, value) in changes {
+        match value {
+            Some(value) => after.insert(key.clone(), value.clone()),
+            None => after.remove(key),
+        };
+    }
+    after
+}
+
+pub(super) fn text_to_store(holder: Holder, key: &str, text: &str) -> String {
+    if Bug::SettingParsedTwice.is_planted() {
+        return text.to_owned();
+    }
+    holder.text_to_store(key, text)
 }
 
 /// Rejects config changes after which partition leaders and the controller could use different
@@ -220,26 +264,30 @@ fn check_name(context: &DecisionContext<'_>, resource: &ConfigResource) -> Resul
 }
 
 fn incremental(
-    context: &DecisionContext<'_>,
-    kind: ResourceType,
+    holder: Holder,
     existing: &BTreeMap<String, String>,
     operations: &[(String, ConfigOperation)],
-) -> Result<Vec<(String, Option<String>)>, ApiError> {
+) -> Result<Changes, ApiError> {
     operations
         .iter()
         .map(|(key, operation)| {
             let list = |verb: &str| {
-                if context.rules.is_list(kind, key) {
-                    let value = existing.get(key).cloned();
-                    return Ok(split_list(
-                        value.or_else(|| context.rules.default_value(kind, key)),
-                    ));
+                if let Some(definition) = holder.definition(key).filter(|it| it.kind == Kind::List)
+                {
+                    let text = existing.get(key).map(String::as_str).or(definition.default);
+                    return Ok(split_list(text.unwrap_or_default()));
                 }
                 let text = format!("cannot {verb}: {key} is not a list");
                 Err(ApiError::new(ResponseError::InvalidConfig, text))
             };
             let value = match operation {
-                ConfigOperation::Set(value) => Some(value.clone()),
+                ConfigOperation::Set(text) => match holder.remark(key, text) {
+                    // Validation passes over a value that is stored already.
+                    Some(Remark::Unreadable(error)) if existing.get(key) == Some(text) => {
+                        return Err(ApiError::new(ResponseError::InvalidConfig, error.to_string()));
+                    }
+                    _ => Some(text_to_store(holder, key, text)),
+                },
                 ConfigOperation::Delete => None,
                 ConfigOperation::Append(more) => Some(list_append(list("APPEND")?, more)),
                 ConfigOperation::Subtract(less) => Some(list_subtract(list("SUBTRACT")?, less)),
@@ -252,7 +300,7 @@ fn incremental(
 /// Appends the comma-separated items of `more` that the list does not contain yet.
 fn list_append(list: Vec<String>, more: &str) -> String {
     let mut known: BTreeSet<&str> = list.iter().map(String::as_str).collect();
-    let new = more.split(',').filter(|member| known.insert(member));
+    let new = more.split(',').map(str::trim).filter(|member| known.insert(member));
     let new: Vec<&str> = new.collect();
     list.iter().map(String::as_str).chain(new).collect::<Vec<_>>().join(",")
 }
@@ -261,7 +309,7 @@ fn list_append(list: Vec<String>, more: &str) -> String {
 /// occurrence, earliest first.
 fn list_subtract(mut list: Vec<String>, less: &str) -> String {
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
-    for member in less.split(',') {
+    for member in less.split(',').map(str::trim) {
         *named.entry(member).or_default() += 1;
     }
     list.retain(|member| match named.get_mut(member.as_str()) {
@@ -274,9 +322,8 @@ fn list_subtract(mut list: Vec<String>, less: &str) -> String {
     list.join(",")
 }
 
-fn split_list(value: Option<String>) -> Vec<String> {
-    let value = value.unwrap_or_default();
-    value.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
+fn split_list(text: &str) -> Vec<String> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
 /// Parses the requested changes for one resource. Rejects duplicate keys, missing values and

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, TopicId, TopicName};
 
-use super::cluster_defaults;
 use super::image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, PartitionKey, ResourceType,
     TopicImage, collision_key,
@@ -17,6 +16,7 @@ use super::record::{
     PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect, TopicRecord,
 };
 use super::recovery::ReplicaRecovery;
+use super::{cluster_defaults, unclean};
 
 /// The changes made by one batch of records, for the components that must react to them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -131,11 +131,13 @@ impl MetadataImage {
             MetadataRecord::RegisterBroker(r) => {
                 self.compare_defaults(r.broker_id, &r.features, delta);
                 self.register_broker(r);
+                self.update_unclean_default(delta);
                 delta.changed_brokers.insert(r.broker_id);
             }
             MetadataRecord::UnregisterBroker { broker_id, .. } => {
                 self.compare_defaults(*broker_id, &[], delta);
                 Arc::make_mut(&mut self.brokers).remove(broker_id);
+                self.update_unclean_default(delta);
                 self.receipts.remove_mut(broker_id);
                 delta.changed_brokers.insert(*broker_id);
             }
@@ -205,6 +207,16 @@ impl MetadataImage {
         let before = self.broker(node).and_then(|it| cluster_defaults::declared_in(&it.features));
         if before != cluster_defaults::declared_in(features) {
             delta.changed_configs.insert(cluster_defaults::resource());
+        }
+        let before = self.broker(node).and_then(|it| unclean::declared_in(&it.features));
+        if before != unclean::declared_in(features) {
+            delta.changed_configs.insert(ConfigResource::all_brokers());
+        }
+    }
+
+    fn update_unclean_default(&mut self, delta: &mut ImageDelta) {
+        if self.compare_unclean_declarations() {
+            delta.changed_configs.insert(ConfigResource::all_brokers());
         }
     }
 

@@ -35,6 +35,7 @@ pub fn register_broker(
     // image may include a pending registration that its offset does not count yet.
     let previous = image.broker(broker).map_or(0, |known| known.epoch);
     registration.broker_epoch = image.offset().0.max(previous).saturating_add(1);
+    registration.hold_unclean_elections(image);
     let mut records = Vec::new();
     if image.features().is_empty() {
         records.push(MetadataRecord::FeatureLevel {

@@ -7,9 +7,10 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_config::Holder;
 use ottla_wire::base::{BrokerId, TopicId};
 
-use super::alter_configs::check_values;
+use super::alter_configs::{check_values, text_to_store};
 use super::assignment::{new_partition, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
 use super::image::ConfigResource;
@@ -148,7 +149,8 @@ fn settings(
     let settings: BTreeMap<String, String> = topic
         .configs
         .iter()
-        .filter_map(|c| Some((c.name.to_string(), c.value.as_ref()?.to_string())))
+        .filter_map(|c| Some((c.name.to_string(), c.value.as_ref()?)))
+        .map(|(key, text)| (key.clone(), text_to_store(Holder::Topic, &key, text)))
         .collect();
     check_values(settings.values().map(String::as_str))?;
     let resource = ConfigResource::topic(&topic.name);

@@ -63,11 +63,6 @@ impl MetadataImage {
     pub fn elr(&self, topic_id: TopicId, partition: i32) -> &[BrokerId] {
         self.elr.get(&PartitionKey { topic_id, partition }).map_or(&[], Vec::as_slice)
     }
-
-    /// The dynamic setting `key` of `resource`.
-    fn setting<T: std::str::FromStr>(&self, resource: &ConfigResource, key: &str) -> Option<T> {
-        self.config(resource)?.get(key)?.trim().parse().ok()
-    }
 }
 
 impl<'a> PartitionRef<'a> {
@@ -85,21 +80,12 @@ impl<'a> PartitionRef<'a> {
     /// would commit a record as the leader. Per-broker values are considered because the metadata
     /// may hold some from an earlier release, although new ones are rejected.
     pub(super) fn min_isr(&self, replicas: &[BrokerId]) -> usize {
-        let of = |resource| self.image.setting::<usize>(&resource, MIN_ISR);
+        let of = |resource| usize::try_from(self.image.setting::<i32>(&resource, MIN_ISR)?).ok();
         let configured = of(ConfigResource::topic(&self.topic.name)).or_else(|| {
             let cluster = of(ConfigResource::all_brokers()).unwrap_or(1);
             replicas.iter().map(|id| of(ConfigResource::broker(*id)).unwrap_or(cluster)).min()
         });
         configured.unwrap_or(1).min(replicas.len())
-    }
-
-    /// Whether an out-of-sync replica may be elected when no other is alive, at the cost of data
-    /// loss. A broker that has yet to start after a takeover has not failed, so it is waited for.
-    pub(super) fn unclean_election_enabled(&self) -> bool {
-        let of = |resource| self.image.setting(&resource, "unclean.leader.election.enable");
-        of(ConfigResource::topic(&self.topic.name))
-            .or_else(|| of(ConfigResource::all_brokers()))
-            .is_some_and(|is_enabled: bool| is_enabled && !self.awaits_takeover())
     }
 
     /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged.

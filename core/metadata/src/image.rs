@@ -37,6 +37,8 @@ pub struct MetadataImage {
     pub(super) scram_users: SortedMap<Arc<str>, Arc<ScramUser>>,
     pub(super) configs: SortedMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,
+    /// Derived from `brokers`, because elections ask for it for every partition.
+    pub(super) files_allow_unclean: bool,
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<Quotas>,
     pub(super) acls: Arc<Acls>,

@@ -50,7 +50,7 @@ fn raise_min_isr_of_schemas(image: &MetadataImage) -> Option<MetadataRecord> {
     let settings = image.topic_config(SCHEMAS);
     let is_due = image.target_replication_factor(SCHEMAS) == Some(2)
         && is_own_registry(&settings)
-        && settings.get(MIN_ISR).is_some_and(|it| it == "1");
+        && ottla_config::Holder::Topic.value(&settings, MIN_ISR) == Some(1_i32);
     is_due.then(|| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: ResourceType::Topic.code(),

@@ -1,9 +1,9 @@
-//! The controller's interface to the config definitions, which live outside this crate.
+//! The controller's interface to the validation of settings, which depends on the node that asks.
 
 use std::collections::BTreeMap;
 
 use super::ApiError;
-use super::image::{ConfigResource, ResourceType};
+use super::image::ConfigResource;
 
 /// The config definitions that the controller needs.
 pub trait ConfigRules {
@@ -30,12 +30,6 @@ pub trait ConfigRules {
     fn ignores_case(&self) -> bool {
         false
     }
-
-    /// Whether values can be appended to and subtracted from `key`.
-    fn is_list(&self, kind: ResourceType, key: &str) -> bool;
-
-    /// The default value of `key`.
-    fn default_value(&self, kind: ResourceType, key: &str) -> Option<String>;
 }
 
 /// The defaults for topic parameters that a request omits.

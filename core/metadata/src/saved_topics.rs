@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_config::Holder;
+
 use super::image::{ConfigResource, MetadataImage, ResourceType};
 use super::names::InternalTopic;
 use super::record::{ConfigRecord, MetadataRecord};
@@ -19,7 +21,7 @@ fn defaults_resource() -> ConfigResource {
 /// Whether a topic with these overrides is left out of the backup.
 #[must_use]
 pub fn excludes_from_backup(overrides: &BTreeMap<String, String>) -> bool {
-    overrides.get(BACKUP_EXCLUDE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    Holder::Topic.is_on(overrides, BACKUP_EXCLUDE)
 }
 
 impl MetadataImage {

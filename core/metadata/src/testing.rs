@@ -78,14 +78,6 @@ impl ConfigRules for FewRules {
         }
         Ok(())
     }
-
-    fn is_list(&self, _kind: ResourceType, key: &str) -> bool {
-        key == "cleanup.policy"
-    }
-
-    fn default_value(&self, _kind: ResourceType, key: &str) -> Option<String> {
-        (key == "cleanup.policy").then(|| "delete".to_owned())
-    }
 }
 
 pub(super) fn broker(id: i32, rack: Option<&str>) -> MetadataRecord {

@@ -99,9 +99,7 @@ impl MetadataImage {
     /// Whether a topic has `remote.storage.enable=true`.
     #[must_use]
     pub fn asks_for_tiering(&self, topic: &str) -> bool {
-        let config = self.config(&ConfigResource::topic(topic));
-        let value = config.and_then(|it| it.get("remote.storage.enable"));
-        value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        self.setting(&ConfigResource::topic(topic), "remote.storage.enable") == Some(true)
     }
 
     pub(super) fn set_tiered_range(

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{Standing, definition_of, topic};
+use ottla_config::{Holder, Standing, definition_of, topic};
 use ottla_metadata::{ConfigResource, KafkaTopic, ResourceType, is_internal_topic};
 
 use super::plan::listed;
@@ -108,6 +108,8 @@ fn import(
     let is_supported = |key: &str| if is_topic { topic(key).is_some() } else { has_effect(key) };
     let (mut kept, mut lost): (Config, Config) =
         config.into_iter().partition(|it| is_supported(&it.0));
+    let holder = if is_topic { Holder::Topic } else { Holder::Cluster };
+    kept.iter_mut().for_each(|(key, text)| *text = holder.text_to_store(key, text));
     let errors = remove_invalid(&mut kept, |own| {
         let all = defaults.clone().into_iter().chain(own.clone()).collect();
         broker.rules.validate(resource, &all, defaults).map_err(|error| error.to_string())

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::{Definition, Holder};
 use ottla_config::{SecurityProtocol, SettingError, Settings};
 use ottla_log::storage::Disk;
 use ottla_log::storage::start::inspect_in_use;
@@ -80,7 +81,11 @@ pub(super) async fn load_logins(
     };
     let (image, id) = (metadata.unwrap_or_default().image, BrokerId(settings.node_id));
     let dynamic = image.config(&ConfigResource::broker(id)).into_iter().flat_map(|it| it.keys());
-    let keys: Vec<&str> = dynamic.map(String::as_str).filter(|key| key.contains("sasl.")).collect();
+    let is_used = |key: &&str| {
+        key.contains("sasl.")
+            && Holder::Broker.definition(key).is_none_or(Definition::refuses_updates)
+    };
+    let keys: Vec<&str> = dynamic.map(String::as_str).filter(is_used).collect();
     let logins = if keys.is_empty() {
         Logins::load(settings).await
     } else {

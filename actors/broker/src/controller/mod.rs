@@ -280,3 +280,6 @@ mod tests;
 
 #[cfg(test)]
 mod ends_tests;
+
+#[cfg(test)]
+mod settings_tests;

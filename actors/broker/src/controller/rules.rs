@@ -6,7 +6,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_config::{
-    Kind, SchemaRules, Scope, SettingError, Settings, Update, definition_of, lookup,
+    Holder, SchemaRules, Scope, SettingError, Settings, UNCLEAN_ELECTION, Update, check_change,
+    lookup,
 };
 use ottla_metadata::{
     ApiError, BACKUP_EXCLUDE, ConfigResource, ConfigRules, InternalTopic, MetadataImage,
@@ -47,8 +48,12 @@ pub(crate) fn settings_under(
     let of = |resource| image.config(&resource).cloned().unwrap_or_default();
     let cluster = of(ConfigResource::all_brokers());
     let own = of(ConfigResource::broker(broker));
-    let settings = settings.with_cluster_defaults(&imposed_defaults(settings, image, broker));
-    settings.with_valid_dynamic(&cluster, &own, |error| {
+    let mut imposed = imposed_defaults(settings, image, broker);
+    let by_files = image.files_allow_unclean_elections();
+    if by_files != settings.unclean_leader_election_enable {
+        imposed.insert(UNCLEAN_ELECTION.to_owned(), by_files.to_string());
+    }
+    settings.with_cluster_defaults(&imposed).with_valid_dynamic(&cluster, &own, |error| {
         tracing::error!(%error, "dynamic settings are invalid for this broker and are ignored");
     })
 }
@@ -87,15 +92,6 @@ fn invalid_request(text: String) -> ApiError {
     ApiError::new(ResponseError::InvalidRequest, text)
 }
 
-fn scope_of(kind: ResourceType) -> Scope {
-    match kind {
-        ResourceType::Topic => Scope::Topic,
-        ResourceType::Broker | ResourceType::BrokerLogger => Scope::Broker,
-        ResourceType::ClientMetrics => Scope::ClientMetrics,
-        ResourceType::Group => Scope::Group,
-    }
-}
-
 impl ConfigRules for SettingsRules {
     fn validate(
         &self,
@@ -105,12 +101,15 @@ impl ConfigRules for SettingsRules {
     ) -> Result<(), ApiError> {
         let effective_settings = self.dynamic.load_full();
         match resource.kind {
-            ResourceType::Topic => ottla_config::validate_topic(&effective_settings, settings)
-                .and_then(|()| {
-                    ottla_config::validate_tiering(&effective_settings, settings, existing)
-                })
-                .map_err(|error| invalid_config(&error)),
-            ResourceType::Group => validate_group(&effective_settings, settings),
+            ResourceType::Topic => {
+                let values = |it: &_| ottla_config::validate_topic(&effective_settings, it);
+                let tiering =
+                    |it: &_| ottla_config::validate_tiering(&effective_settings, it, existing);
+                let checked = check_change(settings, existing, values)
+                    .and_then(|_| check_change(settings, existing, tiering));
+                checked.map(drop).map_err(|error| invalid_config(&error))
+            }
+            ResourceType::Group => validate_group(&effective_settings, settings, existing),
             ResourceType::ClientMetrics => validate_client_metrics(settings),
             ResourceType::Broker | ResourceType::BrokerLogger => {
                 let validate =
@@ -163,18 +162,6 @@ impl ConfigRules for SettingsRules {
     fn ignores_case(&self) -> bool {
         self.ignores_case
     }
-
-    fn is_list(&self, kind: ResourceType, key: &str) -> bool {
-        let definition = match kind {
-            ResourceType::Broker => definition_of(key).map(|(_, definition)| definition),
-            other => lookup(scope_of(other), key),
-        };
-        definition.is_some_and(|it| it.kind == Kind::List)
-    }
-
-    fn default_value(&self, kind: ResourceType, key: &str) -> Option<String> {
-        lookup(scope_of(kind), key)?.default.map(str::to_owned)
-    }
 }
 
 /// The rules of tiered storage that depend on the topic and the cluster.
@@ -211,10 +198,9 @@ fn check_exclusion(
     if !excludes_from_backup(wanted) {
         return Ok(());
     }
-    let tiering = wanted.get("remote.storage.enable");
     let reason = if InternalTopic::find(topic).is_some() || SERVICE_TOPICS.contains(&topic) {
         "an internal topic cannot be left out of the backup"
-    } else if tiering.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+    } else if Holder::Topic.is_on(wanted, "remote.storage.enable") {
         "a tiered topic cannot be left out of the backup, because both use the same objects"
     } else {
         return Ok(());
@@ -323,7 +309,7 @@ impl SettingsRules {
         self.settings.quorum.as_ref().map(|quorum| quorum.name.as_str())
     }
 
-    /// `unclean.leader.election.enable` of a new cluster.
+    /// `unclean.leader.election.enable` of a cluster that is taken over.
     pub(super) fn unclean_election_enabled(&self) -> bool {
         self.settings.unclean_leader_election_enable
     }
@@ -339,7 +325,7 @@ fn validate_broker(
 ) -> Result<(), ApiError> {
     let changed = settings.iter().filter(|(key, value)| existing.get(*key) != Some(value));
     let known: Vec<_> = changed
-        .filter_map(|(key, value)| Some((key.as_str(), value, definition_of(key)?.1)))
+        .filter_map(|(key, value)| Some((key.as_str(), value, Holder::Broker.definition(key)?)))
         .collect();
     let named = |update| -> Vec<&str> {
         known.iter().filter(|(_, _, it)| it.update == update).map(|(key, _, _)| *key).collect()
@@ -349,17 +335,14 @@ fn validate_broker(
         let alone = Settings::with([(*key, value.as_str())]);
         alone.map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     }
-    // Kafka accepts changes of SASL settings, and applies them only to listeners that it adds
-    // later. A removed user would keep its access, and the passwords would be in the metadata log.
-    let sasl = known.iter().filter(|(.., it)| it.name.starts_with("sasl.") && !it.read_only());
-    let read_only: Vec<_> =
-        named(Update::ReadOnly).into_iter().chain(sasl.map(|it| it.0)).collect();
+    let read_only = known.iter().filter(|(.., it)| it.refuses_updates());
+    let read_only: Vec<_> = read_only.map(|(key, ..)| *key).collect();
     if !read_only.is_empty() {
         let keys = read_only.join(", ");
         return Err(invalid_request(format!("changing {keys} requires a restart")));
     }
     for (key, value, definition) in &known {
-        let parsed = definition.parse_as(key, value);
+        let parsed = definition.parse_stored(key, value);
         parsed.map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     }
     // A listener that stayed open after its removal would be an unnoticed way in.
@@ -380,11 +363,13 @@ fn validate_broker(
         )));
     }
     let nothing = BTreeMap::new();
-    let (cluster, own) =
-        if broker.is_empty() { (settings, &nothing) } else { (&nothing, settings) };
-    let combined = static_settings
-        .check_dynamic(cluster, own)
-        .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
+    let check = |wanted: &BTreeMap<_, _>| match broker.is_empty() {
+        true => static_settings.check_dynamic(wanted, &nothing),
+        false => static_settings.check_dynamic(&nothing, wanted),
+    };
+    let combined = check_change(settings, existing, check)
+        .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?
+        .unwrap_or_else(|| static_settings.with_valid_dynamic(&nothing, settings, |_| {}));
     // The controller knows no paths, and tells a fully cordoned broker by their number.
     if let Some((key, dirs, _)) =
         known.iter().find(|(key, ..)| *key == ottla_metadata::CORDONED_LOG_DIRS)
@@ -398,8 +383,12 @@ fn validate_broker(
         return Err(ApiError::new(ResponseError::InvalidConfig, text));
     }
     // A cluster-wide default is accepted despite an override: it still applies to other brokers.
-    match known.iter().find(|(key, ..)| {
-        broker.parse() == Ok(static_settings.node_id) && static_settings.values().is_pinned(key)
+    match known.iter().find(|(key, value, definition)| {
+        broker.parse() == Ok(static_settings.node_id)
+            && definition.scope == Scope::Broker
+            && static_settings.values().is_pinned(key)
+            // a tool writes back the value that was described
+            && !(existing.contains_key(*key) && static_settings.get(key) == Some(value.as_str()))
     }) {
         None => Ok(()),
         Some((key, ..)) => Err(invalid_request(format!(
@@ -409,14 +398,21 @@ fn validate_broker(
     }
 }
 
-fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    let mut wanted = wanted.clone();
-    wanted.remove(DEAD_LETTER_OWNER);
-    ottla_config::validate_group(settings, &wanted).map_err(|error| invalid_config(&error))?;
-    let topic = wanted.get(ottla_config::DEAD_LETTER_TOPIC).map(|name| name.trim());
+fn validate_group(
+    settings: &Settings,
+    wanted: &BTreeMap<String, String>,
+    existing: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    let check = |overrides: &BTreeMap<String, String>| {
+        let mut overrides = overrides.clone();
+        overrides.remove(DEAD_LETTER_OWNER);
+        ottla_config::validate_group(settings, &overrides)
+    };
+    check_change(wanted, existing, check).map_err(|error| invalid_config(&error))?;
+    let topic = Holder::Group.value::<String>(wanted, ottla_config::DEAD_LETTER_TOPIC);
     topic
         .filter(|name| !name.is_empty())
-        .map_or(Ok(()), ottla_metadata::validate_topic_name)
+        .map_or(Ok(()), |name| ottla_metadata::validate_topic_name(&name))
         .map_err(|error| ApiError::new(ResponseError::InvalidConfig, error.to_string()))
 }
 

@@ -88,6 +88,8 @@ pub struct CoordinatorHost {
     pub broker_id: BrokerId,
     /// The static settings of the broker.
     pub settings: Arc<Settings>,
+    /// The effective settings, including the dynamic ones.
+    pub dynamic: Arc<ArcSwap<Settings>>,
     /// The cluster metadata.
     pub image: Arc<ArcSwap<MetadataImage>>,
     /// The hosted partitions, among them those of the internal topics.

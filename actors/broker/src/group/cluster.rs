@@ -5,14 +5,14 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use ottla_config::{Settings, group_number};
 use ottla_coordinator::group::{Cluster, Topic};
-use ottla_metadata::{ConfigResource, MetadataImage, TopicImage};
-use ottla_wire::base::{BrokerId, Offset, TopicId, TopicName};
+use ottla_metadata::{MetadataImage, TopicImage};
+use ottla_wire::base::{Offset, TopicId, TopicName};
 use parking_lot::Mutex;
 
 pub(super) struct LiveCluster {
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
-    pub(super) broker: BrokerId,
-    pub(super) settings: Arc<Settings>,
+    /// The effective settings, including the dynamic ones.
+    pub(super) settings: Arc<ArcSwap<Settings>>,
     pub(super) topic_names: Arc<Mutex<TopicNames>>,
 }
 
@@ -53,18 +53,7 @@ impl Cluster for LiveCluster {
     }
 
     fn setting(&self, group: &str, name: &str) -> Option<i64> {
-        let image = self.image.load();
-        let overrides = image.group_config(group);
-        // Of the broker's group settings, only the assignment intervals can change at run time.
-        if name.ends_with(".assignment.interval.ms") && !overrides.contains_key(name) {
-            let dynamic =
-                |of| image.config(&of)?.get(&format!("group.{name}"))?.trim().parse().ok();
-            let layers = [ConfigResource::broker(self.broker), ConfigResource::all_brokers()];
-            if let Some(value) = layers.into_iter().find_map(dynamic) {
-                return Some(value);
-            }
-        }
-        group_number(&self.settings, &overrides, name)
+        group_number(&self.settings.load(), &self.image.load().group_config(group), name)
     }
 }
 

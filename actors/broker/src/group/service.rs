@@ -56,10 +56,10 @@ impl Service for GroupService {
     }
 
     fn machine(&self, host: &CoordinatorHost, _: i32, _: LeaderEpoch) -> GroupCoordinator {
-        let (image, settings) = (Arc::clone(&host.image), Arc::clone(&host.settings));
-        let (broker, topic_names) = (host.broker_id, Arc::clone(&self.topic_names));
+        let (image, settings) = (Arc::clone(&host.image), Arc::clone(&host.dynamic));
+        let topic_names = Arc::clone(&self.topic_names);
         GroupCoordinator::new(group_settings(&host.settings))
-            .with_cluster(Arc::new(LiveCluster { image, broker, settings, topic_names }))
+            .with_cluster(Arc::new(LiveCluster { image, settings, topic_names }))
             .with_member_memory(self.member_memory.clone())
     }
 

@@ -21,6 +21,7 @@ use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
+use crate::changes::log_setting_notices;
 use crate::controller::{ApplyImage, ControllerHandle, ImageApplied, settings_under};
 use crate::coordinator::CoordinatorHost;
 use crate::group::GroupsHandle;
@@ -102,6 +103,7 @@ impl ReplicaHandles {
         CoordinatorHost {
             broker_id: self.broker_id,
             settings: Arc::clone(&self.settings),
+            dynamic: Arc::clone(&self.dynamic),
             image: Arc::clone(&self.image),
             partitions: Arc::clone(&self.partitions),
             supervisor: self.supervisor.clone(),
@@ -223,6 +225,10 @@ impl ReplicaManager {
                 levels.follow(&settings.ottla_log_level);
             }
             self.handles.dynamic.store(Arc::new(settings));
+        }
+        match delta {
+            Some(delta) => log_setting_notices(image, delta.changed_configs.iter().cloned()),
+            None => log_setting_notices(image, image.configured_resources()),
         }
     }
 

@@ -13,7 +13,7 @@ use ottla_metadata::{ApiError, ResourceAlteration, ResourceType, read_incrementa
 use ottla_runtime::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels};
 
 use super::Request;
-use super::k33_alter_configs::{alter, authorize};
+use super::settings_changes::{alter, authorize};
 use crate::changes::setting;
 
 /// Kafka's codes for operations on a setting.

@@ -43,9 +43,8 @@ impl TransactionService {
 
     /// The effective `max.message.bytes` of the transaction topic.
     pub(super) fn max_batch_bytes(&self, image: &MetadataImage) -> usize {
-        let overrides = image.config(&ConfigResource::topic(TRANSACTION_STATE));
-        let own = overrides.and_then(|it| it.get("max.message.bytes")?.trim().parse().ok());
-        own.unwrap_or_else(|| usize::try_from(self.dynamic.load().message_max_bytes).unwrap_or(0))
+        let own = image.setting(&ConfigResource::topic(TRANSACTION_STATE), "max.message.bytes");
+        usize::try_from(own.unwrap_or(self.dynamic.load().message_max_bytes)).unwrap_or(0)
     }
 }
 

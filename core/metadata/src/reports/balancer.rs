@@ -12,7 +12,7 @@ pub struct BalancerReport {
     pub moving: usize,
     /// The first [`Self::MAX_LISTED`] of them.
     pub moves: Vec<ReportedMove>,
-    /// The number of planned moves that wait for their turn, or else of changes of preferred leaders.
+    /// The number of planned moves that wait for their turn, or else of new preferred leaders.
     pub queued: usize,
     /// What prevents moves.
     pub obstacles: Vec<ReportedObstacle>,

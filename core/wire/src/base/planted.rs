@@ -135,11 +135,13 @@ pub enum Bug {
     SelfFencedObserverPolls,
     /// A process that has not registered yet renews the session of its predecessor.
     SuccessorRenewsSession,
+    /// Elections parse a setting with a parser of their own, and take a failure for "not set".
+    SettingParsedTwice,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 64] = [
+    pub const ALL: [Self; 65] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -204,6 +206,7 @@ impl Bug {
         Self::SlowWriteReloadsCoordinator,
         Self::SelfFencedObserverPolls,
         Self::SuccessorRenewsSession,
+        Self::SettingParsedTwice,
     ];
 
     /// Whether this bug is enabled on the current thread.

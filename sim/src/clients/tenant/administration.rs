@@ -1,9 +1,11 @@
 //! What a tenant does to its topic while it writes. Any of these requests may fail.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_client::Offset;
 use ottla_client::admin::{ConfigChange, ResourceKind};
+use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::random;
 
 use super::{Policy, Tenant};
@@ -14,6 +16,13 @@ use crate::swarm::variation::respell;
 
 /// The most partitions that a topic grows to.
 const MAX_PARTITIONS: i32 = 3;
+
+/// Topic keys, each with the broker key that it inherits and the values that they may get.
+const SETTINGS: [(&str, &str, [&str; 3]); 3] = [
+    ("index.interval.bytes", "log.index.interval.bytes", ["100", "500", "2000"]),
+    ("file.delete.delay.ms", "log.segment.delete.delay.ms", ["0", "2000", "60000"]),
+    ("flush.ms", "log.flush.interval.ms", ["50", "2000", "-1"]),
+];
 
 impl Tenant {
     /// Takes one step at random.
@@ -32,9 +41,35 @@ impl Tenant {
                 drop(self.admin.create_partitions(&[(&self.name, count)]).await);
             }
             _ => {
-                let bytes = one_of(&["100", "500", "2000"]);
-                self.set(ResourceKind::Topic, &self.name, "index.interval.bytes", bytes).await;
+                self.change_setting().await;
+                self.change_elections(topic).await;
             }
+        }
+    }
+
+    /// Changes a setting that no check depends on, at one of its layers.
+    async fn change_setting(&self) {
+        let (topic_key, broker_key, values) = one_of(&SETTINGS);
+        let (broker, value) =
+            (1 + random() % u64::from(self.env().topology.brokers), one_of(&values));
+        match random() % 4 {
+            0 => self.set(ResourceKind::Broker, "", broker_key, value).await,
+            1 => self.set(ResourceKind::Broker, &broker.to_string(), broker_key, value).await,
+            _ => self.set(ResourceKind::Topic, &self.name, topic_key, value).await,
+        }
+    }
+
+    /// Sets `unclean.leader.election.enable`, which elections must obey in every spelling. It is
+    /// turned on only where no stale replica exists.
+    async fn change_elections(&self, topic: &TenantTopic) {
+        let value = if self.replicas == 1 { one_of(&["true", "false"]) } else { "false" };
+        self.set(ResourceKind::Topic, &self.name, UNCLEAN_ELECTION, value).await;
+        let image = Arc::clone(&self.env().observer.borrow().image);
+        if let Some(text) = image.topic_config(&self.name).get(UNCLEAN_ELECTION)
+            && image.topic_by_id(topic.id).is_some()
+            && image.allows_unclean(topic.id, 0) != text.trim().eq_ignore_ascii_case("true")
+        {
+            self.env().add_violation(format!("elections ignore {UNCLEAN_ELECTION}={text}"));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::ResourceKind;
-use ottla_config::{Scope, closest, lookup, resource_definitions, topic_definitions};
+use ottla_config::{Holder, Scope, closest, lookup, resource_definitions, topic_definitions};
 
 use crate::kit::secrets::may_set_secret;
 use crate::kit::{ParsedArgs, Properties, Stop};
@@ -94,6 +94,21 @@ pub(super) fn warn_of_unknown<'a>(resource: ResourceKind, keys: impl Iterator<It
     for warning in keys.filter_map(|key| unknown(resource, key)) {
         eprintln!("WARN {warning}");
     }
+}
+
+/// The notices for settings that were accepted, but that have no effect or none at once.
+pub(super) fn notices(resource: ResourceKind, name: &str, added: &Added) -> Vec<String> {
+    let holder = match resource {
+        ResourceKind::Topic => Holder::Topic,
+        ResourceKind::Broker if name.is_empty() => Holder::Cluster,
+        ResourceKind::Broker => Holder::Broker,
+        ResourceKind::Group => Holder::Group,
+        _ => return Vec::new(),
+    };
+    let notice = |(key, text): (&String, &String)| {
+        Some(format!("{key} {}", holder.remark(key, &holder.text_to_store(key, text))?))
+    };
+    added.iter().filter_map(notice).collect()
 }
 
 /// The warning for `key`, if `resource` has no such setting.

@@ -69,6 +69,7 @@ impl Coordinated {
         let host = CoordinatorHost {
             broker_id: crate::partition::testing::BROKER,
             settings: Arc::new(self.settings.clone()),
+            dynamic: Arc::new(arc_swap::ArcSwap::from_pointee(self.settings.clone())),
             image: Arc::default(),
             partitions: Arc::clone(&self.rig.partitions),
             supervisor: self.rig.supervisor.clone(),
