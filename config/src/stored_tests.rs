@@ -1,3 +1,5 @@
+//! Tests how stored settings are read.
+
 use super::*;
 use crate::{Layer, Settings, topic_config, validate_topic};
 

@@ -318,6 +318,7 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
             "ottla_actor_failure_time_seconds",
             "ottla_consumergroup_lag_unknown_partitions",
             "ottla_partition_trouble",
+            "ottla_problems",
         ]);
         // These need several brokers or log directories.
         there.extend([

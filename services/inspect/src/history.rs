@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn points_and_series_are_bounded() {
         let long = recorded(1_000, |_, sample| Some(sample));
-        assert!(long.series.values().map(VecDeque::len).eq([MAX_POINTS; 2]));
+        assert!(long.series.values().map(VecDeque::len).eq([MAX_POINTS; 3]));
         let wide = recorded(2, |step, mut sample| {
             let names = (0..5_000).map(|index| TopicPartition::new(&*format!("t{index}"), 0));
             sample.ends.extend(names.map(|at| (at, Offset(step))));

@@ -3,15 +3,21 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
-use ottla_client::{Admin, Route};
+use ottla_client::{Admin, ClientError, Route};
 use ottla_metadata::reports::{HealthRequest, ProblemKind, ProblemSeverity, ReportedProblem};
 use ottla_wire::base::BrokerId;
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 
 use crate::Error;
+
+/// How long a check waits for each broker, so that a paused one hides no other's problems.
+const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
+const THOROUGH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends `request` to one broker. `None` if it does not know the request, like Kafka.
 pub(crate) async fn ask<T: DeserializeOwned>(
@@ -33,15 +39,19 @@ pub(crate) async fn collect(
     is_thorough: bool,
 ) -> Vec<ReportedProblem> {
     let request = HealthRequest::Problems { is_thorough };
-    let each = brokers.into_iter().map(async |id| match ask(admin, id, &request).await {
-        Ok(found) => found.unwrap_or_default(),
-        Err(error) => vec![ReportedProblem {
-            severity: ProblemSeverity::Note,
-            kind: ProblemKind::Other,
-            place: format!("broker {id}"),
-            what: format!("could not be asked for its problems: {error}"),
-            advice: String::new(),
-        }],
+    let limit = if is_thorough { THOROUGH_TIMEOUT } else { QUICK_TIMEOUT };
+    let each = brokers.into_iter().map(async |id| {
+        let asked = timeout(limit, ask(admin, id, &request)).await;
+        match asked.unwrap_or_else(|_| Err(ClientError::TimedOut.into())) {
+            Ok(found) => found.unwrap_or_default(),
+            Err(error) => vec![ReportedProblem {
+                severity: ProblemSeverity::Note,
+                kind: ProblemKind::Other,
+                place: format!("broker {id}"),
+                what: format!("could not be asked for its problems: {error}"),
+                advice: String::new(),
+            }],
+        }
     });
     merge(join_all(each).await.into_iter().flatten().collect())
 }

@@ -1,7 +1,7 @@
 //! Samples the offsets of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
@@ -14,7 +14,6 @@ use ottla_client::{Admin, ClientError, Transport};
 use ottla_coordinator::group::{Lag, LagOffsets};
 use ottla_metadata::reports::ProblemSeverity;
 use ottla_wire::base::{Offset, TopicPartition};
-use tokio::time::timeout;
 
 use crate::groups::{GroupType, describe_listed, is_of_connect_workers, type_named};
 use crate::lag::{GroupSample, LagQuery, LagSample, PartitionLag};
@@ -25,8 +24,6 @@ use crate::{counted, problems};
 
 /// The number of groups in [`Selection::First`].
 pub(crate) const MAX_GROUPS: usize = 500;
-/// How long a sample waits for the brokers' own problems.
-const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The groups that a sample covers.
 #[derive(Clone, Copy, Debug)]
@@ -134,8 +131,8 @@ pub async fn take_of(
     let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
     health.down.extend(unreachable);
     if !quorum_lost {
-        let asked = timeout(PROBLEMS_TIMEOUT, problems::collect(admin, reached, false)).await;
-        let found = asked.iter().flatten().filter(|it| it.severity > ProblemSeverity::Note);
+        let asked = problems::collect(admin, reached, false).await;
+        let found = asked.iter().filter(|it| it.severity > ProblemSeverity::Note);
         health.problems = found.map(problems::sentence).collect();
     }
     let listed = if can_list { Some(groups(admin, selection).await) } else { None };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use kafka_protocol::error::ResponseError;
-use ottla_client::admin::OffsetSpec;
+use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_config::spelling::time_ms;
 use ottla_inspect::space::{HelpfulTrim, TrimSpace};
@@ -101,6 +101,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
                 given.confirm(&format!("Delete {what}"))?;
             }
             delete(&admin, topic, &plan).await?;
+        } else if count > 0 && forbids_deletion(&admin, topic).await {
+            return Err(policy_refusal(topic));
         }
         let freed = space.as_ref().map(TrimSpace::freed_bytes);
         if output != Output::Table {
@@ -150,15 +152,29 @@ fn rows(plan: &Plan, freed: Option<&BTreeMap<i32, u64>>) -> Value {
     rows.collect()
 }
 
+/// Whether the topic's `cleanup.policy` is known to make the brokers refuse a trim.
+async fn forbids_deletion(admin: &Admin, topic: &str) -> bool {
+    const KEY: &str = "cleanup.policy";
+    let names = [topic.to_owned()];
+    let found = admin.describe_config_keys(ResourceKind::Topic, &names, &[KEY], false).await;
+    let entries = found.ok().and_then(|mut all| all.pop()?.ok()).unwrap_or_default();
+    let policy = entries.into_iter().find(|it| it.name == KEY).and_then(|it| it.value);
+    policy.is_some_and(|it| !it.contains("delete"))
+}
+
+fn policy_refusal(topic: &str) -> Stop {
+    Stop::error(format!(
+        "{topic} was not trimmed: its cleanup.policy does not include delete. A compacted topic \
+         keeps the last record of each key, until a null value deletes it"
+    ))
+}
+
 async fn delete(admin: &Admin, topic: &str, plan: &Plan) -> Result<(), Stop> {
     let before = plan.iter().filter(|(_, (from, to))| from < to);
     let before: BTreeMap<_, _> = before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
     for (at, result) in admin.delete_records_of(&before).await? {
         result.map_err(|error| match error {
-            ClientError::Refused(ResponseError::PolicyViolation) => Stop::error(format!(
-                "{topic} was not trimmed: its cleanup.policy does not include delete. A compacted \
-                 topic keeps the last record of each key, until a null value deletes it"
-            )),
+            ClientError::Refused(ResponseError::PolicyViolation) => policy_refusal(topic),
             error => Stop::error(format!("{at}: {error}")),
         })?;
     }

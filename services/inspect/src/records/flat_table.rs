@@ -16,7 +16,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::decode::Decoded;
+use super::decode::{DataFormat, Decoded};
 use super::formulas::escape;
 use super::text::BUFFER_BYTES;
 
@@ -99,9 +99,13 @@ impl FlatTable {
     }
 
     fn set_bytes(&mut self, name: &str, bytes: Option<&Bytes>, is_json: bool) {
-        match bytes.map(|it| Decoded::guess(it).text) {
-            Some(text) if is_json => self.set_json(name, &text),
-            Some(text) => self.set(name, Cell::Text(&text)),
+        match bytes.map(|it| Decoded::guess(it)) {
+            Some(it) if is_json => self.set_json(name, &it.text),
+            // Without the prefix, a reader may take the digits for a decimal number.
+            Some(it) if it.format == DataFormat::Hex => {
+                self.set(name, Cell::Text(&format!("0x{}", it.text)));
+            }
+            Some(it) => self.set(name, Cell::Text(&it.text)),
             None => self.set(name, Cell::Null),
         }
     }

@@ -46,8 +46,11 @@ pub(super) fn find(
     match (choose(&samples, &search), late) {
         (Ok(first), Some(late)) if first.line < late.header.line => {
             let sample = samples.iter().find(|it| it.delimiter == first.delimiter);
+            let known = normalized(key_column.unwrap_or("value"));
+            let line_of_known = sample.and_then(|it| it.header_with(&known)).map(|it| it.line);
             // Rows that all fit are a table, unless they are comments or whole lines.
             let is_table = match sample.and_then(|it| it.uniform_width(first.line)) {
+                Some(_) if line_of_known == Some(first.line) => true,
                 Some(1) => !late.names_numbers && !late.follows_comments,
                 Some(_) => !late.names_numbers || !late.follows_comments,
                 None => false,

@@ -160,6 +160,9 @@ async fn a_doubtful_preamble_names_the_option_that_settles_it() {
 
 #[tokio::test]
 async fn no_row_of_a_table_is_taken_for_a_preamble() {
+    assert_eq!(texts(&csv(), "# place, mean\nRome,nan\nOslo,3\nBern,4").len(), 3);
+    assert_eq!(texts(&csv(), "#name,n,note\nAnn,few,\nBo,1,\nCy,2,").len(), 3);
+    assert_eq!(texts(&csv(), "value\nINFO|started\nINFO|12\nWARN|13").len(), 3);
     assert_eq!(texts(&csv(), "#name,n\nAnn,none\nBo,1\nCy,2").len(), 3);
     assert_eq!(texts(&csv(), "day,rain\nunit,mm\nMon,1\nTue,2").len(), 3);
     for ragged in ["name,n\nAnn\nBo,none\nCy,1\nDi,2", "a;b\nc\nd;e,f\ng;1,5\nh;2,5"] {

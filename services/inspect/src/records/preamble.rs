@@ -7,6 +7,8 @@ use super::rows::Row;
 const MAX_NOTES: usize = 30;
 /// Fewer rows below a line do not show that it is a header.
 const MIN_ROWS: usize = 2;
+/// What data has in place of a number that is missing.
+const MISSING: [&str; 8] = ["-", "?", "n/a", "na", "nan", "none", "null", "unknown"];
 
 /// A row that looks like the header, although it is not the first.
 pub(super) struct LateHeader {
@@ -42,9 +44,10 @@ pub(super) fn find(samples: &[Sample]) -> Option<LateHeader> {
     let is_note = |row: &Row| match filled_width(row) {
         _ if is_prose(row) => true,
         // The header itself may be written as a comment.
-        filled if is_comment(row) => filled != width,
+        filled if is_comment(row) && filled > width => row.width() != header.width(),
+        filled if is_comment(row) => filled < width,
         // Such as `Last updated,2027-01-31`.
-        2 => width > if follows_blank { 2 } else { 3 } && !is_number(row.cell(0)),
+        2 => follows_blank && width > 2 && !is_number(row.cell(0)),
         filled => filled == 1,
     };
     let follows_comments = above.iter().all(is_comment);
@@ -79,8 +82,13 @@ fn names_numbers(rows: &[Row], from: usize) -> bool {
     header.cells().enumerate().skip(from).any(|(position, name)| {
         let cells = below.iter().map(|row| row.cell(position)).filter(|cell| is_filled(cell));
         let numbers = cells.clone().filter(|cell| is_number(cell)).count();
-        is_filled(name) && !is_number(name) && numbers >= MIN_ROWS && 2 * numbers > cells.count()
+        is_name(name) && numbers >= MIN_ROWS && 2 * numbers > cells.count()
     })
+}
+
+fn is_name(cell: &str) -> bool {
+    let is_missing = MISSING.iter().any(|it| it.eq_ignore_ascii_case(cell.trim()));
+    is_filled(cell) && !is_number(cell) && !is_missing
 }
 
 /// Also true for a date or a time.
