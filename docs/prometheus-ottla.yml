@@ -202,7 +202,7 @@ groups:
 
       - alert: OttlaConsumerNeverCommits
         expr: >-
-          ottla_consumergroup_lag_unknown_partitions{job=~"ottla.*", reason="uncommitted", consumergroup!~"console-consumer-.*"} > 0
+          ottla_consumergroup_lag_unknown_partitions{job=~"ottla.*", reason="uncommitted", consumergroup!~"console-consumer-.*|__connect"} > 0
           and on (job, consumergroup, topic) kafka_consumergroup_current_offset_sum{job=~"ottla.*"} == 0
           and on (job, consumergroup) kafka_consumergroup_members{job=~"ottla.*"} > 0
         for: 10m

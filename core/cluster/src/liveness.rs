@@ -276,6 +276,12 @@ impl Liveness {
         2 * voters.iter().filter(is_down).count() >= voters.len()
     }
 
+    /// Whether this process has ever heard `node`.
+    #[must_use]
+    pub fn was_heard(&self, node: BrokerId) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| contact.heard_ms > 0)
+    }
+
     /// Whether `broker` was fenced so recently that clients may still take it for a leader.
     #[must_use]
     pub fn was_recently_fenced(&self, now_ms: u64, broker: BrokerId) -> bool {

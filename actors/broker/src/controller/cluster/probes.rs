@@ -27,6 +27,7 @@ pub(super) struct Probes {
     transport: Arc<dyn Transport>,
     contacts: Arc<Contacts>,
     searches: Mutex<BTreeMap<BrokerId, Search>>,
+    started_ms: u64,
 }
 
 struct Search {
@@ -37,7 +38,7 @@ struct Search {
 
 impl Probes {
     pub(super) fn new(transport: Arc<dyn Transport>, contacts: Arc<Contacts>) -> Self {
-        Self { transport, contacts, searches: Mutex::default() }
+        Self { transport, contacts, searches: Mutex::default(), started_ms: monotonic_ms() }
     }
 
     /// Forgets the brokers that are no longer registered.
@@ -72,13 +73,19 @@ impl Probes {
         }))
     }
 
-    /// The check whether `broker` refuses connections, if an address of it has worked.
+    /// The check whether `broker` refuses connections, if an address of it has worked. One that
+    /// died before this process started has had no such chance. So in the first search interval,
+    /// the first address of one that has never polled counts too.
     pub(super) fn check(
         self: &Arc<Self>,
         broker: &BrokerImage,
     ) -> Option<LocalBoxFuture<'static, ()>> {
-        let (probes, broker) = (Arc::clone(self), broker.id);
-        let address = self.searches.lock().get(&broker)?.found.clone()?;
+        let (probes, first, broker) = (Arc::clone(self), broker.endpoints.first()?, broker.id);
+        let address = self.searches.lock().get(&broker)?.found.clone().or_else(|| {
+            let was_heard = self.contacts.update(|liveness, _| liveness.was_heard(broker));
+            let is_new = monotonic_ms() < self.started_ms + SEARCH_INTERVAL_MS;
+            (is_new && !was_heard).then(|| Address { host: first.host.clone(), port: first.port })
+        })?;
         Some(Box::pin(async move {
             if let Err(error) = probe(&*probes.transport, &address).await {
                 probes.contacts.connect_failed(broker, error.kind());
