@@ -33,6 +33,9 @@ use super::encoding::{Encoded, Kafka};
 use super::messages::{AutoCreated, ControllerRequest, DeletedAcls, ProducerIdBlock, Reply};
 use super::refusals::CreationFailureLog;
 
+/// How long a stop waits for the controller of a cluster's node to close the metadata log.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long a controlled shutdown may take. It takes a few round trips.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -471,8 +474,13 @@ impl ControllerHandle {
     /// Closes the metadata log; the controller has stopped when this returns.
     pub(crate) async fn shutdown(&self) -> Result<(), ControllerError> {
         // This must work after a fatal error too.
-        let closed = self.offer(ControllerRequest::Shutdown).await.map(drop);
+        let closed = self.offer(ControllerRequest::Shutdown);
+        // A controller that restarts takes no message until it has found a quorum.
+        let closed = match self.cluster() {
+            Some(_) => timeout(SHUTDOWN_TIMEOUT, closed).await,
+            None => Some(closed.await),
+        };
         self.direct_to(None);
-        closed
+        closed.unwrap_or(Err(ControllerError::Unavailable)).map(drop)
     }
 }
