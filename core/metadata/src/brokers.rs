@@ -224,12 +224,13 @@ pub fn assign_directories(
         let mut record = partition.change();
         record.directories = Some(directories);
         let usable = image.broker(broker).is_some_and(|broker| broker.log_dirs.contains(directory));
-        let may_lead = usable && image.is_alive(broker) && partition.isr.contains(&broker);
-        if may_lead && !partition.has_leader() {
+        // The registration of a fenced broker may list the directories of an earlier process.
+        let is_live_member = image.is_alive(broker) && partition.isr.contains(&broker);
+        if usable && is_live_member && !partition.has_leader() {
             record.leader = Some(broker);
         }
         records.push(MetadataRecord::PartitionChange(record));
-        if !usable && partition.isr.contains(&broker) {
+        if !usable && is_live_member {
             records.extend(remove_from_isr(partition, &[broker], &[]));
         }
     }
