@@ -115,15 +115,16 @@ fn lead(bug: Bug) -> Option<(Fault, u64)> {
         Bug::LogStartInherited => (Fault::Kill, 14),
         Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 61),
         Bug::ExpiredProducerRevived => (Fault::Kill, 186),
-        Bug::MoveOutlivesTopic => (Fault::Restart, 11),
+        Bug::MoveOutlivesTopic => (Fault::Restart, 60),
         Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
         Bug::TimeIndexTrusted => (Fault::DamageIndexes, 731),
         Bug::BusyMemberNeverRejoins => (Fault::Power, 17),
         Bug::AsyncCommitRunsAhead => (Fault::Kill, 39),
         Bug::EvictedMemberCommits => (Fault::Restart, 65),
         Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 387),
-        Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 46),
+        Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 74),
         Bug::SuccessorRenewsSession => (Fault::Kill, 176),
+        Bug::SettingParsedTwice => (Fault::Restart, 60),
         _ => return None,
     })
 }
