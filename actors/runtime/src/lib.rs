@@ -66,7 +66,7 @@ pub use log_levels::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels, share_log_leve
 pub use memory_budget::{
     BASE_ALLOWANCE, MemoryBudget, MemoryGrant, MemoryPermit, Purpose, RequestTicket,
 };
-pub use memory_limit::fit_memory_limit;
+pub use memory_limit::{fit_memory_limit, machine_memory};
 pub use named::{ActorName, start_here};
 pub use panics::log_panics;
 pub use ports::{ensure_port_is_free, listen_on};

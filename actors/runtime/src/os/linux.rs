@@ -70,6 +70,17 @@ pub(crate) fn pin_thread(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(None, &cpus)?)
 }
 
+/// The RAM of the machine, in bytes.
+pub(crate) fn physical_memory() -> Option<u64> {
+    total_memory(&fs::read_to_string("/proc/meminfo").ok()?)
+}
+
+/// The `MemTotal` of `meminfo`, the text of `/proc/meminfo`, in bytes.
+fn total_memory(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
 /// The most memory that this process may use, in bytes.
 pub(crate) fn memory_limit() -> Option<u64> {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -95,6 +106,12 @@ fn cgroup_limit(own: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_total_memory_is_read_in_bytes() {
+        assert_eq!(total_memory("MemTotal:       8000 kB\nMemFree:  1 kB\n"), Some(8_192_000));
+        assert_eq!(total_memory("MemFree:  1 kB\n"), None);
+    }
 
     #[test]
     fn the_lowest_limit_counts_in_both_cgroup_versions() {

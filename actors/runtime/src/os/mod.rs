@@ -6,6 +6,6 @@
 mod imp;
 
 pub(crate) use imp::{
-    coarse_system_ms, memory_limit, monotonic, monotonic_ms, name_thread, pin_thread,
-    run_queue_time, thread_cpu_time, wall_ms,
+    coarse_system_ms, memory_limit, monotonic, monotonic_ms, name_thread, physical_memory,
+    pin_thread, run_queue_time, thread_cpu_time, wall_ms,
 };

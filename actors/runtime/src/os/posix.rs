@@ -50,6 +50,11 @@ pub(crate) fn pin_thread(_cpu: usize) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "this works only on Linux"))
 }
 
+/// POSIX has no call for the size of the RAM, so budgets keep their base sizes.
+pub(crate) fn physical_memory() -> Option<u64> {
+    None
+}
+
 #[cfg(unix)]
 pub(crate) fn memory_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Data).current
