@@ -20,7 +20,7 @@ pub(super) fn spec() -> Spec {
 pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let config = given.client()?;
-    let status = block_on(assess(config))?;
+    let status = block_on(assess(config, true))?;
     given.report(&json!(status), &to_text(&status), out)?;
     if status.verdict == Verdict::Healthy { Ok(()) } else { Err(Stop::Exit(1)) }
 }

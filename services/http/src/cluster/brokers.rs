@@ -57,7 +57,7 @@ struct ActorQuery {
 }
 
 async fn status(caller: Caller) -> Reply<Assessment> {
-    Ok(Json(assess(caller.client().config().clone()).await?))
+    Ok(Json(assess(caller.client().config().clone(), false).await?))
 }
 
 async fn doctor(caller: Caller) -> Reply<Report> {

@@ -72,7 +72,7 @@ struct View {
     level: Option<i16>,
 }
 
-pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> {
+pub(super) async fn survey(config: ClientConfig, is_thorough: bool) -> Result<Survey, ClientError> {
     let admin = Admin::start(config.clone())?;
     let cluster = admin.describe_cluster_with(true).await?;
     let prober = Admin::start(with_probe_timeouts(config.clone()))?;
@@ -106,7 +106,7 @@ pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> 
         Route::Broker(id) if has_quorum => Some(id.0),
         _ => None,
     });
-    let problems = problems::collect(&prober, Vec::from_iter(asked), true).await;
+    let problems = problems::collect(&prober, Vec::from_iter(asked), is_thorough).await;
     Ok(Survey {
         problems,
         cluster_id: cluster.cluster_id.to_string(),
