@@ -14,6 +14,10 @@ use super::slot::{Place, Slot, Slots};
 /// The minimum open-file limit of a storage actor, regardless of the process limit.
 const MIN_LIMIT: usize = 16;
 
+/// After this many logs in a row whose files are all unsynced, the search for synced files ends.
+/// Otherwise every opened file would cost a visit to all logs while most of them are written to.
+const MAX_UNSYNCED_VISITS: usize = 64;
+
 /// The logs with open files, in second-chance (CLOCK) eviction order.
 pub(super) struct Handles {
     open: usize,
@@ -96,13 +100,19 @@ impl Handles {
     fn enforce_limit(&mut self, slots: &mut Slots) {
         // Go through the eviction queue twice, because the first visit to a recently used log only
         // clears its `used` flag.
+        let mut unsynced_visits = 0;
         for _ in 0..self.order.len() * 2 {
-            if self.open <= self.limit {
-                return;
+            if self.open <= self.limit || unsynced_visits == MAX_UNSYNCED_VISITS {
+                break;
             }
-            self.close_oldest(slots, false);
+            let before = self.open;
+            let has_unsynced = self.close_oldest(slots, false);
+            unsynced_visits = match self.open < before {
+                true => 0,
+                false => unsynced_visits + usize::from(has_unsynced),
+            };
         }
-        for _ in 0..self.order.len() {
+        for _ in 0..self.order.len() * 2 {
             if self.open <= self.limit {
                 return;
             }
@@ -111,17 +121,21 @@ impl Handles {
     }
 
     /// Closes the files of the first log in the eviction queue, or requeues the log if it was used
-    /// recently. Files with unsynced writes are closed only if `unsynced` is set.
-    fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) {
-        let Some(oldest) = self.order.pop_front() else { return };
+    /// recently. Files with unsynced writes are closed only if `unsynced` is set. Returns whether
+    /// such files were left open.
+    fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) -> bool {
+        let Some(oldest) = self.order.pop_front() else { return false };
         let slot = match slots.locate(oldest) {
             Place::Here(slot) => slot,
-            Place::Offloaded => return self.order.push_back(oldest),
-            Place::Gone => return,
+            Place::Offloaded => {
+                self.order.push_back(oldest);
+                return false;
+            }
+            Place::Gone => return false,
         };
         if std::mem::take(&mut slot.handles.used) {
             self.order.push_back(oldest);
-            return;
+            return false;
         }
         if unsynced {
             slot.log.release_handles();
@@ -129,10 +143,12 @@ impl Handles {
             slot.log.release_synced_handles();
         }
         self.count(slot);
-        if slot.handles.counted > 0 && !unsynced {
+        let has_unsynced = slot.handles.counted > 0 && !unsynced;
+        if has_unsynced {
             self.order.push_back(oldest);
         } else {
             slot.handles.listed = false;
         }
+        has_unsynced
     }
 }
