@@ -16,6 +16,12 @@ use super::record::MetadataRecord;
 const KAFKA_METADATA_VERSION: Feature =
     Feature { name: "metadata.version", min: 30, max: 30, finalized: 30 };
 
+const ELR_FEATURE: &str = "eligible.leader.replicas.version";
+
+/// Stored while [`ELR_FEATURE`] is disabled. Scripts for Kafka disable that feature, so the request
+/// succeeds and its level is described. Elections ignore it, since no record may be lost.
+const ELR_DISABLED: &str = "ottla.elr.disabled";
+
 /// A feature of Kafka that is not stored: it is 0 below the metadata level `since`, and `level`
 /// from then on. Clients of older protocols are served at that level too.
 struct Implied {
@@ -25,7 +31,7 @@ struct Implied {
 }
 
 const IMPLIED: [Implied; 6] = [
-    Implied { name: "eligible.leader.replicas.version", level: 1, since: MetadataLevel::INITIAL },
+    Implied { name: ELR_FEATURE, level: 1, since: MetadataLevel::INITIAL },
     Implied { name: "group.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
     // Voters can be added and removed (KIP-853), also where `controller.quorum.voters` lists them.
     Implied { name: "kraft.version", level: 1, since: MetadataLevel::INITIAL },
@@ -57,11 +63,14 @@ impl MetadataImage {
             max: MetadataLevel::LATEST.0,
             finalized: self.metadata_level().0,
         };
-        let [elr, group, kraft, share, streams, transactions] =
+        let [mut elr, group, kraft, share, streams, transactions] =
             IMPLIED.map(|Implied { name, level, since }| {
                 let finalized = if self.metadata_level() >= since { level } else { 0 };
                 Feature { name, min: 0, max: level, finalized }
             });
+        if self.features().contains_key(ELR_DISABLED) {
+            elr.finalized = 0;
+        }
         [elr, group, kraft, KAFKA_METADATA_VERSION, level, share, streams, transactions]
     }
 }
@@ -143,6 +152,14 @@ fn check(
     };
     if level == finalized {
         return Ok(None);
+    }
+    if name == ELR_FEATURE {
+        let record = |level| MetadataRecord::FeatureLevel { name: ELR_DISABLED.to_owned(), level };
+        return match (level, upgrade_type) {
+            (0, UpgradeType::Downgrade) => Ok(Some(record(1))),
+            (1, UpgradeType::Upgrade) => Ok(Some(record(0))),
+            _ => Err("it can only be upgraded to 1, or downgraded to 0".to_owned()),
+        };
     }
     if let Some(Implied { since, .. }) = IMPLIED.iter().find(|it| it.name == name) {
         if *since == MetadataLevel::INITIAL {

@@ -32,7 +32,16 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
     expect("features describe", "FinalizedVersionLevel: 4.3-IV0", "1");
     let always_on = "--feature kraft.version=1 --feature eligible.leader.replicas.version=1";
     expect(&format!("features upgrade {always_on}"), "kraft.version was upgraded to 1.", "1");
-    expect("features disable --feature eligible.leader.replicas.version", "is always 1", "1");
+    expect("features disable --feature kraft.version", "is always 1", "1");
+    let elr = "eligible.leader.replicas.version";
+    for (change, level) in
+        [(format!("disable --feature {elr}"), 0), (format!("upgrade {always_on}"), 1)]
+    {
+        expect(&format!("features {change}"), &format!("{elr} was"), "1");
+        let described = command_output("features describe", &bootstrap);
+        let line = described.lines().find(|line| line.contains(elr)).unwrap();
+        assert!(line.contains(&format!("FinalizedVersionLevel: {level}")), "{line}");
+    }
     expect("cluster status", &format!("`ottla {upgrade}`"), "1");
     let release = "features upgrade --release-version 4.3 --dry-run";
     expect(release, "ottla.metadata.level can be upgraded to 9.", "1");
