@@ -43,8 +43,10 @@ MODULES = {
     **dict.fromkeys(["backup", "restore", "recover"], "bucket"),
     "librdkafka-transactions": "transactions",
     "quotas": "quotas",
+    "shared-quota": "sharing",
     "balancer": "balancer",
     "many-partitions": "partitions",
+    "crash": "crash",
     "client-cpu": "client_cpu",
     "load-csv": "tables",
     "mirror": "mirror",
@@ -82,6 +84,7 @@ PUBLISHED = [
     ("load-csv", "load-csv --rounds 1", 2),
     ("acls", "acls", 2),
     ("quotas", "quotas --rounds 1 --seconds 15", 3),
+    ("shared-quota", "shared-quota --rounds 1 --seconds 60", 9),
     ("balancer", "balancer", 3),
     ("sim", "sim", 1),
 ]

@@ -117,12 +117,15 @@ class Run:
                 stack.enter_context(clusters[-1].running())
             yield clusters
 
-    def clusters(self, setup: Setup, floor: bool = False) -> AbstractContextManager[list[Cluster]]:
-        """Runs a cluster of each build, of Kafka, and on request of the bare server."""
+    def programs(self) -> dict[str, Path]:
+        """Each build and Kafka, by name."""
         builds = enumerate(self.given.ottla, 1)
         programs = {"ottla" if at == 1 else f"ottla-{at}": it for at, it in builds}
-        programs |= {KAFKA: self.kafka} if self.kafka else {}
-        return self.started(programs | ({FLOOR: self.ottla} if floor else {}), setup)
+        return programs | ({KAFKA: self.kafka} if self.kafka else {})
+
+    def clusters(self, setup: Setup, floor: bool = False) -> AbstractContextManager[list[Cluster]]:
+        """Runs a cluster of each build, of Kafka, and on request of the bare server."""
+        return self.started(self.programs() | ({FLOOR: self.ottla} if floor else {}), setup)
 
     @contextmanager
     def cluster(self, setup: Setup) -> Iterator[Cluster]:

@@ -161,6 +161,13 @@ impl Response {
         pairs.find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
 
+    /// The cookies that this response gives a value, as a browser would send them back.
+    pub fn cookies(&self) -> String {
+        let set = self.head.lines().filter_map(|line| line.strip_prefix("set-cookie: "));
+        let pairs = set.filter_map(|it| it.split(';').next()).filter(|it| !it.ends_with('='));
+        pairs.collect::<Vec<_>>().join("; ")
+    }
+
     /// The body as JSON; null if it is empty.
     #[track_caller]
     pub fn json(&self) -> Value {

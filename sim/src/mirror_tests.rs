@@ -255,6 +255,7 @@ async fn create_mirror(cluster: &Cluster, source: &ClientConfig) -> HandlerResul
         name: "m".to_owned(),
         options,
         client_settings: Default::default(),
+        acl_choice: Default::default(),
         dry_run: false,
     };
     let _: MirrorPlan = admin.operation(Route::Controller, MirrorRequest::TAG, &create).await??;

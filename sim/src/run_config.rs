@@ -215,8 +215,11 @@ impl RunConfig {
                 ("offsets.topic.replication.factor", machines.min(3).to_string()),
                 ("min.insync.replicas", MIN_ISR.to_string()),
                 ("broker.session.timeout.ms", self.variation.session_ms.to_string()),
-                ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
+            // Without the setting, replicas change fetchers as they leave and join the ISR.
+            if self.fetchers > 1 {
+                settings.push(("num.replica.fetchers", self.fetchers.to_string()));
+            }
         }
         if self.runs(Workload::Compaction) || self.runs(Workload::Administration) {
             settings.extend(self.cleaner_settings());

@@ -8,9 +8,11 @@ use super::*;
 use crate::run_config::RunConfig;
 use crate::scenarios::first_seed;
 use crate::swarm::outage::Outage;
+#[cfg(debug_assertions)]
+use crate::swarm::variation::Variation;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 16] = [
+pub(crate) const BUGS: [Bug; 18] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -27,6 +29,8 @@ pub(crate) const BUGS: [Bug; 16] = [
     Bug::SelfFencedObserverPolls,
     Bug::SuccessorRenewsSession,
     Bug::SettingParsedTwice,
+    Bug::QuotaGoesToFastest,
+    Bug::RowLacksRight,
 ];
 
 #[test]
@@ -94,6 +98,33 @@ fn consumers_keep_to_their_own_records_and_find_new_partitions() {
             is_swarm: true,
         };
         let outcome = run(seed, &options);
+        assert!(outcome.violations.is_empty(), "{outcome:#?}");
+    }
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "gate"]
+fn a_team_finds_a_starved_reader_and_a_missing_right() {
+    let options = Options {
+        length: Duration::from_secs(15),
+        faults: Vec::new(),
+        machines: 1,
+        workloads: vec![Workload::Records, Workload::Groups],
+        zookeeper: false,
+        backup: false,
+        is_swarm: true,
+    };
+    let has_team = |seed: &u64| Variation::draw(*seed, &options).has_team;
+    for (bug, symptom) in
+        [(Bug::QuotaGoesToFastest, "starves a reader"), (Bug::RowLacksRight, "the table lists")]
+    {
+        let finds = |seed: &u64| {
+            let outcome = run_after(move || ottla_wire::base::plant(Some(bug)), *seed, &options);
+            outcome.violations.iter().any(|it| it.contains(symptom))
+        };
+        let seed = (0..).filter(has_team).take(5).find(finds);
+        let outcome = run(seed.unwrap_or_else(|| panic!("{bug:?} is not found")), &options);
         assert!(outcome.violations.is_empty(), "{outcome:#?}");
     }
 }

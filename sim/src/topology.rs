@@ -9,11 +9,16 @@ use crate::links::LinkQuality;
 use crate::names;
 use crate::net::HostId;
 use crate::plan::Event;
+use crate::swarm::variation::Variation;
 use crate::zookeeper;
 
 /// The ports of the client listener and the controller listener.
 pub(crate) const CLIENT_PORT: u16 = 9092;
 pub(crate) const CONTROLLER_PORT: u16 = 9093;
+/// The listener on which the team logs in, and its credentials.
+pub(crate) const TEAM_PORT: u16 = 9094;
+pub(crate) const TEAM_USER: &str = "team";
+pub(crate) const TEAM_PASSWORD: &str = "secret";
 
 /// The most brokers that a run can start with.
 pub const MAX_BROKERS: u8 = 30;
@@ -69,6 +74,7 @@ pub(crate) struct Topology {
     pub(crate) has_metadata_dir: bool,
     /// Whether the metadata level rises only on request.
     pub(crate) holds_level: bool,
+    has_team: bool,
 }
 
 impl Topology {
@@ -97,6 +103,7 @@ impl Topology {
             has_names: has(Fault::LateNames) || has(Fault::SwappedNames),
             has_metadata_dir: has(Fault::MetadataDir),
             holds_level: has(Fault::OldLevel),
+            has_team: Variation::draw(seed, options).has_team,
         }
     }
 
@@ -131,7 +138,23 @@ impl Topology {
         let host = self.host(machine);
         let client = roles.broker.then(|| format!("PLAINTEXT://{host}:{CLIENT_PORT}"));
         let controller = roles.controller.then(|| format!("C://{host}:{CONTROLLER_PORT}"));
-        client.into_iter().chain(controller).collect::<Vec<_>>().join(",")
+        let team = (roles.broker && self.has_team).then(|| format!("TEAM://{host}:{TEAM_PORT}"));
+        client.into_iter().chain(controller).chain(team).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the settings of the team's listener, if the run has one.
+    pub(crate) fn team_settings(&self) -> Vec<(&'static str, String)> {
+        if !self.has_team {
+            return Vec::new();
+        }
+        let protocols = "PLAINTEXT:PLAINTEXT,C:PLAINTEXT,TEAM:SASL_PLAINTEXT";
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+        let users = format!("{module} required user_{TEAM_USER}=\"{TEAM_PASSWORD}\";");
+        vec![
+            ("listener.security.protocol.map", protocols.to_owned()),
+            ("listener.name.team.sasl.enabled.mechanisms", "PLAIN".to_owned()),
+            ("listener.name.team.plain.sasl.jaas.config", users),
+        ]
     }
 
     /// Returns the roles and addresses of the node with id `node`, running on `machine`.

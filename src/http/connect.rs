@@ -15,7 +15,7 @@ use ottla_metadata::{
 };
 use ottla_registry::{Registry, Rights};
 use ottla_runtime::Supervisor;
-use ottla_wire::base::Principal;
+use ottla_wire::base::{Principal, UserGroups};
 
 use super::node::EngineNode;
 use crate::Engine;
@@ -68,8 +68,10 @@ struct BrokerHost {
 
 /// A record that names no creator gets the rights of an anonymous client.
 fn identity(creator: Option<&Creator>) -> Identity {
-    let principal =
-        creator.and_then(|it| Principal::parse(&it.principal)).filter(|it| !it.is_node());
+    let read = |it: &Creator| {
+        Some(Principal::parse(&it.principal)?.with_groups(UserGroups::decode(&it.groups)?))
+    };
+    let principal = creator.and_then(read).filter(|it| !it.is_node());
     Identity {
         principal: principal.unwrap_or_else(|| Principal::user("ANONYMOUS")),
         address: creator.map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.address),

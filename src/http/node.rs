@@ -3,10 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use ottla_broker::access::Attempt;
 use ottla_broker::broker::{Gateway, InProcess};
 use ottla_client::ClientConfig;
-use ottla_http::{Identity, Node, OidcOptions, Operation, Options, Proof, Resource, Verified};
+use ottla_http::{
+    Identity, Node, OidcOptions, Operation, Options, Proof, Resource, Secret, Verified,
+};
 use ottla_metadata::acl::Subject;
 use ottla_wire::base::host_and_port;
 
@@ -61,6 +64,14 @@ impl Node for EngineNode {
 
     fn log_failed_login(&self, peer: SocketAddr, reason: &str) {
         self.gateway.log_failed_login(peer, reason);
+    }
+
+    fn session_secret(&self) -> Option<Secret> {
+        self.gateway.session_secret()
+    }
+
+    fn create_session_secret(&self) -> LocalBoxFuture<'_, Result<Secret, String>> {
+        Box::pin(self.gateway.create_session_secret())
     }
 
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {

@@ -13,7 +13,7 @@ mod token;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, record_dead_letter_owner};
+pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, owner_name, record_dead_letter_owner};
 use kafka_protocol::error::ResponseError;
 pub(crate) use lockout::warn_of_gaps;
 use ottla_config::Settings;

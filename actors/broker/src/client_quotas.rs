@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
-use ottla_metadata::quota::{Bucket, ClientQuota, QuotaKind, Rate};
+use ottla_metadata::quota::{Bucket, ClientQuota, Member, QuotaKind, Rate};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
@@ -15,6 +15,11 @@ use parking_lot::Mutex;
 const MAX_BUCKETS: usize = 100_000;
 /// How often the buckets that nobody uses are dropped.
 const SWEEP_INTERVAL_MS: u64 = 10_000;
+/// The most windows of debt that closed connections leave to the others. With the burst, these are
+/// the 11 windows after which Kafka forgets a request.
+const MAX_DEBT_WINDOWS: f64 = 10.0;
+/// The same limit for the mutation quota, whose clients mostly live for a single command.
+const MAX_MUTATION_DEBT_SECONDS: f64 = 300.0;
 
 type SharedBucket = Arc<Mutex<Bucket>>;
 
@@ -36,20 +41,24 @@ struct Buckets {
 }
 
 impl QuotaBuckets {
-    /// The quotas that apply to a client; `None` if there are none.
+    /// The quotas that apply to a connection; `None` if there are none. It keeps its part in each
+    /// bucket that its `previous` quotas have too.
     pub(crate) fn of_client(
         &self,
         settings: &Settings,
         image: &MetadataImage,
         user: &str,
         client_id: &str,
+        previous: Option<&ClientQuotas>,
     ) -> Option<ClientQuotas> {
         let limits = QuotaKind::ALL.map(|kind| {
             let quota = image.quota_of(kind, user, client_id)?;
-            Some(Limit {
-                rate: rate(settings, kind, quota.value),
-                bucket: self.bucket(kind, quota),
-            })
+            let bucket = self.bucket(kind, quota);
+            let share = match previous.and_then(|it| it.0[kind as usize].as_ref()) {
+                Some(kept) if Arc::ptr_eq(&kept.share.bucket, &bucket) => Arc::clone(&kept.share),
+                _ => Arc::new(Share { bucket, member: Mutex::default() }),
+            };
+            Some(Limit { rate: rate(settings, kind, quota.value), share })
         });
         limits.iter().any(Option::is_some).then_some(ClientQuotas(limits))
     }
@@ -82,13 +91,15 @@ impl QuotaBuckets {
 /// Converts a quota to bytes, seconds of a thread, or partitions per second.
 fn rate(settings: &Settings, kind: QuotaKind, value: f64) -> Rate {
     let window = f64::from(settings.quota_window_size_seconds);
+    let max_debt_seconds = window * MAX_DEBT_WINDOWS;
+    let rate = Rate { per_second: value, burst_seconds: window, max_debt_seconds };
     match kind {
-        QuotaKind::Produce | QuotaKind::Fetch => Rate { per_second: value, burst_seconds: window },
-        QuotaKind::Request => Rate { per_second: value / 100.0, burst_seconds: window },
+        QuotaKind::Produce | QuotaKind::Fetch => rate,
+        QuotaKind::Request => Rate { per_second: value / 100.0, ..rate },
         QuotaKind::Mutation => {
             let window = f64::from(settings.controller_quota_window_size_seconds);
             let burst_seconds = window * f64::from(settings.controller_quota_window_num);
-            Rate { per_second: value, burst_seconds }
+            Rate { burst_seconds, max_debt_seconds: MAX_MUTATION_DEBT_SECONDS, ..rate }
         }
     }
 }
@@ -96,10 +107,29 @@ fn rate(settings: &Settings, kind: QuotaKind, value: f64) -> Rate {
 #[derive(Debug)]
 struct Limit {
     rate: Rate,
-    bucket: SharedBucket,
+    share: Arc<Share>,
 }
 
-/// The quotas of one client, by kind.
+/// A connection's part in one bucket.
+#[derive(Debug)]
+struct Share {
+    bucket: SharedBucket,
+    member: Mutex<Member>,
+}
+
+impl Share {
+    fn with<T>(&self, action: impl FnOnce(&mut Bucket, &mut Member) -> T) -> T {
+        action(&mut self.bucket.lock(), &mut self.member.lock())
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.with(Bucket::on_leave);
+    }
+}
+
+/// The quotas of one connection, by kind.
 #[derive(Debug)]
 pub(crate) struct ClientQuotas([Option<Limit>; QuotaKind::ALL.len()]);
 
@@ -114,14 +144,28 @@ impl ClientQuotas {
         self
     }
 
-    /// Records the use of `amount`, and returns how many milliseconds the client must pause.
+    /// Records the use of `amount`, and returns how many milliseconds the connection must pause.
     pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> u32 {
-        let Some(Limit { rate, bucket }) = &self.0[kind as usize] else { return 0 };
-        bucket.lock().on_use(monotonic_ms(), *rate, amount)
+        let Some(Limit { rate, share }) = &self.0[kind as usize] else { return 0 };
+        let now_ms = monotonic_ms();
+        share.with(|bucket, member| bucket.on_use(now_ms, *rate, member, amount))
     }
 
-    /// The amount that an idle client may use at once, if it has this quota.
-    pub(crate) fn burst(&self, kind: QuotaKind) -> Option<f64> {
-        self.0[kind as usize].as_ref().map(|it| it.rate.per_second * it.rate.burst_seconds)
+    /// Whether it is the connection's turn. If not, [`Self::charge`] returns the time until it is.
+    pub(crate) fn admit(&self, kind: QuotaKind) -> bool {
+        let Some(Limit { rate, share }) = &self.0[kind as usize] else { return true };
+        let now_ms = monotonic_ms();
+        share.with(|bucket, member| bucket.on_ask(now_ms, *rate, member))
+    }
+
+    /// The amount that the connection should use at once, if it has this quota.
+    pub(crate) fn portion(&self, kind: QuotaKind) -> Option<f64> {
+        let Limit { rate, share } = self.0[kind as usize].as_ref()?;
+        Some(share.with(|bucket, member| bucket.on_portion(*rate, member)))
+    }
+
+    /// Leaves the connection's shares to the others, because its peer has gone.
+    pub(crate) fn leave(&self) {
+        self.0.iter().flatten().for_each(|it| it.share.with(Bucket::on_leave));
     }
 }

@@ -26,6 +26,8 @@ pub const BASE_ALLOWANCE: usize = 4 * 1024;
 /// A frame or response larger than this can be reserved without queueing only while less than a
 /// quarter of the budget is used, rather than half. That leaves room for smaller ones.
 const LARGE_HOLDER_BYTES: u64 = 1024 * 1024;
+/// A request may idle with its memory while at most so many eighths of the budget are used.
+const IDLE_EIGHTHS: u64 = 3;
 /// The budget consists of at least so many units.
 const MIN_UNITS: u64 = 128 * Cores::SHARDS as u64;
 /// The minimum interval between low-memory warnings.
@@ -349,6 +351,14 @@ impl MemoryPermit {
     #[must_use]
     pub fn has_grant(&self) -> bool {
         self.grant.is_some()
+    }
+
+    /// Whether the bytes may be held for as long as a client likes. Such holders stay well within
+    /// the half of the budget that needs no queueing, so that nobody ever queues because of them.
+    #[must_use]
+    pub fn may_idle(&self) -> bool {
+        let pool = &self.shard.pool;
+        !self.has_grant() && pool.used_at_most() <= pool.limit / 8 * IDLE_EIGHTHS
     }
 
     /// The bytes held.

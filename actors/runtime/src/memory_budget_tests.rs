@@ -39,6 +39,15 @@ fn a_permit_grows_only_into_free_memory() {
 }
 
 #[test]
+fn idle_holders_leave_memory_that_needs_no_queueing() {
+    let budget = MemoryBudget::new(1_000);
+    let idle = std::iter::from_fn(|| budget.try_take(100).filter(MemoryPermit::may_idle));
+    let idle: Vec<_> = idle.collect();
+    assert_eq!(idle.len(), 3);
+    assert!(budget.try_take(200).is_some());
+}
+
+#[test]
 fn a_release_wakes_a_waiter() {
     let budget = MemoryBudget::new(1_000);
     let woken = Arc::new(Woken::default());

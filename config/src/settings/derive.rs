@@ -102,6 +102,12 @@ impl Derived {
             let reason = "single sign-on needs both this and ottla.http.oidc.client.id";
             return Err(SettingError::conflict(issuer, &url, reason));
         }
+        for key in ["ottla.http.oidc.audience", "ottla.http.oidc.groups.claim"] {
+            let value = text(key)?;
+            if url.is_empty() && !value.is_empty() {
+                return Err(SettingError::conflict(key, &value, "it needs ottla.http.oidc.issuer"));
+            }
+        }
         let per_ip: i32 = values.read("max.connections.per.ip")?;
         if per_ip == 0 && self.max_connections_per_ip_overrides.is_empty() {
             let reason =

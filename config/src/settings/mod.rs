@@ -171,6 +171,7 @@ settings! {
         ottla_missing_logs: String = "ottla.missing.logs",
         ottla_reassignment_command_rate: Option<i64> = "ottla.reassignment.command.rate",
         ottla_reassignment_rate: Option<i64> = "ottla.reassignment.rate",
+        ottla_recovery_checkpoint_interval_ms: i64 = "ottla.recovery.checkpoint.interval.ms",
         ottla_remote_instance_credentials_enable: bool = "ottla.remote.instance.credentials.enable",
         ottla_remote_url: Option<String> = "ottla.remote.url",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",

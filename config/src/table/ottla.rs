@@ -178,6 +178,12 @@ pub(super) static KEYS: &[Definition] = &[
         .default("16777216")
         .between(1024, 1_073_741_824),
     key(
+        "ottla.http.oidc.audience",
+        Kind::String,
+        "The audience of the identity provider's access tokens with which programs log in over \
+         HTTP. If not set: none is accepted.",
+    ),
+    key(
         "ottla.http.oidc.client.id",
         Kind::String,
         "The console's client id at the identity provider.",
@@ -186,6 +192,12 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.http.oidc.client.secret",
         Kind::Password,
         "That client's secret. If not set: a public client.",
+    ),
+    key(
+        "ottla.http.oidc.groups.claim",
+        Kind::String,
+        "The claim that lists a user's groups, which ACLs name as Group:NAME. If not set: nobody \
+         is in a group.",
     ),
     key(
         "ottla.http.oidc.issuer",
@@ -216,6 +228,13 @@ pub(super) static KEYS: &[Definition] = &[
     key("ottla.http.session.ms", Kind::Long, "How long a login to the console lasts.")
         .default("28800000")
         .at_least(1000),
+    key(
+        "ottla.http.session.secret",
+        Kind::Password,
+        "The key that signs sessions of single sign-on, the same on all nodes. If not set: a \
+         random key, stored as a cluster-wide setting at first use.",
+    )
+    .cluster_wide(),
     key(
         "ottla.jaas.file",
         Kind::String,
@@ -304,6 +323,15 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .cluster_wide(),
     key(
+        "ottla.recovery.checkpoint.interval.ms",
+        Kind::Long,
+        "How often a log that is written to is fsynced in the background, so that the start after \
+         a crash need not read it again. Busy logs wait a sixth as long, and nearly idle ones ten \
+         times.",
+    )
+    .default("60000")
+    .at_least(1),
+    key(
         "ottla.remote.instance.credentials.enable",
         Kind::Boolean,
         "Whether the EC2 instance metadata service is asked for credentials if the environment \
@@ -320,7 +348,8 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.request.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for all in-flight requests and their responses, when \
-         queued.max.request.bytes sets no limit. Connections wait while it is exhausted.",
+         queued.max.request.bytes sets no limit. Connections wait while it is exhausted. \
+         Unless set, it rises to 1/32 of the memory of a large machine or container.",
     )
     .default("268435456")
     .at_least(1_048_576),

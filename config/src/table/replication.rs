@@ -12,9 +12,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .high()
         .noted(TWO_MOVES),
-        key("replica.fetch.max.bytes", Kind::Int, "Bytes that a follower fetches per partition.")
-            .default("1048576")
-            .at_least(0),
+        key(
+            "replica.fetch.max.bytes",
+            Kind::Int,
+            "Bytes that a follower fetches per partition. If it is not set, a lagging replica may \
+             fetch up to 8 MiB.",
+        )
+        .default("1048576")
+        .at_least(0),
         key(
             "replica.fetch.response.max.bytes",
             Kind::Int,
@@ -67,7 +72,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "num.replica.fetchers",
             Kind::Int,
-            "Fetcher connections from a broker to each leader, at most 64. A change takes \
+            "Fetcher connections from a broker to each leader, at most 64. If it is not set, \
+             their number follows the load, and lagging replicas have their own. A change takes \
              effect after a restart.",
         )
         .default("1")

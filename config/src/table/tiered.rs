@@ -55,10 +55,19 @@ const HONOURED: &[Definition] = &[
     key(
         "ottla.remote.read.cache.bytes",
         Kind::Long,
-        "Memory for records that were downloaded from tiered storage, including read-ahead.",
+        "Memory for records that were downloaded from tiered storage, including read-ahead. If it \
+         is not set, it grows with the readers, to a sixteenth of the machine's memory or 1 GiB.",
     )
     .default("25165824")
     .at_least(8_388_608),
+    key(
+        "ottla.remote.upload.memory.bytes",
+        Kind::Long,
+        "The most memory for uploads in flight, of 16 MiB each. If it is not set, it grows with the \
+         backlog, to a sixteenth of the machine's memory or 1 GiB.",
+    )
+    .default("33554432")
+    .at_least(16_777_216),
 ];
 
 const WITHOUT_EFFECT: &[Definition] = noted!(

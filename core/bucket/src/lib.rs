@@ -21,6 +21,7 @@ pub mod renewal;
 pub mod round;
 mod saved_log;
 pub mod tiering;
+mod upload_window;
 
 pub use catalog::Catalog;
 pub use codec::{FormatError, decode_metadata, encode_metadata};
@@ -29,3 +30,4 @@ pub use keys::PackId;
 pub use pack::{EXTENT_BYTES, Location, PACK_BYTES, Pack, PackBuilder, decode_aborts};
 pub use plan::{LARGE_EXTENT_BYTES, LocalLog, MERGE_BYTES, plan};
 pub use saved_log::{Aborts, Extent, LogKey, SavedLog};
+pub use upload_window::UploadWindow;

@@ -53,6 +53,8 @@ pub struct ResourceAlteration {
 
 /// The key that encrypts the passwords of connectors.
 const CONNECT_SECRET: &str = "ottla.connect.secret";
+/// The key that signs the sessions of single sign-on.
+pub const SESSION_SECRET: &str = "ottla.http.session.secret";
 
 /// Handles a whole request; the results are in the order of `resources`.
 pub fn alter_configs(
@@ -174,10 +176,10 @@ fn changes_of(
     match alteration {
         ConfigAlteration::Incremental(operations) => incremental(holder, existing, operations),
         ConfigAlteration::Replace(settings) => {
-            // No client can read the generated key, so none could repeat it here.
-            let gone = existing
-                .keys()
-                .filter(|key| !settings.contains_key(*key) && *key != CONNECT_SECRET);
+            // No client can read a generated key, so none could repeat it here.
+            let is_generated = |key: &str| [CONNECT_SECRET, SESSION_SECRET].contains(&key);
+            let gone =
+                existing.keys().filter(|key| !settings.contains_key(*key) && !is_generated(key));
             let set = settings
                 .iter()
                 .map(|(key, text)| (key.clone(), Some(text_to_store(holder, key, text))));

@@ -68,8 +68,8 @@ mod update_features;
 mod view;
 
 pub use alter_configs::{
-    ConfigAlteration, ConfigOperation, ResourceAlteration, alter_configs, altered_settings,
-    read_incremental, read_replace,
+    ConfigAlteration, ConfigOperation, ResourceAlteration, SESSION_SECRET, alter_configs,
+    altered_settings, read_incremental, read_replace,
 };
 pub use api_error::ApiError;
 pub use apply::{ApplyError, ImageDelta};

@@ -26,7 +26,9 @@ pub use exchange::Exchange;
 pub use jaas::{JaasFile, scram_jaas_config};
 pub use listener::{KeySource, ListenerConfig, ListenerSettings};
 pub use mechanism::{Mechanism, ScramMechanism};
-pub use oauth::{IdTokenError, IdTokenRules, IdTokenUse, KeySet, SignIn, Token};
+pub use oauth::{
+    IdTokenError, IdTokenRules, IdTokenUse, KeySet, SessionKey, SignIn, Token, ValidToken,
+};
 pub use scram::{ITERATIONS, SaltedPassword, ScramCredential};
 pub use secret::Secret;
 pub use session::{Authority, Identity, Session, Step};

@@ -11,7 +11,8 @@ use crate::credentials::{JAAS, Kind, check_classes, file_path, tls_options};
 use crate::jaas::Module;
 use crate::oauth::TokenRules;
 use crate::{
-    ConfigError, Credentials, ITERATIONS, JaasFile, Lookup, Mechanism, ScramCredential, Secret,
+    ConfigError, Credentials, ITERATIONS, JaasFile, Lookup, Mechanism, ScramCredential,
+    ScramMechanism, Secret,
 };
 
 const ENABLED: &str = "sasl.enabled.mechanisms";
@@ -253,6 +254,17 @@ impl ListenerSettings<'_> {
 }
 
 impl ListenerConfig {
+    /// Admits the SCRAM users in the metadata, and nobody else.
+    #[must_use]
+    pub fn scram_only() -> Self {
+        let enabled = ScramMechanism::ALL.map(|hash| Enabled {
+            mechanism: Mechanism::Scram(hash),
+            max_session_ms: None,
+            max_request_bytes: MAX_REQUEST_BYTES,
+        });
+        Self { enabled: enabled.into(), ..Self::default() }
+    }
+
     /// The enabled mechanisms, in the order of the setting.
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         self.enabled.iter().map(|enabled| enabled.mechanism)

@@ -6,7 +6,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ottla_wire::base::Tick;
+use ottla_wire::base::{Principal, Tick, UserGroups};
 
 use crate::{Authority, Failure, ITERATIONS, Mechanism, SaltedPassword, ScramCredential};
 use crate::{ScramMechanism, Secret, Session};
@@ -36,6 +36,22 @@ pub struct Verified {
     pub lifetime_ms: u64,
     /// A new ticket, if the proof was a password.
     pub ticket: Option<Secret>,
+    /// The groups that single sign-on has found.
+    pub groups: UserGroups,
+}
+
+impl Verified {
+    /// A login without a ticket or groups.
+    #[must_use]
+    pub fn new(user: String, lifetime_ms: u64) -> Self {
+        Self { user, lifetime_ms, ticket: None, groups: UserGroups::NONE }
+    }
+
+    /// The user as ACLs see it.
+    #[must_use]
+    pub fn principal(&self) -> Principal {
+        Principal::user(&self.user).with_groups(self.groups.clone())
+    }
 }
 
 /// Checks proofs against the users of one listener.
@@ -61,7 +77,7 @@ impl Verifier<'_> {
             Proof::Bearer(token) => {
                 let claims = self.session.validate(now, token.expose(), self.authority);
                 let claims = claims.map_err(|error| Failure::rejected(error.to_string()))?;
-                Ok(Verified { user: claims.user, lifetime_ms: claims.lifetime_ms, ticket: None })
+                Ok(Verified::new(claims.user, claims.lifetime_ms))
             }
             Proof::Ticket(ticket) => self
                 .ticket(now, ticket.expose())
@@ -83,7 +99,7 @@ impl Verifier<'_> {
             if stored.accepts(hash, &message, &proof) {
                 let ticket = format!("{claim}.{}", BASE64_URL_SAFE_NO_PAD.encode(proof));
                 let (user, ticket) = (user.to_owned(), Some(Secret::new(ticket)));
-                return Ok(Verified { user, lifetime_ms: self.ticket_ms, ticket });
+                return Ok(Verified { ticket, ..Verified::new(user, self.ticket_ms) });
             }
             failure = Failure::wrong_password(user);
         }
@@ -97,7 +113,7 @@ impl Verifier<'_> {
         let user = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
         let (message, proof) = (self.message(claim), BASE64_URL_SAFE_NO_PAD.decode(proof).ok()?);
         let is_valid = self.credentials(&user).any(|(hash, it)| it.accepts(hash, &message, &proof));
-        is_valid.then_some(Verified { user, lifetime_ms, ticket: None })
+        is_valid.then_some(Verified::new(user, lifetime_ms))
     }
 
     /// The signed text. That of a SCRAM login begins with `n=`, so neither passes for the other.

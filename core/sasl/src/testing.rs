@@ -5,7 +5,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 
-use crate::KeySet;
+use crate::{IdTokenRules, KeySet, Secret};
 
 pub(crate) const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 pub(crate) const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
@@ -36,6 +36,21 @@ pub(crate) fn key_set() -> KeySet {
 /// Valid claims that expire at 200 seconds.
 pub(crate) fn claims() -> Value {
     json!({"sub": "alice", "iss": "idp", "aud": "kafka", "iat": 0, "exp": 200})
+}
+
+/// Rules that accept [`claims`], once they have an `email` and a `nonce`.
+pub(crate) fn id_token_rules() -> IdTokenRules {
+    IdTokenRules {
+        issuer: "https://idp".into(),
+        client_id: "kafka".into(),
+        client_secret: Some(Secret::new("shared")),
+        audience: None,
+        user_claim: "email".into(),
+        user_prefix: "sso-".into(),
+        groups_claim: None,
+        clock_skew_ms: 0,
+        session_ms: 900_000,
+    }
 }
 
 pub(crate) fn sign(header: &Value, claims: &Value) -> String {

@@ -1,12 +1,17 @@
 //! Tests that client quotas slow down the clients that they name, and only those.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
+use kafka_protocol::messages::{
+    CreateTopicsRequest, FetchRequest, MetadataRequest, ProduceRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_integration::cluster::OttlaCluster;
 use ottla_integration::metrics::{Page, sum};
@@ -53,15 +58,16 @@ fn a_producer_that_ignores_its_throttle_time_is_paused_until_the_quota_is_remove
     assert!(started.elapsed() >= Duration::from_secs(1));
     let paused = r#"ottla_quota_throttle_seconds_total{quota="producer_byte_rate"}"#;
     assert!(sum(&Page::scrape(&mut broker), paused) >= Some(1.0));
-    // A debt of hours throttles for five minutes at a time.
+    // A debt of hours throttles for five minutes.
     let lower = "configs --alter --client raw --add-config producer_byte_rate=1";
     command_output(lower, &broker.bootstrap());
-    assert_eq!(produce(&mut RawClient::connect(broker.port()).unwrap()), 300_000);
+    let mut debtor = RawClient::connect(broker.port()).unwrap();
+    assert_eq!(produce(&mut debtor), 300_000);
 
-    // Another connection shares it.
+    // Another connection pays for its own 9 bytes, at less than half of the rate.
     let mut other = RawClient::connect(broker.port()).unwrap();
-    other.send(9, &ProduceRequest::default().with_acks(1)).unwrap();
-    assert_eq!(other.receive::<ProduceRequest>(9).unwrap().1.throttle_time_ms, 300_000);
+    let time_ms = other.call(9, &ProduceRequest::default().with_acks(1)).unwrap().throttle_time_ms;
+    assert!((18_000..300_000).contains(&time_ms), "{time_ms}");
 
     let remove = "configs --alter --client raw --delete-config producer_byte_rate";
     command_output(remove, &broker.bootstrap());
@@ -90,12 +96,55 @@ fn our_own_clients_keep_to_their_users_byte_rates() {
 fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
     let (broker, mut client) = start("--user ANONYMOUS", "consumer_byte_rate=1");
     produce(&mut client);
-    let fetch = || RawClient::connect(broker.port()).unwrap().fetch("t", 0, 0).unwrap().len();
-    assert_eq!([fetch(), fetch()], [1, 0]);
+    let mut readers = [(); 2].map(|()| RawClient::connect(broker.port()).unwrap());
+    assert_eq!(readers.each_mut().map(|it| it.fetch("t", 0, 0).unwrap().len()), [1, 0]);
     let t = one_partition("t");
     let old = [body![i32(-1), i32(0), i32(0)], t.clone(), body![i64(0), i32(99_999)]].concat();
     let response = call(&mut client, ApiKey::Fetch, 1, &old);
     assert_eq!(response, [body![i32(300_000)], t, body![i16(0), i64(1), i32(0)]].concat());
+}
+
+#[test]
+fn a_consumer_that_waits_out_its_throttle_times_is_served_beside_one_that_does_not() {
+    let (broker, mut client) = start("--user ANONYMOUS", "consumer_byte_rate=100000");
+    produce(&mut client);
+    let is_done = AtomicBool::new(false);
+    thread::scope(|scope| {
+        // This consumer ignores its throttle times, so its next fetch is always there first.
+        scope.spawn(|| {
+            for _ in (0..60).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                client.fetch("t", 0, 0).unwrap();
+            }
+        });
+        let mut polite = RawClient::connect(broker.port()).unwrap();
+        let partition = FetchPartition::default().with_partition_max_bytes(1);
+        let topic = FetchTopic::default().with_topic(StrBytes::from_static_str("t").into());
+        let request =
+            FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+        let refused = (0..5).filter(|_| {
+            let response = polite.call(11, &request).unwrap();
+            let pause_ms = u64::try_from(response.throttle_time_ms).unwrap();
+            thread::sleep(Duration::from_millis(pause_ms + 20));
+            response.responses[0].partitions[0].records.as_ref().is_none_or(Bytes::is_empty)
+        });
+        let refused = refused.count();
+        is_done.store(true, Ordering::Relaxed);
+        assert!(refused <= 1, "{refused} of 5 fetches got no records");
+    });
+}
+
+#[test]
+fn a_producer_that_hangs_up_leaves_its_share_to_the_others() {
+    let (broker, mut client) = start("--client raw", "producer_byte_rate=100");
+    assert_eq!(produce(&mut client), 300_000);
+    drop(client);
+    // Alone, 9 bytes cost 90 ms, and at most twice that while a debt remains.
+    wait_for("the whole rate", Duration::from_secs(30), || {
+        let mut other = RawClient::connect(broker.port()).unwrap();
+        let response = other.call(9, &ProduceRequest::default().with_acks(1)).unwrap();
+        thread::sleep(Duration::from_millis(response.throttle_time_ms.unsigned_abs().into()));
+        (response.throttle_time_ms <= 180).then_some(())
+    });
 }
 
 #[test]

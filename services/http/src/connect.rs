@@ -158,7 +158,9 @@ fn worker(caller: &Caller) -> ApiResult<&Worker> {
 
 fn creator(caller: &Caller) -> ApiResult<Creator> {
     let password = caller.state.node.password(&caller.identity)?.map(|it| it.expose().to_owned());
-    Ok(Creator { principal: caller.principal().to_string(), address: caller.address(), password })
+    let (principal, groups) =
+        (caller.principal().to_string(), caller.principal().groups().encode());
+    Ok(Creator { principal, groups, address: caller.address(), password })
 }
 
 fn kind(connector: &ConnectorStatus) -> &'static str {

@@ -114,7 +114,8 @@ pub(crate) fn audit(request: &HttpRequest) {
 /// Logs a successful single sign-on.
 pub(crate) fn audit_sign_in(principal: &Principal, request: &HttpRequest) {
     let host = peer(request).ip().to_canonical();
-    tracing::info!(principal = principal.as_str(), %host, "signed in by single sign-on");
+    let groups = Some(principal.groups().len()).filter(|count| *count > 0);
+    tracing::info!(principal = principal.as_str(), groups, %host, "signed in by single sign-on");
 }
 
 fn add_headers(response: &mut ServiceResponse, rules: &Rules) {

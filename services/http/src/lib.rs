@@ -42,7 +42,7 @@ pub use error::{ApiError, ApiResult};
 pub use node::{Identity, Node, User};
 pub use oidc::OidcOptions;
 pub use ottla_metadata::acl::{Operation, Resource};
-pub use ottla_sasl::{Proof, Verified};
+pub use ottla_sasl::{Proof, Secret, Verified};
 pub use route::{Access, Route};
 pub use server::{Server, Tls, handshakes};
 pub use state::Options;

@@ -1,6 +1,7 @@
 //! Finds out who has sent a request: from the host application, the `Authorization` header, the
 //! session cookie or the client's certificate, in that order.
 
+use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use actix_web::http::header::{AUTHORIZATION, COOKIE};
 use actix_web::{HttpMessage, HttpRequest, web};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_sasl::{IdTokenUse, Proof, Secret, Verified};
+use ottla_sasl::{Proof, Secret, Verified};
 use ottla_wire::base::{HashMap, Principal};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::error::{ApiError, ApiResult};
 use crate::node::{Identity, Node, User};
-use crate::oidc::{OidcOptions, Provider, parse_session};
+use crate::oidc::{OidcOptions, Provider, session_cookie, validate_session};
 use crate::origin::header;
 
 /// How long a successful check is remembered, because hashing a password takes milliseconds.
@@ -52,12 +53,13 @@ impl Logins {
             principal
         } else if !node.requires_login() {
             certified.unwrap_or(Principal::ANONYMOUS)
-        } else if let Some(text) =
-            header(request, AUTHORIZATION).or_else(|| cookie(request, &cookie_name(&**node)))
+        } else if let Some(text) = header(request, AUTHORIZATION)
+            .map(Cow::from)
+            .or_else(|| session_cookie(&**node, request))
         {
-            self.recall_or_verify(node, request, text).await?
+            self.recall_or_verify(node, request, &text).await?
         } else {
-            certified.ok_or_else(|| ApiError::new(40101, "this request needs a login"))?
+            certified.ok_or_else(|| login_needed(&**node))?
         };
         Ok(Identity { principal, address: peer(request).ip().to_canonical() })
     }
@@ -73,14 +75,16 @@ impl Logins {
             return Ok(principal.clone());
         }
         let malformed = || ApiError::new(40101, "expected Basic or Bearer credentials");
-        let verified = match self.provider.as_ref().zip(parse_session(&**node, credentials)) {
-            Some((provider, (sign_in, token))) => provider
-                .validate(token, IdTokenUse::Session, &sign_in)
-                .await
-                .inspect_err(|error| node.log_failed_login(peer(request), &error.message))?,
+        let session = match &self.provider {
+            Some(provider) => validate_session(&**node, provider, credentials).await,
+            None => Ok(None),
+        };
+        let log = |error: &ApiError| node.log_failed_login(peer(request), &error.message);
+        let verified = match session.inspect_err(log)? {
+            Some(verified) => verified,
             None => self.verify(node, request, parse(credentials).ok_or_else(malformed)?).await?,
         };
-        let (principal, mut recent) = (Principal::user(&verified.user), self.recent.lock());
+        let (principal, mut recent) = (verified.principal(), self.recent.lock());
         recent.retain(|_, (_, end)| now < *end);
         if recent.len() < MAX_REMEMBERED {
             let end = now + REMEMBER.min(Duration::from_millis(verified.lifetime_ms));
@@ -95,6 +99,12 @@ impl Logins {
         request: &HttpRequest,
         proof: Proof,
     ) -> ApiResult<Verified> {
+        if let (Some(provider), Proof::Bearer(token)) = (&self.provider, &proof)
+            && provider.rules().is_access_token(token.expose())
+        {
+            let log = |error: &ApiError| node.log_failed_login(peer(request), &error.message);
+            return provider.validate_access_token(token.expose()).await.inspect_err(log);
+        }
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let (node, peer, began) = (Arc::clone(node), peer(request), Instant::now());
         // The worker holds the turn, because a client that disconnects drops this future.
@@ -104,6 +114,14 @@ impl Logins {
         }
         verified.ok_or_else(|| ApiError::new(40101, "the credentials are wrong or have expired"))
     }
+}
+
+fn login_needed(node: &dyn Node) -> ApiError {
+    let advice = match node.login_methods()[..] {
+        ["oidc"] => ": for a program, create one with `ottla users add`",
+        _ => "",
+    };
+    ApiError::new(40101, format!("this request needs a login{advice}"))
 }
 
 /// The peer of a Unix socket has no address, and matches only ACLs for all hosts.

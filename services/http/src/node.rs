@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use futures_util::future::LocalBoxFuture;
 use ottla_client::ClientConfig;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_sasl::{Proof, Secret, Verified};
@@ -49,6 +50,14 @@ pub trait Node: Send + Sync + 'static {
     fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified>;
     /// Logs a failed single sign-on, if the node offers that.
     fn log_failed_login(&self, _peer: SocketAddr, _reason: &str) {}
+    /// The key with which all nodes sign sessions of single sign-on, if there is one yet.
+    fn session_secret(&self) -> Option<Secret> {
+        None
+    }
+    /// Generates that key and shares it with the other nodes, or says why it cannot.
+    fn create_session_secret(&self) -> LocalBoxFuture<'_, Result<Secret, String>> {
+        Box::pin(async { Err("this server is not a broker".to_owned()) })
+    }
     /// Whether the ACLs allow the operation. Logs nothing.
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool;
     /// Logs and counts a denial.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::login::cookie_name;
+use crate::oidc::log_out_cookies;
 use crate::state::State;
 use crate::{Access, ApiError, ApiResult, Body, Route};
 
@@ -81,13 +82,17 @@ async fn log_in(
     };
     let cookie =
         set_cookie(&request, &cookie_name(&*state.node), &value, verified.lifetime_ms / 1000);
-    let session = Session::new(&state, Some(Principal::user(&verified.user)));
+    let session = Session::new(&state, Some(verified.principal()));
     Ok(HttpResponse::Ok().insert_header((SET_COOKIE, cookie)).json(session))
 }
 
 async fn log_out(state: web::Data<State>, request: HttpRequest) -> HttpResponse {
     let cookie = set_cookie(&request, &cookie_name(&*state.node), "", 0);
-    HttpResponse::NoContent().insert_header((SET_COOKIE, cookie)).finish()
+    let mut response = HttpResponse::NoContent();
+    for cookie in std::iter::once(cookie).chain(log_out_cookies(&*state.node, &request)) {
+        response.append_header((SET_COOKIE, cookie));
+    }
+    response.finish()
 }
 
 /// The cookie is for the whole host, because a proxy may add a prefix that is not known here.

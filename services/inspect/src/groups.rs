@@ -18,6 +18,8 @@ use ottla_wire::messages::{
     streams_group_describe_response as streams,
 };
 
+use crate::hidden::is_denial;
+
 /// A coordinator's answer about a group. The outer error means that there was none.
 pub type Answer<T> = Result<Result<T, Refusal>, ClientError>;
 
@@ -70,17 +72,36 @@ pub async fn describe(
     Ok(all)
 }
 
-/// Describes listed groups, omitting those that are hidden or were deleted since.
+/// The result of [`describe_listed`].
+#[derive(Debug, Default)]
+pub struct Described {
+    /// The groups that were described.
+    pub groups: Vec<GroupDescription>,
+    /// The ids of those that the caller may list, but not describe. Describe on the cluster lists
+    /// all groups.
+    pub hidden: Vec<String>,
+}
+
+/// Describes listed groups, omitting those that were deleted since.
 pub async fn describe_listed(
     admin: &Admin,
     listed: &[ListedGroup],
-) -> Result<Vec<GroupDescription>, ClientError> {
-    let mut all = Vec::new();
+) -> Result<Described, ClientError> {
+    let mut all = Described::default();
     for page in listed.chunks(GROUPS_PER_PAGE) {
         let each =
             page.iter().map(|it| describe_as(admin, &it.group_id, type_named(&it.group_type)));
-        for found in join_all(each).await {
-            all.extend(found?.ok());
+        for (listed, found) in page.iter().zip(join_all(each).await) {
+            // Either the lookup of the coordinator or the coordinator itself denies the request.
+            let is_hidden = match &found {
+                Ok(Ok(_)) => false,
+                Ok(Err(refusal)) => is_denial(&ClientError::Refused(refusal.error)),
+                Err(error) => is_denial(error),
+            };
+            match is_hidden {
+                true => all.hidden.push(listed.group_id.to_string()),
+                false => all.groups.extend(found?.ok()),
+            }
         }
     }
     Ok(all)

@@ -7,16 +7,19 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{NewTopic, Refusal};
 use ottla_client::{Admin, Client, QueueSettings, Route};
 use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset, spelling};
+use ottla_metadata::acl::{AclFilter, Operation, PatternFilter, ResourceKind};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
+use crate::acls::{self, ALLOW_IF_NO_ACL};
 use crate::groups::{self, GroupType};
 use crate::queues::own_settings;
 use crate::resets::{self, Target};
@@ -52,6 +55,8 @@ pub struct CreatedQueue {
     pub group: String,
     /// All settings that the group overrides.
     pub settings: BTreeMap<String, String>,
+    /// What the creator should know about access to the dead letters.
+    pub warnings: Vec<String>,
 }
 
 impl NewQueue {
@@ -75,11 +80,15 @@ impl NewQueue {
         // A dead letter must survive the same failures as the job that it was.
         let replicas = replication_factor(&admin, &topic).await?;
         let wanted = wanted.dead_letter_replicas(replicas.unwrap_or(self.topic.replication_factor));
-        client.configure_queue(&self.group, wanted).await.map_err(failed)?;
+        configure(client, &self.group, wanted).await?;
 
         client.ensure_topic(self.topic).await.map_err(failed)?;
         let partitions = client.partition_count(&topic).await.map_err(failed)?;
-        let queue = CreatedQueue { topic, partitions, group: self.group, settings };
+        let warnings = match settings.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty()) {
+            Some(letters) => Vec::from_iter(exposure(&admin, &topic, letters).await),
+            None => Vec::new(),
+        };
+        let queue = CreatedQueue { topic, partitions, group: self.group, settings, warnings };
         // The group's coordinator may learn of a new topic later than the broker that was asked.
         let deadline = Instant::now() + client.config().api_timeout;
         loop {
@@ -103,18 +112,72 @@ pub async fn prepare_dead_letters(
 ) -> Result<(), Error> {
     let Some(Some(topic)) = changes.get(DEAD_LETTER_TOPIC) else { return Ok(()) };
     let settings = QueueSettings::new().set(DEAD_LETTER_TOPIC, topic);
-    client.configure_queue(group, settings).await.map_err(failed)
+    configure(client, group, settings).await
+}
+
+async fn configure(client: &Client, group: &str, settings: QueueSettings) -> Result<(), Error> {
+    let altered = client.try_configure_queue(group, settings).await.map_err(failed)?;
+    altered.map_err(|refusal| match refusal.error {
+        ResponseError::TopicAuthorizationFailed | ResponseError::GroupAuthorizationFailed => {
+            refusal.into()
+        }
+        _ => Error::Invalid(refusal.to_string()),
+    })
+}
+
+/// A warning if everybody may read the failed `jobs` in the topic `letters`, but not the others.
+async fn exposure(admin: &Admin, jobs: &str, letters: &str) -> Option<String> {
+    match is_exposed(admin, jobs, letters).await {
+        Ok(Some(false)) => None,
+        Ok(Some(true)) => Some(format!(
+            "{letters} gets the failed jobs of {jobs}, but is open to all ({ALLOW_IF_NO_ACL}); to \
+             close it to other users, run `ottla acls --add --allow-principal User:YOU --operation \
+             All --topic {letters}`"
+        )),
+        Ok(None) | Err(_) => Some(format!(
+            "cannot check who may read the failed jobs in {letters}: if {ALLOW_IF_NO_ACL} is true, \
+             it is open to all until it has an ACL"
+        )),
+    }
+}
+
+/// Returns `None`, or an error, if the caller lacks the rights to find out.
+async fn is_exposed(admin: &Admin, jobs: &str, letters: &str) -> Result<Option<bool>, Error> {
+    // An open topic denies nothing. So most users need no right on the cluster to rule that out.
+    let allowed = describe(admin, letters).await?.filter(|it| it.error_code == 0);
+    let lacks = |operation: Operation| {
+        let bits = allowed.as_ref().map_or(-1, |it| it.topic_authorized_operations);
+        bits >= 0 && bits & (1 << operation.code()) == 0
+    };
+    if [Operation::Read, Operation::Delete, Operation::Alter].into_iter().any(lacks) {
+        return Ok(Some(false));
+    }
+    let Some(authorizer) = acls::authorizer(admin).await? else { return Ok(None) };
+    let is_open = async |topic: &str| {
+        let filter = AclFilter {
+            kind: Some(ResourceKind::Topic),
+            name: Some(topic.to_owned()),
+            pattern: PatternFilter::Match,
+            ..AclFilter::default()
+        };
+        acls::describe_if_enabled(admin, filter).await.map(|found| found.is_empty())
+    };
+    Ok(Some(authorizer.allow_if_no_acl && is_open(letters).await? && !is_open(jobs).await?))
 }
 
 /// The replication factor of `topic`, if it exists.
 async fn replication_factor(admin: &Admin, topic: &str) -> Result<Option<i16>, Error> {
+    let partitions = describe(admin, topic).await?.into_iter().flat_map(|it| it.partitions);
+    Ok(partitions.filter_map(|it| i16::try_from(it.replica_nodes.len()).ok()).min())
+}
+
+async fn describe(admin: &Admin, topic: &str) -> Result<Option<MetadataResponseTopic>, Error> {
     let name = StrBytes::from_string(topic.to_owned()).into();
     let request = MetadataRequest::default()
         .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(name))]))
+        .with_include_topic_authorized_operations(true)
         .with_allow_auto_topic_creation(false);
-    let response = admin.ask(Route::Any, request).await?;
-    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    Ok(partitions.filter_map(|it| i16::try_from(it.replica_nodes.len()).ok()).min())
+    Ok(admin.ask(Route::Any, request).await?.topics.pop())
 }
 
 async fn check_type(admin: &Admin, group: &str) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
 
 use crate::Error;
+use crate::hidden::Hidden;
 
 /// Sends a request about recoveries. Each [`RecoveryRequest`] names the type of its response.
 pub async fn request<T: DeserializeOwned>(
@@ -19,6 +20,19 @@ pub async fn request<T: DeserializeOwned>(
 /// Lists the recoveries that have not finished.
 pub async fn list(admin: &Admin) -> Result<Vec<RecoveryReport>, Error> {
     request(admin, &RecoveryRequest::List).await
+}
+
+/// Like [`list`], without the names of the topics that the caller may not describe.
+pub async fn list_masked(admin: &Admin) -> Result<Vec<RecoveryReport>, Error> {
+    let mut all = list(admin).await?;
+    if !all.is_empty() {
+        let mut hidden = Hidden::of(admin).await;
+        hidden.look_up(admin, &Vec::from_iter(all.iter().map(|it| it.topic.clone())), &[]).await;
+        for RecoveryReport { topic, name, problem, warnings, .. } in &mut all {
+            hidden.mask([topic, name].into_iter().chain(problem).chain(warnings));
+        }
+    }
+    Ok(all)
 }
 
 /// What to do about a blocked recovery.

@@ -10,12 +10,13 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use ottla_client::admin::{GroupDescription, Node, Reassignment};
-use ottla_client::{Admin, ClientError, Transport};
+use ottla_client::{Admin, ClientError, Route, Transport};
 use ottla_coordinator::group::{Lag, LagOffsets};
 use ottla_metadata::reports::ProblemSeverity;
 use ottla_wire::base::{Offset, TopicPartition};
 
-use crate::groups::{GroupType, describe_listed, is_of_connect_workers, type_named};
+use crate::groups::{Described, GroupType, describe_listed, is_of_connect_workers, type_named};
+use crate::hidden::{Hidden, NOT_DESCRIBABLE};
 use crate::lag::{GroupSample, LagQuery, LagSample, PartitionLag};
 use crate::probe::{is_quorum_lost, reach_broker};
 use crate::queues::{self, Queue};
@@ -49,7 +50,9 @@ pub struct Sample {
     pub health: Health,
     /// The groups, by id.
     pub groups: BTreeMap<String, GroupSample>,
-    /// The share groups among them.
+    /// The ids of the listed groups that the caller may not describe.
+    pub hidden_groups: BTreeSet<String>,
+    /// The share groups among `groups`.
     pub queues: BTreeMap<String, Queue>,
     /// False if an outage kept the groups from being listed.
     pub has_groups: bool,
@@ -60,6 +63,8 @@ pub struct Sample {
 pub struct Health {
     /// The partitions without a reachable leader.
     pub offline: Vec<TopicPartition>,
+    /// The number of further ones, in topics that the caller may not describe.
+    pub hidden_offline: usize,
     /// The number of partitions whose ISR is smaller than their replication factor.
     pub under_replicated: usize,
     /// The brokers that host replicas and are unreachable.
@@ -70,16 +75,34 @@ pub struct Health {
     pub held_back: Option<HeldBack>,
     /// The errors and warnings that the brokers report, worst first.
     pub problems: Vec<String>,
+    /// What the sample lacks because of the caller's rights.
+    pub omissions: Vec<String>,
 }
 
 impl Health {
+    /// The number of offline partitions, including hidden ones.
+    pub fn offline_count(&self) -> usize {
+        self.offline.len() + self.hidden_offline
+    }
+
+    fn add_hidden(&mut self, hidden: &Hidden, reached: &BTreeSet<i32>) {
+        for partition in hidden.partitions() {
+            self.hidden_offline += usize::from(!reached.contains(&partition.leader));
+            self.under_replicated +=
+                usize::from(partition.isr.len() < partition.replication_factor());
+            self.down.extend(partition.replicas.iter().filter(|id| !reached.contains(id)));
+        }
+        let topics = hidden.describe_topics().map(|topics| format!("not listed: {topics}"));
+        self.omissions.extend(topics.or_else(|| hidden.doubt.clone()));
+    }
+
     /// Summarises the problems in one line, or returns `None` if there are none.
     pub fn summary(&self) -> Option<String> {
         let down: Vec<_> = self.down.iter().map(ToString::to_string).collect();
         let parts = [
             (self.quorum_lost, "no quorum".to_owned()),
             (!down.is_empty(), format!("brokers down: {}", down.join(", "))),
-            (!self.offline.is_empty(), counted(self.offline.len(), "offline partition")),
+            (self.offline_count() > 0, counted(self.offline_count(), "offline partition")),
             (self.under_replicated > 0, format!("{} under-replicated", self.under_replicated)),
         ];
         let wrong = parts.into_iter().filter_map(|(is_so, text)| is_so.then_some(text));
@@ -130,24 +153,34 @@ pub async fn take_of(
     };
     let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
     health.down.extend(unreachable);
+    // Searching the log directories of a cluster without this report would be too slow to repeat.
+    let hidden = Hidden::reported(admin, Route::Any).await;
+    let mut hidden = hidden.map_or_else(Hidden::unknown, Option::unwrap_or_default);
+    health.add_hidden(&hidden, &reached);
     if !quorum_lost {
         let asked = problems::collect(admin, reached, false).await;
         let found = asked.iter().filter(|it| it.severity > ProblemSeverity::Note);
-        health.problems = found.map(problems::sentence).collect();
+        health.problems = found.map(|it| hidden.masked(problems::sentence(it))).collect();
     }
-    let listed = if can_list { Some(groups(admin, selection).await) } else { None };
+    let listed = if can_list { Some(groups(admin, selection, &mut hidden).await) } else { None };
     // A coordinator does not answer while its partition lacks replicas.
     let listed = listed.filter(|it| !matches!(it, Err(ClientError::TimedOut))).transpose()?;
-    let (has_groups, groups) = (listed.is_some(), listed.unwrap_or_default());
+    let has_groups = listed.is_some();
+    let Described { groups, hidden: hidden_groups } = listed.unwrap_or_default();
     let at = tokio::time::Instant::now().into_std();
     let all_ends = !matches!(selection, Selection::Only(_));
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends };
     let LagSample { mut groups, ends, stable_ends } = query.measure(admin).await?;
-    let hidden = Some(ClientError::Refused(ResponseError::GroupAuthorizationFailed));
-    groups.retain(|_, group| group.error != hidden);
+    let denied = Some(ClientError::Refused(ResponseError::GroupAuthorizationFailed));
+    let denied = groups.extract_if(.., |_, group| group.error == denied).map(|(id, _)| id);
+    let hidden_groups: BTreeSet<_> = denied.chain(hidden_groups).collect();
+    if !hidden_groups.is_empty() {
+        let groups = counted(hidden_groups.len(), "group");
+        health.omissions.push(format!("not listed: {groups} {NOT_DESCRIBABLE}"));
+    }
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
     let queues = queues::measure(admin, &groups, &topics, &|_, _| true).await;
-    Ok(Sample { at, ends, stable_ends, health, groups, queues, has_groups })
+    Ok(Sample { at, ends, stable_ends, health, groups, hidden_groups, queues, has_groups })
 }
 
 fn health(
@@ -207,18 +240,25 @@ pub(crate) async fn brokers(
 async fn groups(
     admin: &Admin,
     selection: Selection<'_>,
-) -> Result<Vec<GroupDescription>, ClientError> {
+    hidden: &mut Hidden,
+) -> Result<Described, ClientError> {
     let mut listed = admin.list_groups().await?;
     match selection {
         Selection::All => {}
         Selection::First => listed.truncate(MAX_GROUPS),
         Selection::Only(ids) => listed.retain(|it| ids.contains(it.group_id.as_str())),
     }
+    let mut ids = Vec::from_iter(listed.iter().map(|it| it.group_id.to_string()));
+    hidden.look_up(admin, &[], &ids).await;
+    ids.retain(|id| hidden.has_group(id));
+    listed.retain(|it| !hidden.has_group(&it.group_id));
     let mut groups = Vec::new();
     listed.retain(|it| without_members(it).map(|group| groups.push(group)).is_none());
-    groups.extend(describe_listed(admin, &listed).await?);
-    groups.retain(|group| !is_of_connect_workers(group));
-    Ok(groups)
+    let mut described = describe_listed(admin, &listed).await?;
+    described.groups.extend(groups);
+    described.groups.retain(|group| !is_of_connect_workers(group));
+    described.hidden.extend(ids);
+    Ok(described)
 }
 
 /// Describes an empty group from its listing, which has all that a sample needs. Most groups of a
@@ -262,6 +302,7 @@ pub fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sa
         ends,
         health: Health::default(),
         groups,
+        hidden_groups: BTreeSet::new(),
         queues: BTreeMap::new(),
         has_groups: true,
     }

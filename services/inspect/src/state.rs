@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_client::Admin;
 use ottla_client::messages::DescribeQuorumResponse;
 use ottla_client::messages::describe_quorum_response::ReplicaState;
+use ottla_client::{Admin, Route};
+use ottla_metadata::reports::{HiddenPartition, HiddenReport, HiddenTopic};
 use ottla_placement::{LogDir, Placement};
 use ottla_wire::base::TopicPartition;
 
+use crate::hidden::{Hidden, some_partitions};
 use crate::probe::{NO_QUORUM, is_without_quorum};
 use crate::{Error, counted};
 
@@ -81,8 +83,10 @@ impl Partition {
 pub struct ClusterState {
     /// The brokers, by id.
     pub brokers: BTreeMap<i32, Broker>,
-    /// The partitions of all topics.
+    /// The partitions of the topics that the caller may describe.
     pub partitions: BTreeMap<TopicPartition, Partition>,
+    /// The other topics, which a verdict must not take for absent.
+    pub hidden: Hidden,
     /// The quorum leader.
     pub active_controller: i32,
     /// The voters, and whether each is running.
@@ -119,6 +123,7 @@ impl ClusterState {
                 state.partitions.insert(TopicPartition::new(name, it.partition_index), partition);
             }
         }
+        state.hidden = Hidden::fetch(admin, Route::Any).await?;
         moving.extend(admin.all_reassignments().await?);
         for it in moving {
             if let Some(partition) = state.partitions.get_mut(&it.partition) {
@@ -130,10 +135,13 @@ impl ClusterState {
         Ok(state)
     }
 
-    /// The topics with a reassignment in progress.
+    /// The topics with a reassignment in progress, including hidden ones.
     pub fn moving_topics(&self) -> BTreeSet<String> {
         let moving = self.partitions.iter().filter(|(_, it)| it.is_moving());
-        moving.map(|(at, _)| at.topic.to_string()).collect()
+        let hidden = self.hidden.topics().filter(|topic| {
+            topic.partitions.iter().any(|it| !it.adding.is_empty() || !it.removing.is_empty())
+        });
+        moving.map(|(at, _)| at.topic.to_string()).chain(hidden.map(|it| it.name.clone())).collect()
     }
 
     fn read_quorum(&mut self, response: &DescribeQuorumResponse) {
@@ -168,6 +176,23 @@ impl ClusterState {
     pub fn describe(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
         some_of(self.partitions.iter().filter(|(_, it)| test(it)).map(|(at, _)| at))
     }
+
+    /// Like [`describe`](Self::describe), for the partitions of hidden topics. It names none.
+    pub fn describe_hidden(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
+        let all = self.hidden.partitions().map(|it| Partition {
+            leader: Some(it.leader).filter(|id| self.is_live_broker(*id)),
+            replicas: it.replicas.clone(),
+            isr: it.isr.clone(),
+            adding: it.adding.clone(),
+            removing: it.removing.clone(),
+        });
+        some_partitions(all.filter(test).count())
+    }
+
+    /// Describes the visible partitions that satisfy `test`, or else the hidden ones.
+    pub fn describe_any(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
+        self.describe(&test).or_else(|| self.describe_hidden(&test))
+    }
 }
 
 /// Counts partitions and names the first. `None` if there are none.
@@ -193,10 +218,20 @@ impl ClusterState {
         Self {
             brokers: (1..=brokers).map(|id| (id, Broker::default())).collect(),
             partitions: (0..).zip(partitions).map(partition).collect(),
+            hidden: Hidden::default(),
             active_controller: 1,
             voters: (1..=brokers.min(3)).map(|id| (id, true)).collect(),
             observers: (4..=brokers).map(|id| (id, true)).collect(),
         }
+    }
+
+    /// Makes `secret` the only hidden topic, with one partition that has these replicas and ISR.
+    pub fn hide(&mut self, replicas: &[i32], isr: &[i32]) {
+        let (leader, replicas, isr) =
+            (*isr.first().unwrap_or(&-1), replicas.to_vec(), isr.to_vec());
+        let partitions = vec![HiddenPartition { leader, replicas, isr, ..Default::default() }];
+        let topics = vec![HiddenTopic { name: "secret".to_owned(), min_isr: 1, partitions }];
+        self.hidden = HiddenReport { has_authorizer: true, topics }.into();
     }
 
     /// Fences a broker as the controller would.

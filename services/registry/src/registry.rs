@@ -94,6 +94,19 @@ impl Registry {
         Self { backend: Arc::clone(&self.backend), rights: Some(rights) }
     }
 
+    /// Whether a schema that [`Self::schema`] has not found is only hidden by this handle's rights.
+    #[doc(hidden)]
+    pub async fn hides(&self, id: SchemaId) -> Result<bool, RegistryError> {
+        if self.rights.is_none() {
+            return Ok(false);
+        }
+        let unrestricted = Self { rights: None, ..self.clone() };
+        match unrestricted.schema(id).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
     pub(crate) fn store(&self) -> Option<&Store> {
         if let Backend::Store(store) = &*self.backend { Some(store) } else { None }
     }

@@ -9,6 +9,7 @@
 //! | `backlog` | the slow members of a group, with every way to commit |
 //! | `queue` | the producer and the workers of a share group |
 //! | `tenant`, `monitor` | the owners of short-lived topics, and a client that describes them |
+//! | `team` | the clients of a user whose ACLs and quotas change |
 //! | `watchers` | a consumer that must find new partitions, and members that must be kept |
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
@@ -20,6 +21,7 @@ mod members;
 mod monitor;
 pub(crate) mod queue;
 mod records;
+mod team;
 mod tenant;
 mod transactions;
 mod watchers;
@@ -142,6 +144,9 @@ impl Clients {
             if config.has_mild_faults && !self.env.topology.has_late_names {
                 tasks.push(spawn(self.clone().watch_tenants()));
             }
+        }
+        if config.variation.has_team {
+            tasks.push(spawn(self.clone().run_team()));
         }
         if config.has_mild_faults && config.demands_progress && !config.has_bucket {
             let indexes = 0..OFFSETS_PARTITIONS;

@@ -75,6 +75,7 @@ impl Machine {
     pub(crate) fn new(host_id: HostId, node_id: HostId, env: &Rc<Environment>) -> Self {
         let mut settings = env.config.settings(env.topology.brokers);
         settings.extend(env.topology.settings(node_id, host_id));
+        settings.extend(env.topology.team_settings());
         match env.config.balances {
             true => settings.extend(crate::balancer::settings(env.seed, node_id)),
             false => settings.push(("ottla.balancer.mode", "off".to_owned())),

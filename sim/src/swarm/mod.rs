@@ -31,7 +31,7 @@ pub(crate) enum Dimension {
 }
 
 /// The dimensions that find a known fault, and wait for its fix. A release has none.
-const SWITCHED_OFF: &[Dimension] = &[Dimension::OldGroupDescriptions];
+const SWITCHED_OFF: &[Dimension] = &[];
 
 impl Dimension {
     pub(crate) fn is_on(self) -> bool {

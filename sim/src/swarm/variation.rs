@@ -38,6 +38,8 @@ pub(crate) struct Variation {
     /// The value of `broker.session.timeout.ms`.
     pub(crate) session_ms: u64,
     pub(crate) has_authorizer: bool,
+    /// Whether a user with changing ACLs and quotas logs in on a listener of its own.
+    pub(crate) has_team: bool,
     pub(crate) entries_per_snapshot: Option<u64>,
     /// The most bytes in flight in one direction of a connection. A small window leaves requests
     /// and responses half sent when a fault hits.
@@ -50,6 +52,7 @@ impl Default for Variation {
             settings: Vec::new(),
             session_ms: SHORT_SESSION_MS,
             has_authorizer: false,
+            has_team: false,
             entries_per_snapshot: None,
             window: DEFAULT_WINDOW,
         }
@@ -81,9 +84,10 @@ impl Variation {
         if variation.has_authorizer {
             let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
             variation.settings.push(("authorizer.class.name", class.to_owned()));
-            // neither nodes nor clients authenticate
+            // only the team authenticates
             variation.settings.push(("super.users", "User:ANONYMOUS".to_owned()));
         }
+        variation.has_team = draws_team(seed, options, variation.has_authorizer);
         // the balancer's workload times the death of a broker by the short session
         if !options.workloads.contains(&Workload::Balancer) && chance(rng, 25) {
             variation.session_ms = [4_000, 9_000][rng.usize(..2)];
@@ -95,8 +99,22 @@ impl Variation {
         if !options.faults.contains(&Fault::DistantLink) && chance(rng, 25) {
             variation.window = rng.usize(1_000..8_000);
         }
+        // the logs are so small that a checkpoint takes ten intervals
+        if chance(rng, 40) {
+            let interval_ms = [1, 100, 400][rng.usize(..3)].to_string();
+            variation.settings.push(("ottla.recovery.checkpoint.interval.ms", interval_ms));
+        }
         variation
     }
+}
+
+fn draws_team(seed: u64, options: &Options, has_authorizer: bool) -> bool {
+    let runs = |workload| options.workloads.contains(&workload);
+    let rng = &mut Rng::with_seed(seed ^ 0x7465_616d);
+    // ZooKeeper and the restores from a bucket assume a single listener for clients
+    (runs(Workload::Records) || runs(Workload::Groups))
+        && !(options.zookeeper || options.backup)
+        && chance(rng, if has_authorizer { 70 } else { 8 })
 }
 
 /// Spells a boolean or a number in one of the ways that Kafka accepts, which `choice` selects.

@@ -64,6 +64,12 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let excluded = excluded(given, &state)?;
     let window = if state.brokers.len() > 1 { window } else { Duration::ZERO };
     let load = Load::measure(admin, &mut state, window).await?;
+    let is_excluded = |it: &Partition| it.target().iter().any(|id| excluded.contains(id));
+    if let Some(hidden) = state.describe_hidden(is_excluded) {
+        return Err(Stop::error(format!(
+            "--exclude cannot move {hidden}: run this as a user with Describe on all topics"
+        )));
+    }
     let mut planner = state.planner(&excluded);
     check_brokers(&planner, &state)?;
     let mut throttle = CommandRate::new(admin);
@@ -96,6 +102,9 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             throttle.undo(&state.moving_topics(), out).await?;
         }
         return out.line(match is_complete(&state, &plan) {
+            true if state.hidden.omission().is_some() => {
+                "The topics that this user may describe are spread evenly."
+            }
             true => "Replicas and leaders are spread evenly: no reassignment is needed.",
             false => "No further reassignment is possible now.",
         });
@@ -262,6 +271,9 @@ fn is_skipped(state: &ClusterState, partition: &Partition) -> bool {
 
 fn warn_of_skipped(state: &ClusterState, plan: &Plan) {
     let Plan { targets, obstacles, .. } = plan;
+    if let Some(omission) = state.hidden.omission() {
+        eprintln!("WARN {omission}");
+    }
     for obstacle in obstacles.iter().take(moves::MAX_LISTED) {
         eprintln!("WARN {obstacle}");
     }

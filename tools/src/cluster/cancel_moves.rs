@@ -48,7 +48,10 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             counted(count, "move")
         ),
     };
-    let rows = cancelled.iter().map(|at| json!({"topic": &*at.topic, "partition": at.partition}));
+    let rows = cancelled
+        .iter()
+        .map(|at| json!({"topic": state.hidden.topic_name(&at.topic), "partition": at.partition}));
+    failures.iter_mut().for_each(|failure| state.hidden.mask([failure]));
     given.report(&json!({"cancelled": rows.collect::<Vec<_>>()}), &text, out)?;
     match failures.is_empty() {
         true => Ok(()),

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{ConfigChange, ResourceKind};
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, Route};
+use ottla_inspect::hidden::{Hidden, some_partitions};
 use ottla_inspect::planning::unless_fenced;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::CORDONED_LOG_DIRS;
@@ -53,6 +54,7 @@ enum Step {
 /// before the first step, so that a refusal changes nothing.
 fn next_step(state: &ClusterState, id: i32) -> Result<Step, String> {
     check_quorum(state, id)?;
+    check_hidden(state, id)?;
     check_leaders(state, id)?;
     let plan = plan(state, id)?;
     check_racks(state, id, &plan.targets)?;
@@ -90,6 +92,20 @@ fn check_quorum(state: &ClusterState, id: i32) -> Result<(), String> {
         Err(format!("the other voters would have no majority (down: {down}): start those first"))
     } else {
         Ok(())
+    }
+}
+
+/// Fails if the broker has, or may have, replicas that the plan cannot include.
+fn check_hidden(state: &ClusterState, id: i32) -> Result<(), String> {
+    if state.hidden.silent_brokers.contains(&id) {
+        return Err("it does not list its logs: wait until it responds or is fenced".to_owned());
+    }
+    match state.describe_hidden(|it| it.replicas.contains(&id)) {
+        None => Ok(()),
+        Some(hidden) => Err(format!(
+            "it has replicas of {hidden}: repeat this command as a user with Describe on all \
+             topics, including the internal ones"
+        )),
     }
 }
 
@@ -193,6 +209,9 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let mut state = ClusterState::fetch_for_planning(admin, report_wait).await?;
     let refusal = |why| Stop::error(format!("cannot decommission broker {id}: {why}"));
     let mut step = next_step(&state, id).map_err(refusal)?;
+    if let Some(doubt) = &state.hidden.doubt {
+        eprintln!("WARN {doubt}");
+    }
     if state.voters.contains_key(&id) && state.voters.len() <= 3 {
         let voters = counted(state.voters.len() - 1, "voter");
         eprintln!("WARN {voters} will remain, so any failure stops the quorum: add a controller");
@@ -374,7 +393,20 @@ async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop>
             hosted.push(at);
         }
     }
-    let Some(hosted) = some_of(hosted.iter()) else { return Ok(()) };
+    let hidden = match force {
+        true => Hidden::of(admin).await,
+        false => Hidden::fetch(admin, Route::Any).await?,
+    };
+    if let Some(doubt) = &hidden.doubt {
+        eprintln!("WARN {doubt}");
+    }
+    let unseen = Vec::from_iter(hidden.partitions().filter(|it| it.replicas.contains(&id)));
+    is_needed |= unseen.iter().any(|it| it.leader < 0 || it.isr.contains(&id));
+    let hosted = [some_of(hosted.iter()), some_partitions(unseen.len())];
+    let hosted = Vec::from_iter(hosted.into_iter().flatten()).join(" and ");
+    if hosted.is_empty() {
+        return Ok(());
+    }
     if is_needed && !force {
         return Err(Stop::error(format!(
             "broker {id} still has replicas of {hosted}: `ottla cluster decommission {id}` moves \
@@ -386,6 +418,12 @@ async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop>
             "WARN broker {id} may have the only complete replica of {}, such as {first}; records \
              that no other replica has are given up",
             counted(offline.len(), "offline partition")
+        );
+    }
+    if let Some(offline) = some_partitions(unseen.iter().filter(|it| it.leader < 0).count()) {
+        eprintln!(
+            "WARN broker {id} may have the only complete replica of {offline}; records that no \
+             other replica has are given up"
         );
     }
     eprintln!("WARN a replica of {hosted} stays missing until `ottla cluster balance --execute`");
@@ -450,6 +488,17 @@ mod tests {
         state.kill(3);
         state.kill(5);
         assert_eq!(step(&state, 4), Ok(reassign(&[1, 2])));
+    }
+
+    #[test]
+    fn a_hidden_topic_stops_only_the_removal_of_its_own_brokers() {
+        let mut state = ClusterState::example(5, &[&[1]]);
+        state.hide(&[4], &[4]);
+        let refusal = step(&state, 4).expect_err("refused");
+        assert!(refusal.contains("1 partition of topics") && !refusal.contains("secret"));
+        assert_eq!(step(&state, 5), Ok(Step::AwaitStop));
+        state.hidden.silent_brokers.insert(5);
+        assert!(step(&state, 5).expect_err("refused").contains("does not list its logs"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
+use ottla_inspect::hidden::Hidden;
 use ottla_inspect::planning::unless_fenced;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::is_internal_topic;
@@ -144,6 +145,7 @@ pub(super) async fn elect_preferred_leaders(admin: &Admin, out: &mut Out) -> Res
     }
     let failed = results.iter().filter(|(_, result)| result.is_err()).map(|(at, _)| at);
     if let Some(failed) = some_of(failed) {
+        let failed = Hidden::of(admin).await.masked(failed);
         eprintln!("WARN the preferred leader of {failed} is down or not in the ISR yet");
     }
     Ok(())
@@ -245,7 +247,8 @@ impl Waiter {
         if moving != self.furthest.0 || copied > self.furthest.1 {
             (self.furthest, self.changed) = ((moving, copied), Instant::now());
         }
-        self.report_and_sleep(status, out).await
+        // The log directories also list the moves of hidden topics.
+        self.report_and_sleep(state.hidden.masked(status), out).await
     }
 
     /// Reads the cluster's state, waiting out errors such as a controller failover. The brokers

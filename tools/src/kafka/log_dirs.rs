@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Admin;
 use ottla_client::admin::{LogDirDescription, OffsetSpec};
+use ottla_inspect::hidden::Hidden;
 use serde_json::{Value, json};
 
 use crate::kit::java::{hash_order, partition_hash, string_hash};
@@ -80,8 +81,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             out.line(format!("Received log directory information from brokers {from}"))?;
         }
         if !given.has("describe") {
-            let topics = sizes(&admin, &found, &topics).await?;
-            return print(&topics, output, out);
+            let hidden = Hidden::of(&admin).await;
+            let topics = sizes(&admin, &found, &topics, &hidden).await?;
+            return print(&topics, &hidden, output, out);
         }
         let document = json(found, &topics);
         match output {
@@ -108,6 +110,7 @@ async fn sizes(
     admin: &Admin,
     brokers: &[(i32, Vec<LogDirDescription>)],
     wanted: &BTreeSet<&str>,
+    hidden: &Hidden,
 ) -> Result<BTreeMap<String, Size>, Stop> {
     let mut sizes: BTreeMap<String, Size> = BTreeMap::new();
     let replicas = brokers.iter().flat_map(|(_, dirs)| dirs).flat_map(|dir| &dir.replicas);
@@ -121,6 +124,7 @@ async fn sizes(
             requested.insert(at.clone(), OffsetSpec::At(0));
         }
     }
+    requested.retain(|at, _| !hidden.has_topic(&at.topic));
     for (at, first) in admin.offsets(&requested).await? {
         // Ignore a failed offset lookup: a partition without a leader still counts towards the
         // size, but has no known oldest record.
@@ -133,8 +137,13 @@ async fn sizes(
 }
 
 /// Prints the topics, largest first.
-fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Result<(), Stop> {
-    let mut rows: Vec<_> = sizes.iter().collect();
+fn print(
+    sizes: &BTreeMap<String, Size>,
+    hidden: &Hidden,
+    output: Output,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let mut rows: Vec<_> = sizes.iter().map(|(name, it)| (hidden.topic_name(name), it)).collect();
     rows.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
     let all = rows.iter().map(|(topic, size)| {
         let (partitions, bytes, oldest) = (size.partitions.len(), size.bytes, size.oldest);
@@ -143,7 +152,7 @@ fn print(sizes: &BTreeMap<String, Size>, output: Output, out: &mut Out) -> Resul
     if output.print(&all.collect(), out)? {
         return Ok(());
     }
-    let width = widest(rows.iter().map(|(topic, _)| topic.as_str()), 5);
+    let width = widest(rows.iter().map(|(topic, _)| *topic), 5);
     let line = |topic: &str, partitions: &str, size: &str, oldest: &str| {
         format!("{} {partitions:>10} {size:>10}  {oldest}", left(topic, width))
     };

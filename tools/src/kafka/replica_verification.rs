@@ -172,6 +172,9 @@ async fn choose(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<Part
     let filter = Filter::new(pattern, false)?;
     let running = admin.describe_cluster().await?.brokers;
     warn_if_stale(admin, out).await;
+    if pattern.is_none_or(|it| it == ".*") {
+        crate::kit::warn_of_hidden_topics(admin).await;
+    }
     let mut down = BTreeSet::new();
     let mut replicas = BTreeMap::new();
     for topic in admin.list_topics().await? {

@@ -131,7 +131,7 @@ pub use runtime::{block_on, interrupted};
 pub(crate) use runtime::{signalled, warn_of_unreachable};
 pub(crate) use size_limit::warn_of_size_limit;
 pub use spec::{Kind, Spec};
-pub(crate) use stale::{warn_if_held_back, warn_if_stale};
+pub(crate) use stale::{warn_if_held_back, warn_if_stale, warn_of_hidden_topics};
 pub use stop::Stop;
 pub use tool::Tool;
 pub use upgraded_file::former_data_override;

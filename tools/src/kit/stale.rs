@@ -1,4 +1,4 @@
-//! Warns of a lost controller quorum, and of records that lag does not count.
+//! Warns of a lost controller quorum, of records that lag does not count, and of hidden topics.
 //!
 //! Without a quorum nobody fences dead brokers or shrinks an ISR, so the surviving brokers keep
 //! describing the cluster as it was. Commands that report its state must check the quorum.
@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use ottla_client::Admin;
+use ottla_inspect::hidden::Hidden;
 use ottla_inspect::probe::{NO_QUORUM, is_quorum_lost};
 use ottla_inspect::transactions::HeldBack;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -32,6 +33,13 @@ pub(crate) async fn warn_if_stale(admin: &Admin, out: &mut Out) -> bool {
 pub(super) fn warn_of_lost_quorum() {
     if !HAS_WARNED.replace(true) {
         eprintln!("WARN {NO_QUORUM}. Until then, brokers report outdated leaders and ISRs");
+    }
+}
+
+/// Prints a warning if a search of all topics cannot cover some, because of the user's rights.
+pub(crate) async fn warn_of_hidden_topics(admin: &Admin) {
+    if let Some(omission) = Hidden::of(admin).await.omission() {
+        eprintln!("WARN {omission}");
     }
 }
 

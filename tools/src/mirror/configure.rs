@@ -3,8 +3,8 @@
 use ottla_client::Security;
 use ottla_inspect::mirrors::{self, Capacity};
 use ottla_metadata::mirror::{
-    AdoptAction, AdoptRequest, ClientSettings, DifferenceKind, MirrorOptions, MirrorPlan,
-    MirrorRequest, MirrorUpdate, NameFilter,
+    AclChoice, AclObstacle, AdoptAction, AdoptRequest, ClientSettings, DifferenceKind,
+    MirrorOptions, MirrorPlan, MirrorRequest, MirrorUpdate, NameFilter,
 };
 use serde_json::json;
 
@@ -27,29 +27,70 @@ impl Command<'_> {
             replication_factor: given.number("replication-factor")?,
         };
         let client_settings = self.client_settings()?.unwrap_or_default();
+        let acl_choice = self.acl_choice()?;
         await_local_start(&options.from).await;
         if given.has("adopt") {
             let action = AdoptAction::Create { dry_run };
             let name = self.name.to_owned();
-            return Box::pin(self.adopt(AdoptRequest { name, options, client_settings, action }))
-                .await;
+            let request = AdoptRequest { name, options, client_settings, acl_choice, action };
+            return Box::pin(self.adopt(request)).await;
         }
         given.exclude("create", &["timeout"])?;
-        let request =
-            MirrorRequest::Create { name: self.name.to_owned(), options, client_settings, dry_run };
-        let plan: MirrorPlan = mirrors::request(admin, &request).await.map_err(explained)?;
+        let send = async |dry_run| {
+            let request = MirrorRequest::Create {
+                name: self.name.to_owned(),
+                options: options.clone(),
+                client_settings: client_settings.clone(),
+                acl_choice: acl_choice.clone(),
+                dry_run,
+            };
+            mirrors::request::<MirrorPlan>(admin, &request).await.map_err(explained)
+        };
+        // Only a plan names the local topics that the source's ACLs cover.
+        let mut plan = send(dry_run || options.acls).await?;
+        let is_blocked = self.has_acl_obstacles(&plan)?;
+        if options.acls && !dry_run && !is_blocked {
+            plan = send(false).await?;
+        }
         let capacity = Capacity::of(admin, &plan).await;
         let mut lines = describe_plan(&plan);
         lines.push(describe_capacity(&capacity));
         let place = given.context_suffix();
         lines.push(match dry_run {
             true => "Nothing was changed, because of --dry-run.".to_owned(),
+            false if is_blocked => "Nothing was changed.".to_owned(),
             false => format!("Created mirror {name}{place}. See `ottla mirror status {name}`."),
         });
         let has_problem = capacity.fits == Some(false) || plan.skipped.iter().any(|it| it.is_error);
         let mut value = json!(plan);
         value["capacity"] = json!(capacity);
-        Ok(Report { value, lines, has_failed: dry_run && has_problem })
+        Ok(Report { value, lines, has_failed: is_blocked || dry_run && has_problem })
+    }
+
+    fn acl_choice(&self) -> Result<AclChoice, Stop> {
+        let choice =
+            AclChoice { ignore: self.patterns("ignore"), narrow: self.given.has("narrow-acls") };
+        if choice != AclChoice::default() && !self.given.has("acls") {
+            return Err(self.given.usage("`create` takes --ignore and --narrow-acls with --acls"));
+        }
+        let is_unknown =
+            |name: &&String| name.split(':').next() != Some(DifferenceKind::Acls.name());
+        match choice.ignore.iter().find(is_unknown) {
+            Some(name) => Err(self
+                .given
+                .usage(&format!("`create` can ignore only acls or acls:TOPIC, not '{name}'"))),
+            None => Ok(choice),
+        }
+    }
+
+    /// Whether ACLs prevent the creation. Fails if an earlier release would not narrow them.
+    pub(super) fn has_acl_obstacles(&self, plan: &MirrorPlan) -> Result<bool, Stop> {
+        match &plan.acl_obstacles {
+            None if self.given.has("narrow-acls") || self.given.has("ignore") => {
+                Err(Stop::error("upgrade the cluster to use --narrow-acls or --ignore here"))
+            }
+            obstacles => Ok(obstacles.as_ref().is_some_and(|it| !it.is_empty())),
+        }
     }
 
     pub(super) async fn update(&self) -> Result<Report, Stop> {
@@ -162,7 +203,22 @@ pub(super) fn describe_plan(plan: &MirrorPlan) -> Vec<String> {
         format!("{verdict}: {}: {}", topic.name, topic.reason)
     }));
     lines.extend(plan.notes.iter().map(|note| format!("Note: {note}")));
+    if let Some(obstacles) = plan.acl_obstacles.as_ref().filter(|it| !it.is_empty()) {
+        lines.extend(obstacles.iter().map(describe_obstacle));
+        lines.push(format!("{}.", AclObstacle::ADVICE));
+    }
     lines
+}
+
+fn describe_obstacle(obstacle: &AclObstacle) -> String {
+    let AclObstacle { acl, topics, topic_count } = obstacle;
+    let names = match topics.len() {
+        0 => String::new(),
+        named if named < *topic_count => format!(", such as {}", topics.join(", ")),
+        _ => format!(": {}", topics.join(", ")),
+    };
+    let count = counted(*topic_count, "local topic");
+    format!("Obstacle: the ACL '{acl}' would change the rights to {count}{names}")
 }
 
 pub(super) fn describe_capacity(capacity: &Capacity) -> String {

@@ -52,7 +52,7 @@ const ACTIONS: &[&str] = &[
 ];
 
 /// The options that only some actions take.
-const OPTIONS: [(&str, &[&str]); 14] = [
+const OPTIONS: [(&str, &[&str]); 15] = [
     ("from", &["create", "update", "verify"]),
     ("from-config", &["create", "update", "verify"]),
     ("topic", &["create", "update", "verify", "resume", "promote", "failover"]),
@@ -60,11 +60,12 @@ const OPTIONS: [(&str, &[&str]); 14] = [
     ("group", &["create", "update"]),
     ("exclude-group", &["create", "update"]),
     ("acls", &["create", "update"]),
+    ("narrow-acls", &["create"]),
     ("no-acls", &["update"]),
     ("replication-factor", &["create", "update"]),
     ("throttle", &["create", "update"]),
     ("dry-run", &["create", "promote"]),
-    ("ignore", &["promote"]),
+    ("ignore", &["create", "promote"]),
     ("adopt", &["create"]),
     ("timeout", &["create", "promote", "failover", "delete"]),
 ];
@@ -95,11 +96,17 @@ fn spec() -> Spec {
         .value("exclude-group", Kind::Text, "regex", "Not those of these groups; repeatable.")
         .flag("adopt", "Continue the topics here that share the source's history.")
         .flag("acls", "Copy ACLs too.")
+        .flag("narrow-acls", "If an ACL covers local topics, copy it for the mirrored ones only.")
         .flag("no-acls", "Stop copying ACLs.")
         .value("replication-factor", Kind::Integer, "count", "Instead of the source's.")
         .value("throttle", Kind::Text, "bytes/s", "A limit such as 50MB, or 0 for none.")
         .flag("dry-run", "Only show what would be copied, or what prevents a promotion.")
-        .value("ignore", Kind::Text, "obstacle", "Promote despite it, as in writes:orders.")
+        .value(
+            "ignore",
+            Kind::Text,
+            "obstacle",
+            "Create or promote despite it, as in writes:orders.",
+        )
         .value("timeout", Kind::Text, "time", "How long to wait, such as 30s. Default: 5m.")
         .bootstrap()
         .command_config()

@@ -1,7 +1,7 @@
 //! Shows mirrors and their lag.
 
 use ottla_inspect::mirrors::{self, Mirror};
-use ottla_metadata::mirror::MirrorState;
+use ottla_metadata::mirror::{Difference, MirrorState};
 use serde_json::json;
 
 use super::{Command, Report, explained};
@@ -11,7 +11,7 @@ use crate::kit::{Stop, aligned, counted};
 impl Command<'_> {
     pub(super) async fn list(&self) -> Result<Report, Stop> {
         let all = mirrors::list(&self.admin).await.map_err(explained)?;
-        let all: Vec<Mirror> = all.into_iter().map(Mirror::from).collect();
+        let all = mirrors::views(&self.admin, all).await;
         let rows = all.iter().map(|mirror| {
             [
                 mirror.name.clone(),
@@ -34,8 +34,12 @@ impl Command<'_> {
     pub(super) async fn status(&self) -> Result<Report, Stop> {
         let status = mirrors::describe(&self.admin, self.name).await.map_err(explained)?;
         let is_promoted = status.state == MirrorState::Promoted;
-        let differences = status.all_differences();
-        let mirror = Mirror::from(status);
+        let hidden = mirrors::hidden_in(&self.admin, std::slice::from_ref(&status)).await;
+        let mut differences = status.all_differences();
+        for Difference { place, what, advice, topics, .. } in &mut differences {
+            hidden.mask([place, what, advice].into_iter().chain(topics));
+        }
+        let mirror = Mirror::from(status).masked(&hidden);
         let Mirror { name, from, state, .. } = &mirror;
         let rate = mirror.throttle.and_then(|rate| i64::try_from(rate).ok()).map(format_bytes);
         let throttle = rate.map(|rate| format!(", throttled to {rate}/s")).unwrap_or_default();

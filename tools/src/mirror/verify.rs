@@ -31,7 +31,9 @@ impl Command<'_> {
         let partitions = status.topics.iter().map(|it| it.partitions.len() as u64).sum();
         let mut progress = Progress::of_partitions(partitions);
         let mut advance = || progress.iter_mut().for_each(|bar| bar.add(1));
-        let result = mirrors::verify(&source, &self.admin, &status, &mut advance).await?;
+        let mut result = mirrors::verify(&source, &self.admin, &status, &mut advance).await?;
+        let hidden = mirrors::hidden_in(&self.admin, std::slice::from_ref(&status)).await;
+        result.differences.iter_mut().chain(&mut result.notes).for_each(|it| hidden.mask([it]));
         let has_failed = !result.differences.is_empty();
         Ok(Report { value: json!(result), lines: describe(&result), has_failed })
     }

@@ -60,6 +60,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let config = given.client()?;
     block_on(async {
         let created = queue.create(&Client::from_config(config)).await?;
+        created.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
         given.report(&json!(created), &summary(given, &created), out)
     })
 }

@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_bucket::UploadWindow;
 use ottla_config::Settings;
 use ottla_metadata::{BucketUse, MetadataImage};
 use ottla_remote::{Bucket, Identity};
@@ -116,6 +117,8 @@ struct Shared {
     paused_micros: AtomicU64,
     /// Packs with a lower sequence number were not uploaded by this process.
     first_sequence: AtomicU64,
+    /// What the last round has learnt about the store.
+    upload_window: Mutex<Option<UploadWindow>>,
     losses: problems::Losses,
 }
 
@@ -145,6 +148,7 @@ impl BackupHandle {
             started_at: OnceLock::new(),
             paused_micros: AtomicU64::new(0),
             first_sequence: AtomicU64::new(u64::MAX),
+            upload_window: Mutex::default(),
             losses: problems::Losses::default(),
         })))
     }

@@ -1,10 +1,15 @@
 //! Turns the batches of many logs into packs, and stores them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
-use ottla_bucket::{EXTENT_BYTES, Extent, LARGE_EXTENT_BYTES, Pack, PackBuilder, PackId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ottla_bucket::{
+    EXTENT_BYTES, Extent, LARGE_EXTENT_BYTES, PACK_BYTES, Pack, PackBuilder, PackId, UploadWindow,
+};
 use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::LogSlice;
 use ottla_remote::{Bucket, BucketError};
@@ -13,11 +18,9 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::BatchIter;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::protocol::Failure;
-
-/// The packs that are on their way to the store while the next one is filled.
-const MAX_IN_FLIGHT: usize = 2;
 
 /// The part of one log that has been read.
 #[derive(Default)]
@@ -103,29 +106,50 @@ impl OpenPack {
     }
 }
 
+/// A request that has stored a pack.
+struct Put {
+    pack: (PackId, u32),
+    elapsed: Duration,
+}
+
 /// The requests that store packs.
-#[derive(Default)]
 struct Puts {
-    in_flight: VecDeque<JoinHandle<Result<(PackId, u32), BucketError>>>,
+    in_flight: FuturesUnordered<JoinHandle<Result<Put, BucketError>>>,
+    window: UploadWindow,
+    started_at: Instant,
+    /// Whether a pack has found the window full.
+    was_held_up: bool,
     stored: Vec<(PackId, u32)>,
     failure: Option<Failure>,
 }
 
 impl Puts {
-    /// Waits until at most `count` requests are in flight. Fails if any has ever failed.
-    async fn drain_to(&mut self, count: usize) -> Result<(), Failure> {
-        while self.in_flight.len() > count
+    /// Waits for requests to end until `is_done`, or until none is left. Fails if any has ever
+    /// failed.
+    async fn drain_until(&mut self, is_done: fn(&Self) -> bool) -> Result<(), Failure> {
+        while !is_done(self)
             && self.failure.is_none()
-            && let Some(oldest) = self.in_flight.front_mut()
+            && let Some(ended) = self.in_flight.next().await
         {
-            match oldest.await {
-                Ok(Ok(pack)) => self.stored.push(pack),
+            match ended {
+                Ok(Ok(put)) => self.on_stored(&put),
                 Ok(Err(error)) => self.failure = Some(error.into()),
                 Err(error) => self.failure = Some(Failure::transient(error)),
             }
-            self.in_flight.pop_front();
         }
         self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn on_stored(&mut self, put: &Put) {
+        self.stored.push(put.pack);
+        // The time of a small pack says nothing about that of a full one.
+        if put.pack.1 as usize >= PACK_BYTES - EXTENT_BYTES {
+            self.window.on_stored(put.elapsed, self.was_held_up.then(|| self.started_at.elapsed()));
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.in_flight.len() < self.window.packs()
     }
 }
 
@@ -145,11 +169,19 @@ pub(super) struct Packer {
 
 impl Packer {
     /// `sequence` is that of the catalog that the round is planned on.
-    pub(super) fn new(bucket: Bucket, sequence: u64) -> Self {
+    pub(super) fn new(bucket: Bucket, sequence: u64, window: UploadWindow) -> Self {
         let packs =
             OpenPacks { lasting: OpenPack::new(sequence), temporary: OpenPack::new(sequence) };
         let open = Arc::new(Mutex::new(packs));
-        Self { bucket, open, puts: tokio::sync::Mutex::default() }
+        let puts = Puts {
+            in_flight: FuturesUnordered::new(),
+            window,
+            started_at: Instant::now(),
+            was_held_up: false,
+            stored: Vec::new(),
+            failure: None,
+        };
+        Self { bucket, open, puts: puts.into() }
     }
 
     /// Adds the next batches to a copy, and ends its extent if they reach `end`.
@@ -188,15 +220,23 @@ impl Packer {
             self.store(pack).await?;
         }
         let mut puts = self.puts.lock().await;
-        puts.drain_to(0).await?;
+        puts.drain_until(|it| it.in_flight.is_empty()).await?;
         Ok(std::mem::take(&mut puts.stored))
+    }
+
+    /// The window for the round after this one.
+    pub(super) fn into_window(self) -> UploadWindow {
+        let mut puts = self.puts.into_inner();
+        let elapsed = puts.started_at.elapsed();
+        puts.window.on_round_ended(elapsed);
+        puts.window
     }
 
     async fn on_worker(
         &self,
         job: impl FnOnce(&Mutex<OpenPacks>) -> Result<LogCopy, Failure> + Send + 'static,
     ) -> Result<LogCopy, Failure> {
-        self.puts.lock().await.drain_to(MAX_IN_FLIGHT).await?;
+        self.puts.lock().await.failure.clone().map_or(Ok(()), Err)?;
         let open = Arc::clone(&self.open);
         let done = blocking(move || {
             let copy = job(&open);
@@ -211,9 +251,14 @@ impl Packer {
 
     async fn store(&self, pack: Pack) -> Result<(), Failure> {
         let mut puts = self.puts.lock().await;
-        puts.drain_to(MAX_IN_FLIGHT - 1).await?;
+        puts.was_held_up |= !puts.has_room();
+        puts.drain_until(Puts::has_room).await?;
         let bucket = self.bucket.clone();
-        puts.in_flight.push_back(ottla_runtime::spawn(async move { bucket.put_pack(pack).await }));
+        puts.in_flight.push(ottla_runtime::spawn(async move {
+            let sent_at = Instant::now();
+            let pack = bucket.put_pack(pack).await?;
+            Ok(Put { pack, elapsed: sent_at.elapsed() })
+        }));
         Ok(())
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ottla_bucket::renewal::plan_repair;
 use ottla_bucket::round::{Leaderships, note_leadership};
-use ottla_bucket::{Catalog, Changes, LocalLog, LogChange, LogKey, MERGE_BYTES, plan};
+use ottla_bucket::{
+    Catalog, Changes, LocalLog, LogChange, LogKey, MERGE_BYTES, UploadWindow, plan,
+};
 use ottla_config::TieringConfig;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::MetadataImage;
@@ -21,6 +23,7 @@ use super::packer::{LogCopy, Packer};
 use super::protocol::{Failure, Uploaded};
 use super::upkeep::Renewal;
 use crate::partition::LedLog;
+use crate::tier::memory_setting;
 
 /// The logs that are worked on at once, so that thousands of small ones do not wait in turn.
 const CONCURRENT_LOGS: usize = 8;
@@ -32,6 +35,7 @@ const READ_BYTES: u32 = 512 << 10;
 /// loses little. Time alone would never let a slow machine finish a round.
 const ROUND_TIME: Duration = Duration::from_secs(10);
 const ROUND_BYTES: u64 = 2 * MERGE_BYTES;
+const UPLOAD_MEMORY: &str = "ottla.remote.upload.memory.bytes";
 
 /// One broker's upload in one round.
 pub(super) struct Upload {
@@ -65,9 +69,13 @@ impl Upload {
         renewal: Renewal,
     ) -> Self {
         shared.first_sequence.fetch_min(base.sequence, Ordering::Relaxed);
+        // Only a round that stores all its packs puts the window back.
+        let window = shared.upload_window.lock().take().unwrap_or_else(|| {
+            UploadWindow::new(memory_setting(&shared.host.settings, UPLOAD_MEMORY))
+        });
         Self {
             images: [image_before_cut, shared.host.image.load_full()],
-            packer: Packer::new(shared.host.bucket.clone(), base.sequence),
+            packer: Packer::new(shared.host.bucket.clone(), base.sequence, window),
             shared,
             base,
             rewrite_before,
@@ -100,6 +108,7 @@ impl Upload {
         });
         let results: Vec<_> = saves.buffer_unordered(CONCURRENT_LOGS).collect().await;
         let packs = self.packer.finish().await?;
+        *self.shared.upload_window.lock() = Some(self.packer.into_window());
         let failure = results.iter().find_map(|it| it.as_ref().err()).cloned();
         let logs = results.into_iter().flatten().flatten().collect();
         let changes = Changes { packs, logs, removed: Vec::new() };

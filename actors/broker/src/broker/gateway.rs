@@ -6,7 +6,12 @@ use std::sync::{Arc, Weak};
 
 use ottla_client::ByteStream;
 use ottla_config::{SettingError, Settings};
-use ottla_sasl::{Mechanism, Proof, Verified};
+use ottla_metadata::{
+    ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
+    SESSION_SECRET,
+};
+use ottla_runtime::new_id;
+use ottla_sasl::{Mechanism, Proof, Secret, Verified};
 use ottla_wire::base::Principal;
 use tokio::net::TcpStream;
 
@@ -18,6 +23,7 @@ use crate::protocol::SecurityProtocol;
 use crate::tls::{Tls, watch_during_start};
 
 const LISTENER: &str = "HTTP";
+const AUDIENCE: &str = "ottla.http.oidc.audience";
 
 /// The TLS of `ottla.http.listener`, which a process without a broker can use too.
 #[derive(Clone)]
@@ -103,6 +109,12 @@ impl Gateway {
         if let Some(node) = self.0.upgrade() {
             node.http_address.get_or_init(|| address);
         }
+        if self.login_methods() == ["oidc"] {
+            tracing::warn!(
+                "with single sign-on, the schema registry and the HTTP API need a login, and \
+                 programs have none: create one with `ottla users add`, or set {AUDIENCE}"
+            );
+        }
     }
 
     /// Whether the broker has an authorizer, single sign-on, or a listener that authenticates.
@@ -126,6 +138,7 @@ impl Gateway {
         let mechanisms = login.iter().flat_map(|it| it.session.config().mechanisms());
         let name = |it| if it == Mechanism::OAuthBearer { "token" } else { "password" };
         let mut methods: Vec<_> = mechanisms.map(name).collect();
+        methods.extend(is_set(&node.settings, AUDIENCE).then_some("token"));
         methods.sort_unstable();
         methods.dedup();
         let asks = settings.for_listener(LISTENER, "ssl.client.auth");
@@ -140,7 +153,49 @@ impl Gateway {
     pub fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified> {
         let node = self.0.upgrade()?;
         let ticket_ms = node.settings.ottla_http_session_ms.unsigned_abs();
-        begin_login(&node)?.verify(proof, peer, &node.cluster_id, ticket_ms)
+        let verified = begin_login(&node)?.verify(proof, peer, &node.cluster_id, ticket_ms)?;
+        // Without SASL, the anonymous user has the rights of all Kafka clients and of the nodes.
+        let has_sasl = login_listener(&node.settings).is_some();
+        (has_sasl || !verified.principal().is_anonymous()).then_some(verified)
+    }
+
+    /// The key that signs sessions of single sign-on, if the cluster has one.
+    #[must_use]
+    pub fn session_secret(&self) -> Option<Secret> {
+        let node = self.0.upgrade()?;
+        let (image, name) = (node.image.load(), String::new());
+        let stored = image.config(&ConfigResource { kind: ResourceType::Broker, name });
+        let stored = stored.and_then(|it| it.get(SESSION_SECRET)).map(String::as_str);
+        let mut found = stored.into_iter().chain(node.settings.get(SESSION_SECRET));
+        found.find(|it| !it.trim().is_empty()).map(Secret::new)
+    }
+
+    /// Stores a random [`Self::session_secret`], and returns once this node has one.
+    ///
+    /// # Errors
+    /// Why the controller has not stored it.
+    pub async fn create_session_secret(&self) -> Result<Secret, String> {
+        const STOPPED: &str = "the broker has stopped";
+        let secret = format!("{}{}", new_id().simple(), new_id().simple());
+        let set = (SESSION_SECRET.to_owned(), ConfigOperation::Set(secret));
+        let change = ResourceAlteration {
+            kind: ResourceType::Broker.code(),
+            name: String::new(),
+            alteration: Ok(ConfigAlteration::Incremental(vec![set])),
+        };
+        let node = self.0.upgrade().ok_or(STOPPED)?;
+        let mut changes = node.image_changes.subscribe();
+        let results = node.controller.alter_configs(vec![change], false).await;
+        drop(node);
+        for result in results.map_err(|error| error.to_string())? {
+            result.map_err(|error| error.to_string())?;
+        }
+        loop {
+            if let Some(secret) = self.session_secret() {
+                return Ok(secret);
+            }
+            changes.changed().await.map_err(|_| STOPPED)?;
+        }
     }
 
     /// Logs a failed single sign-on, at a limited rate.
@@ -171,7 +226,11 @@ impl Gateway {
 }
 
 fn has_single_sign_on(settings: &Settings) -> bool {
-    settings.get("ottla.http.oidc.issuer").is_some_and(|it| !it.trim().is_empty())
+    is_set(settings, "ottla.http.oidc.issuer")
+}
+
+fn is_set(settings: &Settings, key: &str) -> bool {
+    settings.get(key).is_some_and(|it| !it.trim().is_empty())
 }
 
 /// The SASL listener whose users are valid over HTTP.
@@ -183,6 +242,11 @@ fn login_listener(settings: &Settings) -> Option<&str> {
         .min_by_key(|name| *name == settings.inter_broker_listener_name)
 }
 
+/// Single sign-on makes programs log in too, so without SASL it admits the stored SCRAM users.
 fn begin_login(node: &Node) -> Option<Box<ConnectionLogin>> {
-    node.logins.begin(login_listener(&node.settings)?, SecurityProtocol::SaslSsl, &node.image)
+    if let Some(listener) = login_listener(&node.settings) {
+        return node.logins.begin(listener, SecurityProtocol::SaslSsl, &node.image);
+    }
+    let has_users = node.image.load().scram_users().next().is_some();
+    (has_single_sign_on(&node.settings) && has_users).then(|| node.logins.begin_scram(&node.image))
 }

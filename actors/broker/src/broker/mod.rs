@@ -308,7 +308,7 @@ impl CorePlacement {
     }
 }
 
-/// The budget for requests, in bytes. Unless it is configured, it follows the memory limit.
+/// The budget for requests, in bytes. Unless it is configured, it follows the machine's memory.
 fn request_memory(settings: &Settings) -> usize {
     let bytes = usize::try_from(settings.request_memory_bytes()).unwrap_or(usize::MAX);
     let is_configured = settings.queued_max_request_bytes > 0
@@ -317,7 +317,8 @@ fn request_memory(settings: &Settings) -> usize {
         return bytes;
     }
     let largest_request = settings.socket_request_max_bytes.unsigned_abs() as usize;
-    ottla_runtime::fit_memory_limit(bytes, 4).max(largest_request)
+    let share = ottla_runtime::machine_memory().map_or(0, |memory| memory / 32);
+    ottla_runtime::fit_memory_limit(bytes, 4).max(share).max(largest_request)
 }
 
 fn make_node(

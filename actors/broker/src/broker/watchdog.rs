@@ -67,11 +67,11 @@ struct Watchdog {
     disks: Vec<Disk>,
 }
 
-/// The offloaded writes of one log directory.
+/// The offloaded work of one log directory.
 #[derive(Default)]
 struct Disk {
     progress: Option<u64>,
-    /// For how long none has completed.
+    /// For how long it has made no progress.
     waited_ms: u64,
 }
 
@@ -99,7 +99,7 @@ impl Watchdog {
         self.probes.iter().map(|probe| probe.waited_ms).max().unwrap_or(0)
     }
 
-    /// Returns for how long, beyond the grace period, the slowest disk has completed no write.
+    /// Returns for how long, beyond the grace period, the slowest disk has made no progress.
     fn probe_disks(&mut self, passed_ms: u64) -> u64 {
         for (dir, disk) in self.handles.storage.dirs().iter().zip(&mut self.disks) {
             let progress = dir.offload_progress();

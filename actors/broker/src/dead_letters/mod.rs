@@ -17,15 +17,18 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{CreateTopicsRequest, ProduceRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ottla_config::{DEAD_LETTER_ENABLE, Settings, accepts_dead_letters, topic_config};
+use ottla_config::{
+    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, Settings, accepts_dead_letters, topic_config,
+};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendOrigin;
 use ottla_metadata::MetadataImage;
+use ottla_metadata::acl::Operation;
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{BrokerId, Bug, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
-use crate::access::AccessControl;
+use crate::access::{AccessControl, owner_name};
 use crate::controller::ControllerHandle;
 use crate::interbroker::BrokerClient;
 use crate::partition::Partitions;
@@ -43,8 +46,11 @@ pub(crate) enum DeadLetterError {
     Missing,
     NotEnabled,
     IsSource,
-    /// This owner of the settings may not read the source topic.
-    Denied(String),
+    /// The owner of the settings lacks a right.
+    Denied {
+        owner: String,
+        right: &'static str,
+    },
     /// The next letter alone exceeds the topic's limit.
     TooLarge,
     NotCreated(String),
@@ -61,9 +67,10 @@ impl fmt::Display for DeadLetterError {
             ),
             Self::NotEnabled => write!(f, "the dead-letter topic needs {DEAD_LETTER_ENABLE}=true"),
             Self::IsSource => f.write_str("the group reads its own dead-letter topic"),
-            Self::Denied(owner) => write!(
+            Self::Denied { owner, right } => write!(
                 f,
-                "whoever set the group's dead letters up ({owner}) needs Read on the source topic"
+                "whoever set the group's dead letters up ({owner}) needs {right}: grant it, or set \
+                 {DEAD_LETTER_TOPIC} again as another user"
             ),
             Self::TooLarge => f.write_str(
                 "a letter is too large: raise max.message.bytes of the dead-letter topic",
@@ -81,7 +88,7 @@ fn check(code: i16, message: Option<&StrBytes>) -> Result<(), DeadLetterError> {
     ResponseError::try_from_code(code).map_or(Ok(()), rejected)
 }
 
-/// Writes dead letters with the broker's own rights. It has no state, task or connection.
+/// Writes dead letters as the broker, if their owner may. It has no state, task or connection.
 #[derive(Clone)]
 pub(crate) struct DeadLetterWriter {
     pub(crate) broker_id: BrokerId,
@@ -123,12 +130,7 @@ impl DeadLetterWriter {
         route: &DeadLetterRoute,
         letters: &[DeadLetter],
     ) -> Result<usize, DeadLetterError> {
-        if let Some(owner) = &route.owner
-            && let Some(access) = AccessControl::new(&self.settings.load())
-            && !access.owner_may_read(&self.image.load(), owner, &route.source.topic)
-        {
-            return Err(DeadLetterError::Denied(owner.clone()));
-        }
+        self.authorize(route)?;
         if self.image.load().topic(&route.topic).is_none() {
             self.create(route).await?;
         }
@@ -141,6 +143,21 @@ impl DeadLetterWriter {
             )) if count == 1 => Err(DeadLetterError::TooLarge),
             result => result.map(|()| count),
         }
+    }
+
+    /// Checks the rights that the owner would need to copy the records itself.
+    fn authorize(&self, route: &DeadLetterRoute) -> Result<(), DeadLetterError> {
+        let Some(owner) = &route.owner else { return Ok(()) };
+        let Some(access) = AccessControl::new(&self.settings.load()) else { return Ok(()) };
+        for (operation, topic, right) in [
+            (Operation::Read, &*route.source.topic, "Read on the source topic"),
+            (Operation::Write, &*route.topic, "Write on the dead-letter topic"),
+        ] {
+            if !access.owner_may(&self.image.load(), owner, operation, topic) {
+                return Err(DeadLetterError::Denied { owner: owner_name(owner), right });
+            }
+        }
+        Ok(())
     }
 
     fn max_message_bytes(&self, topic: &str) -> i32 {

@@ -13,7 +13,7 @@ mod keys;
 mod load;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 pub(crate) use frames::{Completed, ConnectionLogin, LOGIN_TIMEOUT, Verdict};
@@ -38,6 +38,8 @@ pub struct Logins {
     /// in to each other before they can commit and apply anything.
     pub(crate) previous_image: Arc<ArcSwapOption<MetadataImage>>,
     pub(crate) sign_on_failures: FailureLog,
+    /// Stands in for a SASL listener, so that HTTP can check passwords without one.
+    scram_only: OnceLock<Arc<ListenerLogin>>,
 }
 
 /// What the connections of one listener share.
@@ -68,6 +70,19 @@ impl Logins {
                 Arc::clone(&self.previous_image),
             ))
         })
+    }
+
+    /// The state for checking the password of a SCRAM user in `image`, without a listener.
+    pub(crate) fn begin_scram(&self, image: &Arc<ArcSwap<MetadataImage>>) -> Box<ConnectionLogin> {
+        let listener = Arc::clone(self.scram_only.get_or_init(|| {
+            let config = Arc::new(ListenerConfig::scram_only());
+            Arc::new(ListenerLogin { config, ..ListenerLogin::default() })
+        }));
+        Box::new(ConnectionLogin::new(
+            listener,
+            Arc::clone(image),
+            Arc::clone(&self.previous_image),
+        ))
     }
 
     /// What this node logs in with at the listener of this name on other nodes, if it uses SASL.

@@ -235,6 +235,7 @@ impl PartitionActor {
             Err(refused) => return ack.reply.send(Err(refused)),
         };
         self.cell.traffic.appended(&info);
+        self.cell.tail.note_append(&info);
         let effect =
             AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
         let AckPort { acks, deadline_ms, leader_epoch, reply } = ack;

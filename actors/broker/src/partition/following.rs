@@ -33,7 +33,8 @@ pub(crate) struct FollowerRead {
     /// The follower's log start offset; -1 if it does not report one.
     pub(crate) log_start: Offset,
     pub(crate) request: ReadRequest,
-    pub(crate) max_bytes: u32,
+    /// `None` if the response has no room for records, so that the log is not read for them.
+    pub(crate) max_bytes: Option<u32>,
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
@@ -141,6 +142,7 @@ impl Handler<FollowerRead> for PartitionActor {
             return reply.send(Err(refusal));
         }
         let (epoch, end) = (self.machine.leader_epoch(), request.fetch_offset);
+        let (checks_only, max_bytes) = (max_bytes.is_none(), max_bytes.unwrap_or(0));
         let leader_end = self.machine.bounds().log_end;
         let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end, leader_end };
         let checks_start =
@@ -167,7 +169,9 @@ impl Handler<FollowerRead> for PartitionActor {
         match self.machine.plan_read(&request) {
             Ok(plan) if plan.lookup || checks_start => {
                 let follower_start = if checks_start { log_start } else { Offset::NONE };
-                let plan = ReadPlan { is_follower: true, follower_start, ..plan };
+                let limit = if checks_only { plan.limit.min(end) } else { plan.limit };
+                let plan =
+                    ReadPlan { is_follower: true, follower_start, limit, checks_only, ..plan };
                 self.read_log(end, request.last_fetched_epoch, max_bytes, plan, reply);
             }
             _ => self.handle(Read { request, max_bytes, allows_follower: false, reply }, ctx),

@@ -45,7 +45,7 @@ async fn fetch(rig: &Rig, replica: BrokerId, offsets: std::ops::Range<i64>) -> R
         broker_epoch: Some(1),
         log_start: Offset(offsets.start),
         request: ReadRequest::at(Offset(offsets.end), Isolation::LogEnd),
-        max_bytes: 1 << 20,
+        max_bytes: Some(1 << 20),
         reply,
     };
     rig.partitions.send(&name(), read);
@@ -71,6 +71,34 @@ async fn list_as(
     };
     rig.partitions.send(&name(), list);
     response.await.map(|found| found.map(|it| it.offset))
+}
+
+#[test]
+fn a_fetch_without_room_for_records_commits_what_the_follower_has() {
+    run(async |rig| {
+        // The tail does not remember so many batches.
+        for _ in 0..20 {
+            rig.append(&name(), 1, batch(1)).await.expect("appended");
+        }
+        let report = async |end, last_fetched_epoch| {
+            let (reply, response) = ReplyPort::oneshot();
+            let request = ReadRequest::at(Offset(end), Isolation::LogEnd);
+            let read = FollowerRead {
+                replica: IN_SYNC,
+                broker_epoch: Some(1),
+                log_start: Offset::ZERO,
+                request: ReadRequest { last_fetched_epoch, ..request },
+                max_bytes: None,
+                reply,
+            };
+            rig.partitions.send(&name(), read);
+            response.await
+        };
+        let of_other_epoch = report(3, LeaderEpoch(1)).await;
+        assert!(of_other_epoch.ok().is_none_or(|it| it.diverging.is_some()));
+        assert!(report(2, LeaderEpoch(0)).await.expect("accepted").records.is_none());
+        until(async || rig.partitions.high_watermark(&name()) == Some(Offset(2))).await;
+    });
 }
 
 #[test]

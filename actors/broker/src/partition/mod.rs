@@ -77,7 +77,7 @@ use spec::PartitionCell;
 pub use spec::PartitionSpec;
 pub(crate) use spec::TopicSpec;
 pub(crate) use stalls::{BucketTask, Stalls};
-pub(crate) use tail::{Tail, TailRead};
+pub(crate) use tail::{Backlog, Tail, TailRead};
 pub(crate) use tier_handle::{
     FindRemoteOffset, RaiseTieredStart, ReadRemote, ReaderInbox, TierUsage, TierView, TieredLog,
 };

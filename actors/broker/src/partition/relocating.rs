@@ -113,6 +113,7 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
         // Uncommitted records are copied too: the future replica needs the whole log.
         let plan = ReadPlan {
             is_follower: false,
+            checks_only: false,
             follower_start: Offset::NONE,
             limit: bounds.log_end,
             high_watermark: bounds.high_watermark,

@@ -159,6 +159,7 @@ impl Partitions {
         let start = offsets.start;
         let plan = ReadPlan {
             is_follower: false,
+            checks_only: false,
             follower_start: Offset::NONE,
             limit: offsets.end,
             high_watermark: log.view.bounds.high_watermark,

@@ -7,7 +7,7 @@ use ottla_log::partition::{
     FetchConclusion, FetchContext, FetchSessions, FetchedState, SessionError, SessionKind,
     SessionRequest,
 };
-use ottla_runtime::{MemoryBudget, monotonic_ms, random};
+use ottla_runtime::{MemoryBudget, machine_memory, monotonic_ms, random};
 use parking_lot::Mutex;
 
 use super::follower_sessions::FollowerSessions;
@@ -15,9 +15,11 @@ use crate::throttle::{ReassignmentRate, Side, Throttle};
 
 const SHARDS: usize = 8;
 
-/// The memory budget for the requests of followers: enough for several to list 10,000 partitions
-/// each at once. Their records leave from the page cache, and do not count.
-const REPLICATION_MEMORY_BYTES: u64 = 64 << 20;
+/// The least memory budget for the requests of followers: enough for several to list 10,000
+/// partitions each at once. Their records leave from the page cache, and do not count.
+const REPLICATION_MEMORY_BYTES: usize = 64 << 20;
+/// A large machine gives that budget its memory divided by this.
+const REPLICATION_MEMORY_DIVISOR: usize = 128;
 
 /// Every incremental fetch session of the broker (KIP-227).
 pub struct FetchSessionCache {
@@ -43,13 +45,14 @@ impl FetchSessionCache {
             let number = |value: usize| i32::try_from(value).unwrap_or(0);
             Mutex::new(FetchSessions::new(slots, number(index), number(SHARDS)))
         };
+        let share = machine_memory().map_or(0, |memory| memory / REPLICATION_MEMORY_DIVISOR);
         Self {
             shards: (0..SHARDS).map(shard).collect(),
             random: Mutex::new(fastrand::Rng::with_seed(random())),
             followers: FollowerSessions::default(),
             throttle: Throttle::new(Side::Leader),
             reassignment_rate: ReassignmentRate::default(),
-            replication_memory: MemoryBudget::new(REPLICATION_MEMORY_BYTES),
+            replication_memory: MemoryBudget::new(share.max(REPLICATION_MEMORY_BYTES) as u64),
         }
     }
 

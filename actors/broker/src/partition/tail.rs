@@ -5,9 +5,10 @@
 //! Whatever this state cannot answer goes to the actor.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use ottla_log::partition::{ReadRequest, ReadView};
-use ottla_log::storage::{TailBatches, WrittenBatch};
+use ottla_log::partition::{ReadPlan, ReadRequest, ReadView};
+use ottla_log::storage::{AppendInfo, TailBatches, WrittenBatch};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
@@ -20,7 +21,18 @@ const MAX_FOLLOWERS: usize = 8;
 
 /// The published state of one partition, and the fetches that wait for it to change.
 #[derive(Default)]
-pub(crate) struct Tail(Mutex<State>);
+pub(crate) struct Tail {
+    state: Mutex<State>,
+    /// The bytes per offset in the latest appends as a leader, on the high side; 0 without any.
+    offset_bytes: AtomicU32,
+}
+
+/// The records that a read would start with, as far as is known without the log.
+pub(crate) struct Backlog {
+    pub(crate) plan: ReadPlan,
+    /// An estimate of the bytes up to the plan's limit, if there is one. It is never 0.
+    pub(crate) bytes: Option<u64>,
+}
 
 #[derive(Default)]
 struct State {
@@ -50,7 +62,7 @@ impl Tail {
         written: Option<(LeaderEpoch, WrittenBatch)>,
         woken: &mut Vec<Watcher>,
     ) {
-        let state = &mut *self.0.lock();
+        let state = &mut *self.state.lock();
         let before = std::mem::replace(&mut state.view, view);
         let continued = view.zip(before).filter(|(view, before)| view.continues(before));
         if continued.is_none() {
@@ -73,20 +85,37 @@ impl Tail {
         woken.extend(followers.map(|(_, watcher)| Watcher::Follower(watcher)));
     }
 
+    /// Learns the size of the partition's records from an append. A smaller size takes effect
+    /// slowly, so that transaction markers do not stand for the records between them.
+    pub(super) fn note_append(&self, info: &AppendInfo) {
+        let offsets = info.last_offset.0.abs_diff(info.first_offset.0) + 1;
+        let latest = u32::try_from(info.bytes.div_ceil(offsets)).unwrap_or(u32::MAX);
+        let before = self.offset_bytes.load(Ordering::Relaxed);
+        self.offset_bytes.store(latest.max(before - before / 16), Ordering::Relaxed);
+    }
+
+    /// What the local log has for a read; `None` if nothing, or if only the actor can tell.
+    pub(crate) fn backlog(&self, request: &ReadRequest, allows_follower: bool) -> Option<Backlog> {
+        let plan = self.view()?.plan(request, allows_follower)?;
+        let offsets = u64::try_from(plan.limit.0 - request.fetch_offset.0).ok()?;
+        let bytes = offsets.saturating_mul(self.offset_bytes.load(Ordering::Relaxed).into());
+        (offsets > 0).then_some(Backlog { plan, bytes: (bytes > 0).then_some(bytes) })
+    }
+
     /// Frees the copy of the newest batch.
     pub(super) fn drop_copy(&self) {
-        self.0.lock().batches.drop_copy();
+        self.state.lock().batches.drop_copy();
     }
 
     /// The partition's offsets and role; `None` while they are in doubt.
     pub(crate) fn view(&self) -> Option<ReadView> {
-        self.0.lock().view
+        self.state.lock().view
     }
 
     /// The result that the actor would give; `None` if only the actor knows it.
     pub(crate) fn read(&self, read: &TailRead) -> Option<ReadOutcome> {
         let TailRead { request, max_bytes, allows_follower, now_ms } = read;
-        let state = self.0.lock();
+        let state = self.state.lock();
         let view = state.view?;
         let plan = view.plan(request, *allows_follower)?;
         let (from, last_fetched) = (request.fetch_offset, request.last_fetched_epoch);
@@ -106,7 +135,7 @@ impl Tail {
     /// no removal. Returns false if only the partition's actor can watch.
     #[must_use]
     pub(crate) fn watch(&self, seen: Offset, watcher: FetchWatcher) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let Some(view) = state.view else { return false };
         if has_news(&view, seen, &watcher) {
             drop(state);
@@ -133,7 +162,7 @@ impl Tail {
         seen: &Range<Offset>,
         watcher: FollowerWatcher,
     ) -> Result<(), FollowerWatcher> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let is_caught_up = |view: ReadView| {
             view.is_leader && (view.bounds.log_start..view.bounds.log_end) == *seen
         };
@@ -149,7 +178,7 @@ impl Tail {
     /// The number of fetches that wait here.
     #[cfg(test)]
     pub(super) fn waiting_fetches(&self) -> usize {
-        let state = self.0.lock();
+        let state = self.state.lock();
         state.consumers.iter().filter(|(_, it)| it.wait.is_open()).count() + state.followers.len()
     }
 }

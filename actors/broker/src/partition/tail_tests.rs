@@ -154,7 +154,7 @@ fn finished_fetches_do_not_accumulate_in_an_idle_partition() {
         }
         let held = rig
             .partitions
-            .with_tail(spec("a", 0).topic_id, &a0(), |tail| tail.0.lock().consumers.len());
+            .with_tail(spec("a", 0).topic_id, &a0(), |tail| tail.state.lock().consumers.len());
         assert!(held.unwrap() <= 8, "{held:?} watchers");
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         woken.await.expect("the open fetch is kept");

@@ -5,6 +5,7 @@ mod login;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
 use std::{fmt, io};
 
 use actix::WeakAddr;
@@ -14,7 +15,7 @@ use ottla_runtime::{BASE_ALLOWANCE, Cores, MemoryPermit, RequestTicket, sleep, t
 use ottla_wire::codec::ApiKey;
 
 use super::frames::FrameError;
-use super::intake::Intake;
+use super::intake::{Intake, TURN_BYTES};
 use super::messages::{Adopt, Close, Closed, Drain, PendingInput};
 use super::outbox::{Outbox, PollEnd, RequestFailure};
 use super::quotas::ConnectionPermit;
@@ -37,6 +38,8 @@ const ROUNDS: usize = 8;
 /// stays on the core that accepted it: a short-lived connection is not worth waking another core
 /// for.
 const ASSIGN_CORE_AFTER: u32 = 8;
+/// How often a throttled connection checks whether its peer is still there.
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a connection closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +128,8 @@ pub(super) struct Connection {
     unsent: MemoryPermit,
     /// Whether bytes were read or written in this poll.
     progressed: bool,
+    /// The bytes that were read in this poll.
+    read_bytes: usize,
     /// Whether a request was started or a response was fully written in this poll.
     done: bool,
     /// Whether the peer has closed its sending side. It may still read, so all its responses are
@@ -194,6 +199,7 @@ impl Connection {
             outbox: parts.outbox,
             writer: Writer::new(parts.fit_send_buffer),
             progressed: false,
+            read_bytes: 0,
             done: false,
             read_closed: false,
             barrier: None,
@@ -215,6 +221,7 @@ impl Connection {
     fn poll_io(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         self.outbox.register(cx.waker());
         self.writer.begin_poll();
+        self.read_bytes = 0;
         for _ in 0..ROUNDS {
             let wrote_all = self.poll_replies(cx)?;
             self.check_established();
@@ -236,6 +243,9 @@ impl Connection {
                 }
                 self.end_poll(cx, false);
                 return Ok(());
+            }
+            if self.read_bytes >= TURN_BYTES {
+                break;
             }
         }
         // Yield to the other tasks on this core.
@@ -403,8 +413,9 @@ impl Connection {
             let is_idle = || self.outbox.in_flight() + self.writer.queue.len() == 0;
             match self.intake.poll_read(&self.transport, is_idle, cx) {
                 Poll::Ready(Ok(0)) => self.read_closed = true,
-                Poll::Ready(Ok(_)) => {
+                Poll::Ready(Ok(bytes)) => {
                     self.progressed = true;
+                    self.read_bytes += bytes;
                     started = true;
                     self.start_requests()?;
                     self.intake.compact();
@@ -461,10 +472,8 @@ impl Connection {
         if self.barrier.is_some_and(|number| self.outbox.has_response(number)) {
             self.barrier = None;
         }
-        if self.throttle.is_none()
-            && let Some(time) = self.info.throttle_time()
-        {
-            self.throttle = Some(Box::pin(sleep(time)));
+        if self.throttle.is_none() && self.info.throttle_time().is_some() {
+            self.throttle = Some(pause(&self.info, &self.transport));
         }
         self.barrier.is_none()
             && self.throttle.is_none()
@@ -482,6 +491,27 @@ impl Connection {
     fn in_flight(&self) -> usize {
         self.outbox.in_flight() + self.writer.queue.len()
     }
+}
+
+/// Waits for the end of the throttle time. A peer that hangs up meanwhile stops taking a share of
+/// its quotas, but the requests that it has sent still wait.
+#[cold]
+fn pause(
+    info: &Arc<ConnectionInfo>,
+    transport: &Arc<Transport>,
+) -> Pin<Box<dyn Future<Output = ()>>> {
+    let (info, transport) = (Arc::clone(info), Arc::clone(transport));
+    Box::pin(async move {
+        while let Some(time) = info.throttle_time() {
+            sleep(time.min(PEER_CHECK_INTERVAL)).await;
+            if time > PEER_CHECK_INTERVAL
+                && transport.has_hung_up()
+                && let Some(quotas) = &*info.quotas.lock()
+            {
+                quotas.leave();
+            }
+        }
+    })
 }
 
 impl Actor for Connection {

@@ -17,6 +17,7 @@ use super::first_batches::FirstBatches;
 use super::usage::Usage;
 use crate::access::TokenDigest;
 use crate::changes::ManualCommitLimiter;
+use crate::client_quotas::ClientQuotas;
 use crate::login::uses_sasl;
 
 /// A connection id, never reused within a process.
@@ -66,6 +67,8 @@ pub(crate) struct ConnectionInfo {
     embedded: OnceLock<EmbeddedClient>,
     /// What the ACLs have recently allowed the peer.
     pub(crate) grants: Mutex<GrantCache>,
+    /// The quotas of the latest request that looked them up.
+    pub(crate) quotas: Mutex<Option<Arc<ClientQuotas>>>,
     /// The first batches of producers that are not written yet.
     pub(crate) first_batches: Mutex<FirstBatches>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
@@ -84,6 +87,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) next_fetch_ms: AtomicU64,
     /// Whether the last consumer fetch returned no records.
     pub(crate) was_fetch_empty: AtomicBool,
+    /// The last pause after a fetch that had no memory to wait with; 0 after one with records.
+    pub(crate) fetch_backoff_ms: AtomicU64,
     /// Completed when the connection has closed and its last request has ended; or earlier, with
     /// `Some`, if the broker is the cause.
     pub(crate) on_close: Mutex<Option<ReplyPort<Option<()>>>>,
@@ -117,6 +122,7 @@ impl ConnectionInfo {
             principal: OnceLock::new(),
             embedded: OnceLock::new(),
             grants: Mutex::default(),
+            quotas: Mutex::default(),
             first_batches: Mutex::default(),
             budget: OnceLock::new(),
             node_token: OnceLock::new(),
@@ -126,6 +132,7 @@ impl ConnectionInfo {
             throttled_until_ms: AtomicU64::new(0),
             next_fetch_ms: AtomicU64::new(0),
             was_fetch_empty: AtomicBool::new(false),
+            fetch_backoff_ms: AtomicU64::new(0),
             on_close: Mutex::default(),
             extra_idle_ms: AtomicU64::new(0),
             set_by_hand: ManualCommitLimiter::default(),
@@ -211,7 +218,7 @@ impl ConnectionInfo {
         self.is_dismissed.load(Ordering::Relaxed)
     }
 
-    /// Keeps the connection from starting a request for `time_ms`, because a quota is exceeded.
+    /// Keeps the connection from starting a request for `time_ms`, as when a quota is exceeded.
     /// Returns by how many milliseconds that extends its pause.
     pub(crate) fn throttle(&self, time_ms: u32) -> u64 {
         let now_ms = monotonic_ms();

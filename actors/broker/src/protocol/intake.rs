@@ -13,6 +13,10 @@ use super::messages::PendingInput;
 use super::socket::ReadEnd;
 use super::transport::Transport;
 
+/// The bytes that a connection reads before the other connections of its thread get a turn. A small
+/// request then waits for a part of a bulk producer's request, instead of all that have arrived.
+pub(super) const TURN_BYTES: usize = 256 * 1024;
+
 /// The incoming frames of one connection, counted against the memory budget.
 ///
 /// Up to `BASE_ALLOWANCE` bytes are always read, so that short requests are served under any memory
@@ -67,14 +71,14 @@ impl Intake {
             readiness_cleared: false,
             has_just_read: false,
             max_frame,
-            max_read: usize::MAX,
+            max_read: TURN_BYTES,
         }
     }
 
     /// Limits frames and reads to about `bytes` until a peer has logged in; `None` lifts the limit.
     pub(super) fn restrict(&mut self, bytes: Option<usize>) {
         self.frames.limit = bytes.map_or(self.max_frame, |bytes| bytes.min(self.max_frame));
-        self.max_read = bytes.map_or(usize::MAX, |bytes| bytes.max(1));
+        self.max_read = bytes.map_or(TURN_BYTES, |bytes| bytes.clamp(1, TURN_BYTES));
     }
 
     /// Whether `error` is only due to [`Self::restrict`].

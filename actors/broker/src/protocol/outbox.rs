@@ -446,6 +446,12 @@ impl ReplySlot {
         ticket.and_then(RequestTicket::response_permit_mut).is_some_and(|memory| memory.has_grant())
     }
 
+    /// Whether the request may wait for a long time with the memory that it holds for its response.
+    pub(crate) fn may_idle(&mut self) -> bool {
+        let ticket = self.open.as_mut().map(|(_, ticket)| ticket);
+        ticket.and_then(RequestTicket::response_permit_mut).is_none_or(|memory| memory.may_idle())
+    }
+
     /// Keeps `memory` reserved from the budget until the response's last byte is written.
     pub(crate) fn charge(&mut self, memory: MemoryPermit) {
         if let Some((_, ticket)) = &mut self.open {

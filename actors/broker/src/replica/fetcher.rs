@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_client::{ClientError, SerialConnection};
 use ottla_config::Settings;
 use ottla_log::follower::{
-    Assignment, Conditions, FetchFailure, Fetched, FollowerConfig, FollowerEvent, FollowerMachine,
+    Conditions, FetchFailure, Fetched, FollowerConfig, FollowerEvent, FollowerMachine,
     FollowerOutput, LogCommand, PartitionId, ReplicaFetch,
 };
 use ottla_metadata::MetadataImage;
@@ -17,6 +17,7 @@ use ottla_runtime::{Cores, DeadlineDriver, ExitNotice, Join, now, tell};
 use ottla_wire::base::{BrokerId, Tick};
 use ottla_wire::codec::{ApiKey, WireError};
 
+use super::claims::{Change, Claims, Siblings};
 use crate::controller::ControllerHandle;
 use crate::interbroker::{ConnectError, Connector};
 use crate::partition::{Partitions, Replicate};
@@ -27,6 +28,11 @@ use crate::throttle::{ReassignmentRate, Throttle};
 
 /// The start of every replica fetcher's client id.
 pub(crate) const FETCHER_CLIENT_ID: &str = "ottla-replica-";
+
+/// The longest wait of a fetcher while a partition moves to it or away from it.
+const MOVE_POLL_MS: u32 = 10;
+/// How long a step may take, beyond the time that the leader may hold a fetch, before it is late.
+const STEP_MS: u64 = 500;
 
 /// Whether `replica.selector.class` lets consumers be redirected to followers (KIP-392).
 pub(crate) fn is_rack_aware(settings: &Settings) -> bool {
@@ -63,11 +69,13 @@ impl FetcherRequest for ListOffsetsRequest {
     }
 }
 
-/// Identifies a fetcher: its leader, and its index among the `num.replica.fetchers` of that leader.
+/// Identifies a fetcher: its leader, and its index among the fetchers of that leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct FetcherId {
     pub(super) leader: BrokerId,
-    pub(super) index: u32,
+    pub(super) index: usize,
+    /// Whether it is for replicas outside the ISR, whose large responses would delay the others.
+    pub(super) is_catch_up: bool,
 }
 
 /// The parts of a broker that a replica fetcher uses.
@@ -86,6 +94,7 @@ pub(super) struct FetcherHandles {
     pub(super) request_time: Arc<RequestTime>,
     pub(super) cores: Arc<Cores>,
     pub(super) leader_clocks: Arc<LeaderClocks>,
+    pub(super) siblings: Arc<Siblings>,
 }
 
 /// Sent by the replica manager to a replica fetcher: its partitions have changed.
@@ -94,8 +103,7 @@ pub(super) struct FetcherHandles {
 pub(super) struct AssignPartitions {
     /// Whether `changes` lists all of the fetcher's partitions.
     pub(super) is_complete: bool,
-    /// The new assignment of each partition; `None` removes it.
-    pub(super) changes: Vec<(PartitionId, Option<Assignment>)>,
+    pub(super) changes: Vec<(PartitionId, Change)>,
 }
 
 /// Sent by a replica fetcher to itself: every partition has replied to its `Replicate`.
@@ -112,6 +120,9 @@ pub(super) struct ReplicaFetcher {
     id: FetcherId,
     handles: FetcherHandles,
     machine: FollowerMachine,
+    claims: Claims,
+    /// The time after which a request to the leader is late.
+    request_ms: u64,
     out: Vec<FollowerOutput>,
     /// The connection to the leader; a request in flight holds it.
     connection: Option<Box<SerialConnection>>,
@@ -132,8 +143,11 @@ impl ReplicaFetcher {
             response_max_bytes: unsigned(settings.replica_fetch_response_max_bytes),
             serves_consumers: is_rack_aware(settings),
         });
+        let request_ms = u64::from(unsigned(settings.replica_fetch_wait_max_ms)) + STEP_MS;
         Self {
             id,
+            claims: Claims::new(id, Arc::clone(&handles.siblings), request_ms),
+            request_ms,
             handles,
             machine,
             out: Vec::new(),
@@ -146,20 +160,28 @@ impl ReplicaFetcher {
 
     /// Executes the outputs of the last input, and then those of the machine's next step.
     fn run(&mut self, tick: Tick, ctx: &mut Context<Self>) {
+        let now_ms = tick.monotonic_ms;
         // The first outputs may count against the throttle, on which the next step depends.
-        self.execute(ctx);
+        self.execute(now_ms, ctx);
         // The conditions matter only for a new step.
-        let conditions =
-            if self.machine.is_idle() { self.conditions() } else { Conditions::default() };
+        let mut conditions = Conditions::default();
+        if self.machine.is_idle() {
+            self.claims.set_due(None);
+            self.claims.settle(now_ms, |id, assignment| self.machine.on_assignment(id, assignment));
+            conditions = self.conditions(now_ms);
+        }
         self.machine.poll(tick, conditions, &mut self.out);
-        self.execute(ctx);
-        self.deadlines.arm(ctx, self.machine.next_deadline(), |fetcher, ctx| {
+        self.execute(now_ms, ctx);
+        let awaits_sibling = self.claims.has_changes() && self.machine.is_idle();
+        let settle_ms = awaits_sibling.then_some(now_ms + u64::from(MOVE_POLL_MS));
+        let deadline = self.machine.next_deadline().into_iter().chain(settle_ms).min();
+        self.deadlines.arm(ctx, deadline, |fetcher, ctx| {
             fetcher.deadlines.fired();
             fetcher.run(now(), ctx);
         });
     }
 
-    fn conditions(&self) -> Conditions {
+    fn conditions(&self, now_ms: u64) -> Conditions {
         let FetcherHandles { broker_id, image, controller, throttle, .. } = &self.handles;
         let image = image.load();
         let registration = controller.cluster().and_then(|it| it.own_registration(&image));
@@ -172,15 +194,21 @@ impl ReplicaFetcher {
             broker_epoch: registration.filter(|it| !it.fenced).map(|it| it.epoch),
             throttle_pause_ms: pause.map(millis),
             rate_pause_ms: rate_pause.map(millis),
+            max_wait_ms: self.claims.has_changes().then_some(MOVE_POLL_MS),
+            is_paused: self.claims.is_any_overdue(now_ms),
         }
     }
 
-    fn execute(&mut self, ctx: &mut Context<Self>) {
+    fn execute(&mut self, now_ms: u64, ctx: &mut Context<Self>) {
         let mut outputs = std::mem::take(&mut self.out);
         for output in outputs.drain(..) {
             match output {
-                FollowerOutput::Fetch(request) => self.call(request, ctx, Self::on_fetched),
+                FollowerOutput::Fetch(request) => {
+                    self.claims.set_due(Some(now_ms + self.request_ms));
+                    self.call(request, ctx, Self::on_fetched);
+                }
                 FollowerOutput::ListOffsets(request) => {
+                    self.claims.set_due(Some(now_ms + self.request_ms));
                     self.call(request, ctx, |fetcher, tick, response| {
                         fetcher.machine.on_listed(tick, &response, &mut fetcher.out);
                     });
@@ -193,7 +221,10 @@ impl ReplicaFetcher {
                         fetcher.run(now(), ctx);
                     }));
                 }
-                FollowerOutput::Apply(commands) => self.replicate(commands, ctx),
+                FollowerOutput::Apply(commands) => {
+                    self.claims.set_due(Some(now_ms + STEP_MS));
+                    self.replicate(commands, ctx);
+                }
                 FollowerOutput::Disconnect => self.connection = None,
                 FollowerOutput::CountThrottled(bytes) => {
                     let FetcherHandles { broker_id, image, throttle, .. } = &self.handles;
@@ -288,13 +319,14 @@ impl Handler<AssignPartitions> for ReplicaFetcher {
     type Result = ();
 
     fn handle(&mut self, message: AssignPartitions, ctx: &mut Context<Self>) {
+        let tick = now();
         if message.is_complete {
-            self.machine.on_unassign_all();
+            self.claims.on_remove_all(tick.monotonic_ms);
         }
-        for (id, assignment) in message.changes {
-            self.machine.on_assignment(id, assignment);
+        for (id, change) in message.changes {
+            self.claims.on_change(tick.monotonic_ms, id, change);
         }
-        self.run(now(), ctx);
+        self.run(tick, ctx);
     }
 }
 
@@ -323,7 +355,8 @@ async fn connect(
 ) -> Result<SerialConnection, FetchFailure> {
     // A broker keeps one fetch session per follower and client id. With the leader in the id, a
     // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
-    let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);
+    let kind = if id.is_catch_up { "-catch-up" } else { "" };
+    let client_id = format!("{FETCHER_CLIENT_ID}{}-{}{kind}", id.index, id.leader);
     let connector = Connector::new(&handles.settings, &handles.image, &handles.controller);
     connector.connect(broker, &client_id).await.map_err(|error| match error {
         ConnectError::Client(error) => failure(error),

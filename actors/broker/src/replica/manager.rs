@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
@@ -10,11 +11,12 @@ use futures_util::future::join_all;
 use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
-use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels};
+use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels, run_later};
 use ottla_wire::base::{BrokerId, Offset};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
+use super::layout::MAX_THREADS_WITHOUT_SPREAD;
 use super::log_reports::LogReporter;
 use super::merge::Merger;
 use super::placement::{LostDirs, Placement};
@@ -36,6 +38,9 @@ use crate::transaction::TransactionsHandle;
 /// How many partitions are started before the core serves its other actors. That also lets worker
 /// threads open the first logs meanwhile.
 const STARTS_PER_TURN: usize = 128;
+
+/// How often the number of replica fetchers is adapted to the load.
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of a broker that the replica manager uses, or hands to the actors that it starts.
 #[derive(Clone)]
@@ -140,12 +145,12 @@ impl ReplicaManager {
         Self {
             reporter: LogReporter::new(&handles),
             merger: Merger::new(Arc::clone(&handles)),
+            assignments: Assignments::new(&handles),
             handles,
             applied: None,
             accepts_delta: false,
             must_reconcile: false,
             has_withheld: false,
-            assignments: Assignments::default(),
             _exit_notice: exit_notice,
         }
     }
@@ -211,6 +216,13 @@ impl ReplicaManager {
         }
     }
 
+    /// Like the mailbox, this timer is paused while an image is applied, so that fetchers receive
+    /// their changes in order.
+    fn follow_load(&mut self, ctx: &mut Context<Self>) {
+        run_later(ctx, LOAD_CHECK_INTERVAL, Self::follow_load);
+        self.assignments.follow_load(&self.handles).send(&self.handles);
+    }
+
     /// Applies the dynamic broker settings.
     fn reconfigure(&self, image: &MetadataImage, delta: Option<&ImageDelta>) {
         let changed = |delta: &ImageDelta| {
@@ -250,6 +262,9 @@ impl Actor for ReplicaManager {
     /// A restarted manager does not know how far its predecessor got.
     fn started(&mut self, ctx: &mut Self::Context) {
         self.handles.fetchers.set_manager(ctx.address());
+        if self.handles.supervisor.cores().count() > MAX_THREADS_WITHOUT_SPREAD {
+            run_later(ctx, LOAD_CHECK_INTERVAL, Self::follow_load);
+        }
         let image = self.handles.image.load_full();
         if image.offset() > Offset::ZERO {
             let (done, _) = ReplyPort::oneshot();

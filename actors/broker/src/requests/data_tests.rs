@@ -402,6 +402,30 @@ fn only_the_first_batch_may_exceed_the_fetch_limit() {
 }
 
 #[test]
+fn partitions_without_room_report_their_offsets_and_get_their_turn() {
+    with_broker(|mut client, topic| async move {
+        // The tails do not remember so many batches.
+        for turn in 0..60 {
+            client.produce(9, &topic, turn % 3).await;
+        }
+        let size = i32::try_from(batch(2).len()).unwrap();
+        let full = fetch(12, &topic, &[(0, 0), (1, 0), (2, 0)]).with_max_bytes(2 * size);
+        let opened = client.fetch(12, &full.with_session_epoch(0)).await;
+        let ends =
+            opened.responses[0].partitions.iter().map(|it| (it.error_code, it.high_watermark));
+        assert_eq!((ends.collect::<Vec<_>>(), offsets(&opened)), (vec![(0, 40); 3], vec![0, 2]));
+        let next =
+            fetch(12, &topic, &[]).with_max_bytes(2 * size).with_session_id(opened.session_id);
+        let mut served = Vec::new();
+        for epoch in 1..=4 {
+            let response = client.fetch(12, &next.clone().with_session_epoch(epoch)).await;
+            served.extend(response.responses[0].partitions.iter().map(|it| it.partition_index));
+        }
+        assert_eq!(served, [0, 1, 2, 0]);
+    });
+}
+
+#[test]
 fn a_fetch_session_returns_only_changes() {
     with_broker(|mut client, topic| async move {
         let full = fetch(13, &topic, &[(0, 0), (1, 0), (2, 0)]).with_session_epoch(0);

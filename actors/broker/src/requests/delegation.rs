@@ -5,7 +5,7 @@
 //! because an earlier release ignores it and would go on serving the node.
 //!
 //! The field is text: the engine's run, then, unless access is full, the client's address or a
-//! dash, and the principal. Spaces separate them.
+//! dash, and the principal with its groups. Spaces separate them.
 
 use std::time::Duration;
 
@@ -29,8 +29,11 @@ pub(crate) async fn request(
 ) -> Result<bool, ClientError> {
     let EmbeddedClient { principal, run, host } = client;
     let host = host.map_or("-".to_owned(), |host| host.to_string());
-    let field =
-        if principal.is_node() { run.to_string() } else { format!("{run} {host} {principal}") };
+    let field = if principal.is_node() {
+        run.to_string()
+    } else {
+        format!("{run} {host} {}", principal.encode())
+    };
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("ottla"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
@@ -59,8 +62,8 @@ fn parse(field: &[u8]) -> Option<EmbeddedClient> {
     let text = str::from_utf8(field).ok()?;
     let (run, host, principal) = match text.splitn(3, ' ').collect::<Vec<_>>()[..] {
         [run] => (run, None, Principal::ANONYMOUS.into_node()),
-        [run, "-", principal] => (run, None, Principal::parse(principal)?),
-        [run, host, principal] => (run, Some(host.parse().ok()?), Principal::parse(principal)?),
+        [run, "-", principal] => (run, None, Principal::decode(principal)?),
+        [run, host, principal] => (run, Some(host.parse().ok()?), Principal::decode(principal)?),
         _ => return None,
     };
     Some(EmbeddedClient { principal, run: EngineRun::of(run)?, host })

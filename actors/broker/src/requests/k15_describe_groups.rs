@@ -10,7 +10,6 @@
 
 use std::sync::Arc;
 
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, consumer_group_describe_response as consumer,
@@ -22,7 +21,6 @@ use ottla_wire::codec::text;
 use ottla_wire::messages::consumer_protocol::{Assignment, Subscription, TopicPartitions};
 use ottla_wire::messages::prefixed;
 
-use super::k69_consumer_group_describe::has_hidden_topic;
 use super::{Request, group_call};
 
 /// Queries the coordinator of each group. Kafka repeats the description of a group that is named
@@ -53,25 +51,27 @@ async fn serve(request: Request, body: DescribeGroupsRequest) {
     request.respond(&response);
 }
 
-/// Describes a consumer group in the terms of the classic protocol.
+/// Describes a consumer group in the terms of the classic protocol. The topics that the client may
+/// not describe are left out, because clients fail the whole call for the error of one group.
 fn as_classic_group(request: &Request, group: consumer::DescribedGroup) -> DescribedGroup {
-    let described = DescribedGroup::default().with_group_id(group.group_id.clone());
-    if has_hidden_topic(request, &group) {
-        return described.with_error_code(ResponseError::TopicAuthorizationFailed.code());
-    }
     let state = match group.group_state.as_str() {
         "Assigning" => "PreparingRebalance",
         "Reconciling" => "CompletingRebalance",
         same => same,
     };
-    described
+    let members = group.members.into_iter().map(|member| as_classic_member(request, member));
+    DescribedGroup::default()
+        .with_group_id(group.group_id)
         .with_group_state(text(state))
         .with_protocol_type(text("consumer"))
         .with_protocol_data(group.assignor_name)
-        .with_members(group.members.into_iter().map(as_classic_member).collect())
+        .with_members(members.collect())
 }
 
-fn as_classic_member(member: consumer::Member) -> DescribedGroupMember {
+fn as_classic_member(request: &Request, mut member: consumer::Member) -> DescribedGroupMember {
+    let is_visible = |name: &str| request.is_authorized(Resource::topic(name));
+    member.subscribed_topic_names.retain(|name| is_visible(name));
+    member.assignment.topic_partitions.retain(|it| is_visible(&it.topic_name));
     let topics = member.subscribed_topic_names.iter().map(|name| name.as_str().into());
     let subscription = Subscription { topics: topics.collect(), ..Subscription::default() };
     let assigned = member.assignment.topic_partitions.into_iter().map(|it| TopicPartitions {

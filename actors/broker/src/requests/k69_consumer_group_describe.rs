@@ -54,7 +54,7 @@ async fn serve(request: Request, body: ConsumerGroupDescribeRequest) {
     request.respond(&response);
 }
 
-pub(super) fn has_hidden_topic(request: &Request, group: &DescribedGroup) -> bool {
+fn has_hidden_topic(request: &Request, group: &DescribedGroup) -> bool {
     let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
     let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
     let names: HashSet<&str> = topics.map(|topic| topic.topic_name.as_str()).collect();

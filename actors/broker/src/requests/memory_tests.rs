@@ -153,6 +153,38 @@ fn a_large_follower_fetch_is_served_while_clients_hold_all_memory() {
 }
 
 #[test]
+fn idle_fetches_of_many_partitions_make_nobody_queue_for_memory() {
+    let settings = [("queued.max.request.bytes", "1048576"), ("socket.request.max.bytes", "65536")];
+    with_internals(&settings, |internals, mut client, _| async move {
+        let wide = Topic { name: "wide", id: client.create("wide", 130).await };
+        let from: Vec<_> = (0..130).map(|partition| (partition, 0)).collect();
+        let is_ready =
+            |it: &FetchResponse| it.responses[0].partitions.iter().all(|it| it.error_code == 0);
+        while !is_ready(&client.fetch(12, &fetch(12, &wide, &from)).await) {}
+        let (budget, idle) =
+            (&internals.node.budget, fetch(12, &wide, &from).with_max_wait_ms(600_000));
+        // Five fetches fit into the part of the budget that may idle.
+        let mut waiting = Vec::new();
+        for count in 1..=5 {
+            let mut consumer = internals.client().await;
+            consumer.send(ApiKey::Fetch, 12, &idle).await;
+            until(async || budget.used() >= count * 130 * 512).await;
+            waiting.push(consumer);
+        }
+        // A further one is answered without a wait, and gets its records from a later fetch.
+        for _ in 0..3 {
+            assert!(offsets(&client.fetch(12, &idle).await).is_empty());
+        }
+        assert!(budget.has_capacity(0));
+        assert_eq!(client.produce(9, &wide, 7).await, (0, 0));
+        assert_eq!(offsets(&client.fetch(12, &idle).await), [0]);
+        for mut consumer in waiting {
+            assert_eq!(offsets(&consumer.receive(ApiKey::Fetch, 12).await), [0]);
+        }
+    });
+}
+
+#[test]
 fn only_a_peer_that_may_replicate_gets_the_replication_budget() {
     let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;";
     let sasl = [

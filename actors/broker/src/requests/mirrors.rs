@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_metadata::ApiError;
-use ottla_metadata::acl::Operation;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::mirror::{AdoptAction, MirrorRequest};
 use ottla_mirror::MirrorResponse;
 
@@ -46,7 +46,12 @@ async fn execute(request: &Request, body: MirrorRequest) -> Result<MirrorRespons
         };
         return Ok(MirrorResponse::Truncated(replicas));
     }
-    let response = node.mirror_control.call(body.clone()).await?;
+    let mut response = node.mirror_control.call(body.clone()).await?;
+    if let MirrorResponse::Plan(plan) = &mut response {
+        for obstacle in plan.acl_obstacles.iter_mut().flatten() {
+            obstacle.topics.retain(|it| request.may(Operation::Describe, Resource::topic(it)));
+        }
+    }
     if !matches!(&response, MirrorResponse::Promotion(it) if !it.waiting_for.is_empty()) {
         audit(request, &body);
     }

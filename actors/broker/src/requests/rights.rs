@@ -1,11 +1,14 @@
 //! The rights that a request needs, which are a column of the handler table, and their checks.
 //!
 //! Rights come before existence, so a hidden name and an absent one get the same response. Without
-//! an authorizer every check succeeds at once.
+//! an authorizer every check succeeds at once, but a debug build still looks up its right. So any
+//! test of a handler shows a check that its row lacks.
 
 use kafka_protocol::error::ResponseError;
 use ottla_metadata::acl::{Grant, Operation, Resource, ResourceKind, Subject, Verdict};
 use ottla_metadata::{MetadataImage, TopicImage};
+use ottla_wire::base::Bug;
+use ottla_wire::codec::ApiKey;
 
 use super::{Handler, Request};
 use crate::access::{AccessControl, Attempt, has_broker_without_token};
@@ -69,7 +72,19 @@ impl Request {
             Rights::Each(rights) => rights.iter().find(|right| right.kind == kind),
             Rights::None | Rights::Cluster { .. } => None,
         };
+        let is_dropped = Bug::RowLacksRight.is_planted()
+            && (self.header.api_key, kind) == (ApiKey::DescribeGroups, ResourceKind::Topic);
+        let listed = listed.filter(|_| !is_dropped);
         listed.expect("the table lists every type of resource that a handler checks").operation
+    }
+
+    /// The authorizer for a check of the listed right on this type of resource, if there is one.
+    #[inline]
+    fn authorizer_for(&self, kind: ResourceKind) -> Option<&AccessControl> {
+        if cfg!(debug_assertions) {
+            self.listed_operation(kind);
+        }
+        self.node.access.as_ref()
     }
 
     /// Checks the right that the table lists for `resource`, and logs a denial.
@@ -78,7 +93,7 @@ impl Request {
     /// The code for denied access to this type of resource.
     #[inline]
     pub(super) fn authorize(&self, resource: Resource<'_>) -> Result<(), ResponseError> {
-        if self.node.access.is_none() {
+        if self.authorizer_for(resource.kind).is_none() {
             return Ok(());
         }
         self.check(self.listed_operation(resource.kind), resource)
@@ -92,7 +107,7 @@ impl Request {
         image: &MetadataImage,
         topic: &TopicImage,
     ) -> Result<(), ResponseError> {
-        let Some(control) = &self.node.access else { return Ok(()) };
+        let Some(control) = self.authorizer_for(ResourceKind::Topic) else { return Ok(()) };
         let (operation, resource) =
             (self.listed_operation(ResourceKind::Topic), Resource::topic(&topic.name));
         let (grant, mut grants) =
@@ -110,7 +125,8 @@ impl Request {
 
     /// Like [`Self::authorize`] without the log line: for listings, and for alternatives.
     pub(super) fn is_authorized(&self, resource: Resource<'_>) -> bool {
-        self.node.access.is_none() || self.may(self.listed_operation(resource.kind), resource)
+        self.authorizer_for(resource.kind).is_none()
+            || self.may(self.listed_operation(resource.kind), resource)
     }
 
     /// Checks an operation that only some requests of the API need, and logs a denial.

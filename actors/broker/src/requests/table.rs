@@ -125,7 +125,7 @@ static TABLE: &[Entry] = &[
     row(ApiKey::SyncGroup, Each(&[group(Read)]), Cost::Flat, k14_sync_group::handle),
     row(
         ApiKey::DescribeGroups,
-        Each(&[group(Describe)]),
+        Each(&[group(Describe), topic(Describe)]),
         Cost::per_field::<wire::DescribeGroupsRequest>(96),
         k15_describe_groups::handle,
     ),

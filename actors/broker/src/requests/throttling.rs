@@ -1,8 +1,8 @@
 //! Charges requests to their client's quotas (KIP-219).
 //!
-//! A request over the quota is still served, though a fetch gets no records. Its response carries
-//! the time that the client must pause, and the connection starts no request during that time,
-//! whether the client pauses or not.
+//! A request over the quota is still served, except that a fetch or a mutation must wait for its
+//! connection's turn. The response carries the time that the client must pause, and the connection
+//! starts no request during that time, whether the client pauses or not.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -48,13 +48,16 @@ impl QuotaCache {
         cached.take_if(|it| it.may_be_replication != may_be_replication);
         let cached = cached.get_or_insert_with(|| {
             let user = request.session.principal().name();
-            let quotas = node.quota_buckets.of_client(&node.settings, &image, user, client_id);
-            let quotas = match may_be_replication {
-                true => quotas.map(|quotas| quotas.without(QuotaKind::Request)),
-                false => quotas,
+            let mut latest = request.session.quotas.lock();
+            let buckets = &node.quota_buckets;
+            let quotas =
+                buckets.of_client(&node.settings, &image, user, client_id, latest.as_deref());
+            *latest = match may_be_replication {
+                true => quotas.map(|quotas| Arc::new(quotas.without(QuotaKind::Request))),
+                false => quotas.map(Arc::new),
             };
             let (source, client_id) = (Arc::clone(image.quotas()), client_id.to_owned());
-            Cached { source, client_id, may_be_replication, quotas: quotas.map(Arc::new) }
+            Cached { source, client_id, may_be_replication, quotas: latest.clone() }
         });
         cached.quotas.clone()
     }
@@ -80,8 +83,8 @@ impl Request {
         }
     }
 
-    /// Charges `amount`, and pauses the connection until neither this quota nor the request quota
-    /// is exceeded. Returns the throttle time for the response, in milliseconds.
+    /// Charges `amount`, and pauses the connection for as long as this quota or the request quota
+    /// demands. Returns the throttle time for the response, in milliseconds.
     #[inline]
     pub(super) fn throttle(&self, kind: QuotaKind, amount: f64) -> i32 {
         let Some(quotas) = &self.quotas else { return 0 };
@@ -98,13 +101,13 @@ impl Request {
     /// The most record bytes for a fetch response, so that a consumer is throttled often and
     /// briefly instead of once and for long.
     pub(super) fn max_fetch_bytes(&self) -> i32 {
-        let burst = self.quotas.as_ref().and_then(|quotas| quotas.burst(QuotaKind::Fetch));
-        burst.map_or(i32::MAX, |bytes| bytes as i32)
+        let portion = self.quotas.as_ref().and_then(|quotas| quotas.portion(QuotaKind::Fetch));
+        portion.map_or(i32::MAX, |bytes| (bytes as i32).max(1))
     }
 
-    /// Whether the consumer has yet to wait for records that it has fetched, on any connection.
+    /// Whether the consumer gets no records this time, because it has yet to wait for its turn.
     pub(super) fn exceeds_fetch_quota(&self) -> bool {
-        self.quotas.as_ref().is_some_and(|quotas| quotas.charge(QuotaKind::Fetch, 0.0) > 0)
+        self.quotas.as_ref().is_some_and(|quotas| !quotas.admit(QuotaKind::Fetch))
     }
 
     /// Writes the time that the request quota calls for into an encoded response, unless the
@@ -215,7 +218,7 @@ impl Mutations {
         let amount = partitions.min(ottla_metadata::MAX_PARTITIONS_PER_REQUEST) as f64;
         match self.excess {
             Excess::Pause => self.time_ms = request.throttle(QuotaKind::Mutation, amount),
-            _ if quotas.charge(QuotaKind::Mutation, 0.0) == 0 => {
+            _ if quotas.admit(QuotaKind::Mutation) => {
                 quotas.charge(QuotaKind::Mutation, amount);
             }
             Excess::RejectAndPause => {

@@ -148,6 +148,7 @@ impl Slot {
     /// empty scratch buffer.
     fn write(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
         self.single_write_ms = (self.inbox.len() == 1).then_some(now.monotonic_ms);
+        self.log.forget_replicated(self.high_watermark.get());
         match self.inbox.len() {
             1 => self.write_one(now),
             _ => self.write_together(now, outcomes),
@@ -221,9 +222,6 @@ impl Slot {
         written: &mut Written,
     ) -> LogAppended {
         written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
-        if outcome.as_ref().is_ok_and(|(info, _)| info.transactions.completed.is_some()) {
-            self.log.forget_replicated(self.high_watermark.get());
-        }
         let batch =
             outcome.as_mut().ok().and_then(|(info, copy)| self.log.locate(now, info, copy.take()));
         let result = outcome.map(|(info, _)| info).map_err(|error| rejection(error, self));

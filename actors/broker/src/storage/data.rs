@@ -1,4 +1,4 @@
-//! Reads and offset lookups.
+//! Reads, and the queries that need no worker thread.
 
 use actix::{Context, Handler};
 use ottla_log::partition::PartitionError;
@@ -7,10 +7,7 @@ use ottla_runtime::now;
 use ottla_wire::base::Offset;
 
 use super::events::LogStartMoved;
-use super::messages::{
-    FindBoundaries, FindEpochEnd, FindOffset, Job, ListLogs, ListProducers, LogSize, MoveLogStart,
-    ReadLog,
-};
+use super::messages::{FindEpochEnd, Job, ListLogs, ListProducers, LogSize, MoveLogStart, ReadLog};
 use super::ops::{LogOp, Wait};
 use super::replies::{ProducerInfo, ReadOutcome};
 use super::slot::Slot;
@@ -31,6 +28,9 @@ impl Handler<ReadLog> for StorageActor {
 impl StorageActor {
     /// Reads once the data is in memory; a worker thread does the waiting for the disk.
     pub(super) fn read_when_warm(&mut self, msg: ReadLog) {
+        if msg.plan.checks_only {
+            return self.read(msg, None);
+        }
         let Some((mut msg, loaded)) = self.read_ahead.claim(msg) else { return };
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         if let Some(range) = loaded
@@ -77,7 +77,9 @@ impl StorageActor {
                 log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)?;
             if let LogRead::Records(slice) = &mut read {
                 log.check_follower_start(now(), msg.plan.follower_start)?;
-                self.verifier.check(now(), log, msg.start, slice, risk)?;
+                if !msg.plan.checks_only {
+                    self.verifier.check(now(), log, msg.start, slice, risk)?;
+                }
             }
             Ok(read)
         };
@@ -204,64 +206,6 @@ impl StorageActor {
         self.queue_scan(log, error);
         self.check_health();
         PartitionError::StorageError
-    }
-}
-
-impl Handler<FindOffset> for StorageActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: FindOffset, _: &mut Context<Self>) {
-        self.submit(msg.log, LogOp::FindOffset(msg));
-    }
-}
-
-impl StorageActor {
-    pub(super) fn find(&mut self, msg: FindOffset) {
-        let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        let found = slot.log.find_offset(msg.query);
-        self.handles.used(msg.log, &mut self.slots);
-        match found {
-            Ok(found) => {
-                let earliest = found.filter(|found| found.timestamp < 0);
-                let visible = found.filter(|found| found.offset < msg.limit);
-                msg.reply.send(Ok(visible.or(earliest)));
-            }
-            Err(error) => {
-                let Some(msg) = self.defer_for_scan(msg.log, &error, msg) else { return };
-                let refusal = self.read_failed(msg.log, error);
-                msg.reply.send(Err(refusal));
-            }
-        }
-    }
-}
-
-impl Handler<FindBoundaries> for StorageActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: FindBoundaries, _: &mut Context<Self>) {
-        self.submit(msg.log, LogOp::FindBoundaries(msg));
-    }
-}
-
-impl StorageActor {
-    pub(super) fn find_boundaries(&mut self, msg: FindBoundaries) {
-        let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        let log = slot.log.log();
-        let found = match msg.before {
-            Some(time) => log.boundaries_before(time, msg.max_count, ottla_runtime::now().wall_ms),
-            None => Ok(vec![log.log_start_offset(); msg.max_count.min(1)]),
-        };
-        match found {
-            Ok(mut offsets) => {
-                offsets.iter_mut().for_each(|offset| *offset = msg.limit.min(*offset));
-                offsets.dedup();
-                msg.reply.send(Ok(offsets));
-            }
-            Err(error) => {
-                let refusal = self.read_failed(msg.log, error);
-                msg.reply.send(Err(refusal));
-            }
-        }
     }
 }
 

@@ -219,9 +219,10 @@ impl StorageDir {
         self.offloaded.await_return(partition).await;
     }
 
-    /// A count that rises while offloaded writes complete; `None` while there are none.
+    /// A count that rises while offloaded work completes or gets through more bytes; `None` while
+    /// there is none.
     pub(crate) fn offload_progress(&self) -> Option<u64> {
-        self.offloaded.progress()
+        self.offloaded.progress().map(|returns| returns + self.log_dir.health().progress_bytes())
     }
 
     /// The slow-disk detector.

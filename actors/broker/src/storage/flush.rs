@@ -91,6 +91,7 @@ impl StorageActor {
                 slot.flush_again |= !slot.is_synced(upto);
                 self.sweep.touched(id, slot);
                 self.release_synced(id);
+                self.checkpoint_synced(id);
             }
             Err(error) => {
                 tracing::error!(partition = %slot.log.log().partition(), %error, "fsync failed");

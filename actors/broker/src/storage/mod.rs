@@ -18,6 +18,7 @@
 //! cannot serve now.
 
 mod append;
+mod checkpoint;
 mod cleaning;
 mod commit_evidence;
 mod corruption;
@@ -36,6 +37,7 @@ mod jobs;
 mod leader_clocks;
 mod lifecycle;
 mod listing;
+mod lookup;
 pub mod messages;
 mod offload;
 mod ops;
@@ -106,6 +108,7 @@ pub(crate) struct StorageActor {
     /// The logs being opened whose partition has since died and been stopped.
     evicted: HashMap<TopicPartition, Evict>,
     jobs: Jobs,
+    steps: lookup::Steps,
     handles: handles::Handles,
     sweep: sweep::Sweep,
     /// The logs that most recently moved to other directories, with their partition actors. Work
@@ -144,6 +147,7 @@ impl StorageActor {
             opening: HashMap::default(),
             evicted: HashMap::default(),
             jobs: Jobs::new(options.recovery_threads, running_jobs),
+            steps: lookup::Steps::default(),
             handles: handles::Handles::new(options.open_files),
             sweep: sweep::Sweep::new(),
             moved: VecDeque::new(),

@@ -19,7 +19,9 @@ use super::append::Written;
 use super::events::LogOwner;
 use super::follow::{FollowLog, Followed};
 use super::in_doubt::FindInDoubt;
+use super::lookup::{LookedUp, Lookup};
 use super::messages::{HighWatermark, Job, LogId, LogSize};
+use super::ops::LogOp;
 use super::repair::{Install, Installed};
 use super::slot::Slot;
 use super::swap::PendingSwap;
@@ -83,10 +85,14 @@ impl Offloaded {
 pub(super) enum OffloadTask {
     /// Write all queued appends.
     Write,
-    /// Apply time and size retention.
+    /// Take a step of retention.
     Retain,
+    /// Take a step of a lookup by time.
+    LookUp(Lookup),
     /// Roll the active segment for compaction.
     Roll,
+    /// Write the producer snapshot of a checkpoint.
+    Checkpoint,
     /// Apply a follower action.
     Follow(Box<FollowLog>),
     /// Give up the pending batches of a log that leads without them. With a leader epoch, also
@@ -107,8 +113,11 @@ pub(super) enum OffloadTask {
 /// The result of an offloaded task.
 pub(super) enum OffloadResult {
     Written(Written),
-    Retained(Result<(), StorageError>),
+    /// Whether another step of retention is due.
+    Retained(Result<bool, StorageError>),
+    LookedUp(Box<LookedUp>),
     Rolled(Result<bool, StorageError>),
+    CheckpointBegun(Result<(), StorageError>),
     Followed(Box<Followed>),
     Recovered(Result<(), StorageError>),
     Searched(Result<(), StorageError>),
@@ -160,7 +169,10 @@ impl OffloadJob {
         let syncs = match &task {
             OffloadTask::Write => self.slot.has_queued_abort(),
             OffloadTask::Follow(message) => self.slot.may_sync(message),
-            OffloadTask::FinishRecovery(_)
+            OffloadTask::Checkpoint
+            | OffloadTask::Retain
+            | OffloadTask::LookUp(_)
+            | OffloadTask::FinishRecovery(_)
             | OffloadTask::RestartAtTieredEnd(_)
             | OffloadTask::FindInDoubt(_) => true,
             _ => false,
@@ -169,7 +181,14 @@ impl OffloadJob {
         let done = without_blocking(|| match task {
             OffloadTask::Write => OffloadResult::Written(self.slot.write_all(&mut Vec::new())),
             OffloadTask::Retain => OffloadResult::Retained(self.slot.retain(begun)),
+            OffloadTask::LookUp(lookup) => {
+                OffloadResult::LookedUp(Box::new(self.slot.look_up(lookup)))
+            }
             OffloadTask::Roll => OffloadResult::Rolled(self.slot.roll_for_compaction(begun)),
+            OffloadTask::Checkpoint => {
+                let high_watermark = self.slot.high_watermark.get();
+                OffloadResult::CheckpointBegun(self.slot.log.begin_checkpoint(high_watermark))
+            }
             OffloadTask::Follow(message) => {
                 let followed = self.slot.follow(self.claim.dir.log_dir(), begun, *message);
                 OffloadResult::Followed(Box::new(followed))
@@ -220,15 +239,26 @@ impl StorageActor {
     /// Handles a log that a worker has returned.
     pub(super) fn offload_done(&mut self, offload_job: OffloadJob, done: OffloadResult) {
         let OffloadJob { id, slot, claim } = offload_job;
+        let is_step = matches!(done, OffloadResult::Retained(_) | OffloadResult::LookedUp(_));
         if let Err(mut slot) = self.slots.put_back(id, slot) {
             // The directory has failed in the meantime.
+            if is_step {
+                self.step_done();
+            }
             return slot.reject_inbox();
         }
         drop(claim);
         match done {
             OffloadResult::Written(written) => self.written(id, written),
-            OffloadResult::Retained(retained) => self.retained(id, retained),
+            OffloadResult::Retained(retained) => {
+                if matches!(retained, Ok(true)) && self.close_later.is_none() {
+                    self.queue_step(id, LogOp::Retain);
+                }
+                self.retained(id, retained.map(drop));
+            }
+            OffloadResult::LookedUp(done) => self.looked_up(id, *done),
             OffloadResult::Rolled(rolled) => self.rolled(id, rolled),
+            OffloadResult::CheckpointBegun(result) => self.checkpoint_begun(id, result),
             OffloadResult::Followed(followed) => {
                 // A truncation removes damage, and its replay may find some.
                 self.publish_damage(id);
@@ -241,6 +271,10 @@ impl StorageActor {
             }
             OffloadResult::Installed(installed) => self.installed(id, installed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
+        }
+        // The turn goes to the logs that have waited for it, before this one can take it again.
+        if is_step {
+            self.step_done();
         }
         self.resume(id);
     }

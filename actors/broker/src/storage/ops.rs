@@ -16,6 +16,7 @@ use super::cleaning::{BacklogPort, PlanCleaning};
 use super::extent::FindExtent;
 use super::follow::{BeginEpoch, FollowLog};
 use super::in_doubt::FindInDoubt;
+use super::lookup::Lookup;
 use super::messages::{
     AppendLog, Attach, FindBoundaries, FindEpochEnd, FindOffset, ListProducers, LogId,
     MoveLogStart, ReadLog, Reconfigure,
@@ -62,6 +63,8 @@ pub(super) enum LogOp {
     Retain,
     /// Roll the active segment if `max.compaction.lag.ms` demands it.
     Roll,
+    /// Begin a checkpoint, if one is due.
+    Checkpoint,
     /// Write the appends that have been accepted.
     Write,
     /// Start an fsync, and reply when it is done.
@@ -112,6 +115,7 @@ impl LogOp {
             | Self::PlanCleaning(_)
             | Self::Retain
             | Self::Roll
+            | Self::Checkpoint
             | Self::Sync(_) => Order::Loose,
             Self::Write
             | Self::Flush
@@ -142,6 +146,7 @@ impl LogOp {
             | Self::QueryForUpload(_)
             | Self::Assess(_)
             | Self::PlanCleaning(_)
+            | Self::Checkpoint
             | Self::Retain => true,
             Self::Attach(_)
             | Self::Append(_)
@@ -272,8 +277,8 @@ impl StorageActor {
             LogOp::Release { delete, reply } => self.release_open(id, delete, reply),
             LogOp::Read(msg) => self.read_when_warm(msg),
             LogOp::ReadWarmed(range, msg) => self.read_warmed(&range, *msg),
-            LogOp::FindOffset(msg) => self.find(msg),
-            LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
+            LogOp::FindOffset(msg) => self.look_up(id, Lookup::Offset(msg)),
+            LogOp::FindBoundaries(msg) => self.look_up(id, Lookup::Boundaries(msg)),
             LogOp::FindLocalTier(msg) => self.find_local_tier(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
             LogOp::FindInDoubt(msg) => self.offload(id, OffloadTask::FindInDoubt(msg)),
@@ -282,6 +287,7 @@ impl StorageActor {
             LogOp::PlanCleaning(msg) => self.plan_cleaning(msg),
             LogOp::Retain => self.retain_log(id),
             LogOp::Roll => self.roll_for_compaction(id),
+            LogOp::Checkpoint => self.begin_checkpoint(id),
             LogOp::Write => self.write_some(id),
             LogOp::Sync(reply) => self.sync(id, reply),
             LogOp::Flush => self.flush(id),

@@ -33,6 +33,8 @@ pub(crate) struct StorageOptions {
     /// `replica.high.watermark.checkpoint.interval.ms` and the two
     /// `log.flush.*.checkpoint.interval.ms`.
     pub checkpoint_ms: u64,
+    /// `ottla.recovery.checkpoint.interval.ms`.
+    pub recovery_checkpoint_ms: u64,
     /// The maximum number of open files over all logs.
     pub open_files: usize,
 }
@@ -44,6 +46,7 @@ impl Default for StorageOptions {
             retention_check_ms: 300_000,
             initial_delay_ms: INITIAL_DELAY_MS,
             checkpoint_ms: 5_000,
+            recovery_checkpoint_ms: 60_000,
             open_files: 8_192,
         }
     }
@@ -64,6 +67,7 @@ impl StorageOptions {
                 .unwrap_or(300_000),
             initial_delay_ms: u64::try_from(settings.log_initial_task_delay_ms).unwrap_or(0),
             checkpoint_ms: u64::try_from(checkpoint).unwrap_or(5_000).max(1),
+            recovery_checkpoint_ms: settings.ottla_recovery_checkpoint_interval_ms.unsigned_abs(),
             ..Self::default()
         }
     }

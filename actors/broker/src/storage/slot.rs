@@ -8,6 +8,7 @@ use ottla_runtime::{ReplyPort, serial};
 use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 
 use super::Waiting;
+use super::checkpoint::CheckpointStage;
 use super::commit_evidence::CommitEvidence;
 use super::events::{LogAppended, LogFollowed, LogOwner};
 use super::group_commit::GroupCommit;
@@ -30,6 +31,7 @@ pub(super) struct Slot {
     /// Whether another fsync must follow the one in flight.
     pub(super) flush_again: bool,
     pub(super) group_commit: GroupCommit,
+    pub(super) checkpoint: CheckpointStage,
     /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
     /// The cleaner's pass and the transactions that wait for an fsync up to an offset. Unlike
@@ -105,6 +107,7 @@ impl Slot {
             flushing: false,
             flush_again: false,
             group_commit: GroupCommit::default(),
+            checkpoint: CheckpointStage::Unlisted,
             waiting: VecDeque::new(),
             sync_waiters: Vec::new(),
             handles: HandleUse::default(),

@@ -8,8 +8,9 @@ use std::time::Duration;
 use actix::Context;
 use ottla_log::storage::{Checkpoint, StorageError};
 use ottla_runtime::now;
-use ottla_wire::base::Tick;
+use ottla_wire::base::{Offset, Tick};
 
+use super::checkpoint::Checkpoints;
 use super::events::{LogLost, LogOwner, LogStartMoved};
 use super::messages::{Job, LogId};
 use super::offload::OffloadTask;
@@ -41,6 +42,7 @@ pub(super) struct Sweep {
     touched: Vec<LogId>,
     /// The logs with records or index entries that a timed flush will fsync.
     unsynced: Vec<LogId>,
+    pub(super) checkpoints: Checkpoints,
     /// The logs with files that await deletion.
     deleting: Vec<LogId>,
     /// The logs whose fsync could not be started and is retried.
@@ -64,6 +66,7 @@ impl Sweep {
             delayed: BTreeSet::new(),
             touched: Vec::new(),
             unsynced: Vec::new(),
+            checkpoints: Checkpoints::default(),
             deleting: Vec::new(),
             flush_retries: Vec::new(),
             reopen: Vec::new(),
@@ -93,6 +96,7 @@ impl Sweep {
             slot.unsynced = true;
             self.unsynced.push(id);
         }
+        self.checkpoints.note_change(id, slot);
     }
 }
 
@@ -111,6 +115,7 @@ impl StorageActor {
             partition.notify(LogLost::Reattach);
         }
         self.flush_overdue(now);
+        self.schedule_checkpoints(now);
         self.retain(now);
         self.sweep_files(now);
         self.measure_logs();
@@ -179,18 +184,21 @@ impl StorageActor {
         }
     }
 
-    /// Applies retention to a log. If the disk is slow, a worker thread does it, because renaming
-    /// segments may block.
+    /// Applies retention to a log. A worker thread does it if segments may have to be verified or
+    /// renamed, or if the disk is slow. The first step waits for no turn, because it must precede
+    /// the operations that follow it in the log's queue.
     pub(super) fn retain_log(&mut self, id: LogId) {
         let now = now();
-        if self.should_offload(now) {
-            return self.offload(id, OffloadTask::Retain);
-        }
+        let is_disk_slow = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return };
+        let has_work = slot.retention_limit().is_some_and(|it| slot.log.log().may_retire(now, it));
+        if is_disk_slow || has_work && self.close_later.is_none() {
+            return self.offload_step(id, OffloadTask::Retain);
+        }
         let work = self.dir.slow_disk_detector().begin(now);
         let retained = slot.retain(now);
         self.dir.slow_disk_detector().end(work);
-        self.retained(id, retained);
+        self.retained(id, retained.map(drop));
     }
 
     /// Does the follow-up work after retention.
@@ -274,9 +282,10 @@ impl StorageActor {
                 }
                 Place::Gone => continue,
             };
+            let high = slot.high_watermark.get();
+            slot.log.forget_replicated(high);
             let log = slot.log.log();
             log_dir.update_log_checkpoints(log);
-            let high = slot.high_watermark.get();
             if high.is_some() {
                 log_dir.update_checkpoint(Checkpoint::HighWatermark, log.partition(), high);
             }
@@ -296,23 +305,29 @@ impl Slot {
         self.log.log().has_segment_below_start() && self.log.log().size_in_bytes() > 0
     }
 
-    /// Deletes segments that exceed time or size retention, and notifies the partition of the new
-    /// log start offset.
-    pub(super) fn retain(&mut self, now: Tick) -> Result<(), StorageError> {
-        self.log.evict_idle_indexes();
-        self.log.expire_producers(now);
-        let Some(high) = self.high_watermark.get() else { return Ok(()) };
+    /// The offset up to which retention may delete; `None` while the high watermark is unknown.
+    fn retention_limit(&self) -> Option<Offset> {
+        let (log, high) = (self.log.log(), self.high_watermark.get()?);
         // On a full disk, waiting for the backup would stop producers for expired records.
         let unsaved = self.high_watermark.holds.first_unsaved();
-        let is_disk_full = self.log.log().health().is_rejecting();
-        let high = if is_disk_full { high } else { high.min(unsaved) };
-        let before = self.log.log().log_start_offset();
+        let high = if log.health().is_rejecting() { high } else { high.min(unsaved) };
         // A follower deletes only what its leader has deleted, or its clock and settings would
         // decide for all replicas once it leads. What leaves a tiered log stays in the bucket.
-        let follows =
-            self.high_watermark.followed().is_some() && self.log.log().config().tiered.is_none();
-        let high = if follows { high.min(before) } else { high };
-        let retained = self.log.apply_retention(now, high);
+        let follows = self.high_watermark.followed().is_some() && log.config().tiered.is_none();
+        Some(if follows { high.min(log.log_start_offset()) } else { high })
+    }
+
+    /// Deletes some of the segments that exceed time or size retention, and notifies the partition
+    /// of the new log start offset. Returns whether the step was too short for all of them.
+    pub(super) fn retain(&mut self, now: Tick) -> Result<bool, StorageError> {
+        self.log.evict_idle_indexes();
+        self.log.expire_producers(now);
+        let Some(limit) = self.retention_limit() else { return Ok(false) };
+        let unsaved = self.high_watermark.holds.first_unsaved();
+        let is_disk_full = self.log.log().health().is_rejecting();
+        let before = self.log.log().log_start_offset();
+        let step_end = self.log.log().retention_step_end(Offset::ZERO).filter(|end| *end < limit);
+        let retained = self.log.apply_retention(now, step_end.unwrap_or(limit));
         let after = self.log.log().log_start_offset();
         if is_disk_full && after > before.max(unsaved) {
             let partition = self.log.log().partition();
@@ -321,6 +336,7 @@ impl Slot {
         if after != before {
             self.partition.notify(LogStartMoved(after));
         }
-        retained.map(|_| ())
+        let first = self.log.log().segment_base(Offset::ZERO);
+        retained.map(|_| step_end.is_some_and(|end| first >= end))
     }
 }

@@ -3,11 +3,12 @@
 use actix::{Context, Handler, Message};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LocalTier, LogDir, StorageError, TruncationReason};
-use ottla_runtime::{ReplyPort, now};
+use ottla_runtime::ReplyPort;
 use ottla_wire::base::Offset;
 
 use super::data::NOT_OPEN;
 use super::events::{LogLost, LogStartMoved};
+use super::lookup::Lookup;
 use super::messages::LogId;
 use super::ops::LogOp;
 use super::{Slot, StorageActor};
@@ -35,15 +36,10 @@ impl Handler<FindLocalTier> for StorageActor {
 
 impl StorageActor {
     pub(super) fn find_local_tier(&mut self, msg: FindLocalTier) {
-        let FindLocalTier { log: id, retention_ms, reply } = msg;
-        let Some(slot) = self.slots.get_mut(id) else { return reply.send(Err(NOT_OPEN)) };
-        let Some(high) = slot.high_watermark.get() else { return reply.send(Err(NOT_OPEN)) };
-        let found = slot.log.local_tier(now(), retention_ms, high);
-        self.handles.used(id, &mut self.slots);
-        reply.send(found.map_err(|error| match self.start_scan(id, &error) {
-            true => PartitionError::Busy,
-            false => self.read_failed(id, error),
-        }));
+        match self.slots.get_mut(msg.log).and_then(|slot| slot.high_watermark.get()) {
+            Some(high) => self.look_up(msg.log, Lookup::LocalTier(msg, high)),
+            None => msg.reply.send(Err(NOT_OPEN)),
+        }
     }
 }
 

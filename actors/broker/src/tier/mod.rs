@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_bucket::Catalog;
-use ottla_config::Settings;
+use ottla_config::{Layer, Settings};
 use ottla_metadata::MetadataImage;
 use ottla_remote::{Bucket, BucketError, Identity};
-use ottla_runtime::Supervisor;
+use ottla_runtime::{Supervisor, machine_memory};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::ControllerHandle;
@@ -56,4 +56,16 @@ pub(crate) fn start(handles: Option<TierHandles>, image: &MetadataImage, supervi
 pub(crate) fn setting(settings: &Settings, key: &str) -> u64 {
     let value = settings.get(key).and_then(|text| text.trim().parse().ok());
     value.expect("the settings of tiered storage are validated numbers with defaults")
+}
+
+/// The most memory that a setting in bytes allows. Unless it is set, that is its default or a
+/// sixteenth of the machine's memory, up to 1 GiB.
+pub(crate) fn memory_setting(settings: &Settings, key: &str) -> u64 {
+    let bytes = setting(settings, key);
+    match settings.layer(key) {
+        Layer::Default => {
+            bytes.max(machine_memory().map_or(0, |memory| (memory as u64 / 16).min(1 << 30)))
+        }
+        _ => bytes,
+    }
 }

@@ -19,7 +19,7 @@ use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{TierHandles, lookup, setting};
+use super::{TierHandles, lookup, memory_setting, setting};
 use crate::partition::{FindRemoteOffset, ReadRemote, ReaderInbox, Refusable};
 use crate::storage::replies::ReadOutcome;
 
@@ -38,11 +38,15 @@ const RESERVED_FOR_COPIES: usize = 8 << 20;
 const TICK: Duration = Duration::from_millis(50);
 /// The pause between two requests for a newer catalog.
 const REFRESH_PAUSE_MS: u64 = 1_000;
+const CACHE_BYTES: &str = "ottla.remote.read.cache.bytes";
 
 pub(super) fn start(handles: Arc<TierHandles>, supervisor: &Supervisor) {
     let partitions = Arc::clone(&handles.partitions);
     let factory = move |_: &mut Context<RemoteReader>, exit_notice| RemoteReader {
-        cache: ExtentCache::new(setting(&handles.settings.load(), "ottla.remote.read.cache.bytes")),
+        cache: ExtentCache::new(
+            setting(&handles.settings.load(), CACHE_BYTES),
+            memory_setting(&handles.settings.load(), CACHE_BYTES),
+        ),
         handles: Arc::clone(&handles),
         waiting: Vec::new(),
         progress: watch::Sender::new(()),

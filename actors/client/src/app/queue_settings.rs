@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use tokio::time::{sleep, timeout};
 
-use crate::admin::{ConfigChange, ConfigSource, NewTopic, ResourceKind};
+use crate::admin::{ConfigChange, ConfigSource, NewTopic, Refusal, ResourceKind};
 use crate::consumer::outputs::text;
 use crate::{
     BrokerId, Client, ClientError, Error, FetcherConfig, IsolationLevel, ResetPolicy, Route,
@@ -22,6 +22,13 @@ use crate::{
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Values = BTreeMap<String, String>;
+
+/// The result of a change of settings. The inner error is a refusal that a retry would meet again.
+type Altered = Result<Result<(), Refusal>, Error>;
+
+fn as_config_error(refusal: Refusal) -> Error {
+    Error::Config(refusal.to_string())
+}
 
 /// Settings for [`Client::configure_queue`]. They apply to all members of a share group, in any
 /// language. Kafka 4.3 has no backoff, order by key or dead letters, and refuses these.
@@ -84,13 +91,21 @@ impl Client {
     /// # Errors
     /// The broker refuses a setting or the dead-letter topic, or cannot be reached.
     pub async fn configure_queue(&self, group: &str, settings: QueueSettings) -> Result<(), Error> {
-        self.set_values(ResourceKind::Group, group, &settings.values).await?;
-        if let Some(topic) = settings.values.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty()) {
-            let replication_factor = settings.dead_letter_replicas.unwrap_or(-1);
-            let new = NewTopic { replication_factor, ..NewTopic::new(topic, -1) };
-            self.ensure_topic_with(new, DEAD_LETTER_ENABLE).await?;
+        self.try_configure_queue(group, settings).await?.map_err(as_config_error)
+    }
+
+    /// Like [`Self::configure_queue`], but a refused change of settings keeps its error code.
+    #[doc(hidden)]
+    pub async fn try_configure_queue(&self, group: &str, settings: QueueSettings) -> Altered {
+        let altered = self.set_values(ResourceKind::Group, group, &settings.values).await?;
+        match settings.values.get(DEAD_LETTER_TOPIC) {
+            Some(topic) if altered.is_ok() && !topic.is_empty() => {
+                let replication_factor = settings.dead_letter_replicas.unwrap_or(-1);
+                let new = NewTopic { replication_factor, ..NewTopic::new(topic, -1) };
+                self.try_ensure_topic_with(new, DEAD_LETTER_ENABLE).await
+            }
+            _ => Ok(altered),
         }
-        Ok(())
     }
 
     /// Makes a new share group read what a consumer with `fetching` would, unless its settings say
@@ -130,11 +145,11 @@ impl Client {
     }
 
     /// Creates a topic unless it exists, and turns on its setting `flag`.
-    pub(super) async fn ensure_topic_with(
-        &self,
-        mut new: NewTopic,
-        flag: &str,
-    ) -> Result<(), Error> {
+    pub(super) async fn ensure_topic_with(&self, new: NewTopic, flag: &str) -> Result<(), Error> {
+        self.try_ensure_topic_with(new, flag).await?.map_err(as_config_error)
+    }
+
+    async fn try_ensure_topic_with(&self, mut new: NewTopic, flag: &str) -> Altered {
         new.configs.insert(flag.to_owned(), true.to_string());
         let (name, wanted) = (new.name.clone(), new.configs.clone());
         self.ensure_topic(new).await?;
@@ -142,25 +157,22 @@ impl Client {
     }
 
     /// Sets values and waits until the brokers have them. It looks first, which needs fewer rights.
-    async fn set_values(
-        &self,
-        kind: ResourceKind,
-        name: &str,
-        wanted: &Values,
-    ) -> Result<(), Error> {
+    async fn set_values(&self, kind: ResourceKind, name: &str, wanted: &Values) -> Altered {
         if wanted.is_empty() || self.has_values(Route::Any, kind, name, wanted).await {
-            return Ok(());
+            return Ok(Ok(()));
         }
         let admin = self.admin().await?;
         let changes: Vec<_> = wanted
             .iter()
             .map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()))
             .collect();
-        let altered = admin.alter_configs(kind, name, &changes).await?;
-        altered.map_err(|cause| match cause.error.is_retriable() {
-            true => ClientError::Refused(cause.error).into(),
-            false => Error::Config(format!("cannot change the settings of {name}: {cause}")),
-        })?;
+        if let Err(cause) = admin.alter_configs(kind, name, &changes).await? {
+            if cause.error.is_retriable() {
+                return Err(ClientError::Refused(cause.error).into());
+            }
+            let message = Some(format!("cannot change the settings of {name}: {cause}"));
+            return Ok(Err(Refusal { message, ..cause }));
+        }
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         let brokers = admin.ask(Route::Any, request).await?.brokers;
         let shown = brokers.into_iter().map(|broker| async move {
@@ -170,7 +182,7 @@ impl Client {
             }
         });
         _ = timeout(PROPAGATION_TIMEOUT, join_all(shown)).await;
-        Ok(())
+        Ok(Ok(()))
     }
 
     async fn has_values(&self, at: Route, kind: ResourceKind, name: &str, wanted: &Values) -> bool {

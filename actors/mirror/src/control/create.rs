@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::mirror::{
-    ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan, MirrorUpdate, SkippedTopic,
+    AclChoice, AclObstacle, ClientSettings, Mirror, MirrorChange, MirrorOptions, MirrorPlan,
+    MirrorUpdate, SkippedTopic,
 };
 use ottla_metadata::{ApiError, MetadataImage, SCHEMAS, TRANSACTION_STATE};
 use ottla_runtime::{monotonic_ms, new_id};
 use ottla_wire::base::BrokerId;
 
 use super::local::Local;
+use crate::machine::acls::Scope;
 use crate::machine::compare::topics_of;
 use crate::machine::discovery::Discovery;
 use crate::machine::filter::{Filter, compile};
@@ -24,6 +26,7 @@ impl Local {
         name: String,
         options: MirrorOptions,
         client_settings: ClientSettings,
+        acl_choice: AclChoice,
         dry_run: bool,
         adopts: bool,
     ) -> Result<MirrorPlan, ApiError> {
@@ -61,12 +64,19 @@ impl Local {
         })
         .await?;
         let acls = if mirror.options.acls { source.acls().await? } else { BTreeSet::new() };
+        let image = self.host.image();
+        let planned = names.iter().map(|it| &***it).chain(adopted.iter().map(String::as_str));
+        let mut scope = Scope::of(&image, &mirror, planned);
+        scope.ignore(&acl_choice.ignore);
+        let acl_obstacles = if acl_choice.narrow { Vec::new() } else { scope.obstacles(&acls) };
+        let acls = if acl_obstacles.is_empty() { scope.select(acls)?.acls } else { acls };
         let mut plan = MirrorPlan {
             source_cluster_id: mirror.source_cluster_id.clone(),
             topics: outcome.topics,
             skipped: found.skipped.into_iter().chain(outcome.skipped).collect(),
             groups: read.groups.iter().map(|group| group.id.clone()).collect(),
             acls: acls.len(),
+            acl_obstacles: Some(acl_obstacles),
             notes: Vec::new(),
         };
         plan.notes = notes(&self.host.image(), &mirror.options, &plan);
@@ -105,11 +115,13 @@ impl Local {
         {
             self.check_no_subscribers(&read.groups).await?;
         }
+        let copying_acls = self.copying_acls.lock().await;
         self.host.change(MirrorChange::Create(Arc::clone(&mirror))).await?;
         // The ACLs come first, so that no record is readable without them.
         if mirror.options.acls {
             self.host.change(MirrorChange::SyncAcls { mirror: Arc::clone(&mirror), acls }).await?;
         }
+        drop(copying_acls);
         self.sync_topics(&mirror, &found.topics, false).await?;
         Ok(plan)
     }
@@ -172,6 +184,14 @@ impl Local {
 }
 
 fn check_complete(plan: &MirrorPlan) -> Result<(), ApiError> {
+    let acls = Vec::from_iter(plan.acl_obstacles.iter().flatten().map(|it| it.acl.clone()));
+    if !acls.is_empty() {
+        return Err(refusal(format!(
+            "these ACLs would change the rights to local topics: {}; {}",
+            abbreviate(&acls),
+            AclObstacle::ADVICE
+        )));
+    }
     let errors = plan.skipped.iter().filter(|it| it.is_error);
     let errors: Vec<_> = errors.map(|it| format!("{} ({})", it.name, it.reason)).collect();
     if errors.is_empty() {

@@ -27,6 +27,9 @@ pub(super) struct Local {
     pub(super) host: Arc<dyn Host>,
     pub(super) admin: Admin,
     pub(super) config: ClientConfig,
+    /// Held while ACLs are selected and copied, so that a poll does not narrow the ACLs that a
+    /// mirror's creation has been told to copy whole.
+    pub(super) copying_acls: tokio::sync::Mutex<()>,
     network: Arc<dyn Transport>,
 }
 
@@ -54,7 +57,8 @@ impl Local {
             ..ClientConfig::new("localhost:0")
         };
         let admin = Admin::start(config.clone()).expect("the address is valid");
-        Self { host, admin, config, network: transports.network }
+        let copying_acls = tokio::sync::Mutex::default();
+        Self { host, admin, config, copying_acls, network: transports.network }
     }
 
     pub(super) async fn connect(&self, mirror: &Arc<Mirror>) -> Result<Source, ApiError> {

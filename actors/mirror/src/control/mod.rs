@@ -280,9 +280,10 @@ async fn serve(
         found.ok_or(ApiError::bare(ResponseError::NotController))
     };
     Ok(match request {
-        MirrorRequest::Create { name, options, client_settings, dry_run } => MirrorResponse::Plan(
-            local.create(name, options, client_settings, dry_run, false).await?,
-        ),
+        MirrorRequest::Create { name, options, client_settings, acl_choice, dry_run } => {
+            let plan = local.create(name, options, client_settings, acl_choice, dry_run, false);
+            MirrorResponse::Plan(plan.await?)
+        }
         MirrorRequest::Adopt(request) => Box::pin(local.adopt(*request)).await?,
         MirrorRequest::Describe { name: Some(name) } => {
             MirrorResponse::Status(vec![poller(&name)?.status().await?])

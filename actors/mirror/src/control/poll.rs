@@ -20,6 +20,7 @@ use super::local::Local;
 use super::queues::SettingsSync;
 use crate::abbreviate;
 use crate::list_offsets::LATEST;
+use crate::machine::acls::Scope;
 use crate::machine::discovery::{Comparison, Discovery};
 use crate::machine::ends::SourceEnds;
 use crate::machine::filter::Filter;
@@ -391,8 +392,8 @@ impl Poller {
         let deleted = found.deleted.iter().filter(|it| image.topic(&it.entry.name).is_none());
         let mut differences = Vec::from_iter(deleted.map(|it| it.difference()));
         differences.extend(Box::pin(self.unfollowed(source, found)).await);
-        match self.sync_acls(source).await {
-            Ok(only_here) => differences.extend(only_here),
+        match self.sync_acls(source, found).await {
+            Ok(notes) => differences.extend(notes),
             Err(error) => {
                 let unknown =
                     Difference::of_mirror(DifferenceKind::Acls, &self.name, error.to_string());
@@ -457,13 +458,24 @@ impl Poller {
         self.local.host.change(stop).await.map(drop)
     }
 
-    /// Copies the source's ACLs, and reports those that only this cluster has.
-    async fn sync_acls(&self, source: &Source) -> Result<Option<Difference>, ApiError> {
+    /// Copies the source's ACLs, also for the new topics that were `found`. Reports those that
+    /// cover local topics, and those that only this cluster has.
+    async fn sync_acls(
+        &self,
+        source: &Source,
+        found: &Comparison,
+    ) -> Result<Vec<Difference>, ApiError> {
         if !source.mirror.options.acls {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let acls = source.acls().await?;
-        let comparison = AclComparison::of(&self.local.host.image(), &source.mirror, &acls);
+        let _alone = self.local.copying_acls.lock().await;
+        let image = self.local.host.image();
+        let new = found.topics.iter().map(|it| &*it.name).filter(|it| image.topic(it).is_none());
+        let selection = Scope::of(&image, &source.mirror, new).select(acls)?;
+        let mut notes = selection.differences(&self.name);
+        let acls = selection.acls;
+        let comparison = AclComparison::of(&image, &source.mirror, &acls);
         if !comparison.is_synced() {
             let count = acls.len();
             let mirror = Arc::clone(&source.mirror);
@@ -471,12 +483,13 @@ impl Poller {
             tracing::info!(mirror = self.name, count, "copied the source's ACLs");
         }
         let only_here = Vec::from_iter(comparison.only_here.iter().map(ToString::to_string));
-        Ok((!only_here.is_empty()).then(|| {
+        notes.extend((!only_here.is_empty()).then(|| {
             let what = format!("only this cluster has these ACLs: {}", abbreviate(&only_here));
             Difference::of_mirror(DifferenceKind::Acls, &self.name, what)
                 .attention(Attention::Note)
                 .advice("if the source has revoked them, remove them with `ottla acls --remove`")
-        }))
+        }));
+        Ok(notes)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The decisions of a mirror. Time and all that is read from either cluster are inputs.
 
+pub(crate) mod acls;
 pub(crate) mod compare;
 pub(crate) mod discovery;
 pub(crate) mod ends;

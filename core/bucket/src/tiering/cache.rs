@@ -1,5 +1,6 @@
-//! Schedules the downloads of extents, and keeps their contents within a fixed amount of memory.
+//! Schedules the downloads of extents, and keeps their contents within a limit on memory.
 //!
+//! The capacity follows the readers, so that each has room for its extent and for the next.
 //! A download reserves its memory before it starts, so no number of readers can exceed the limit
 //! (KAFKA-19763). When readers want more than fits, they take turns in order of arrival: an extent
 //! stays until it has been read to its end, or has had its time. Read-ahead uses only what is left.
@@ -14,6 +15,9 @@ const MAX_QUEUED: usize = 256;
 const MIN_ENTRY_BYTES: u64 = 64 << 10;
 /// How many extents are downloaded ahead of a reader that finishes one within its turn.
 const READ_AHEAD: usize = 8;
+/// The capacity for each byte of the extents that readers are at. With the share that read-ahead
+/// may take, it leaves room for one more extent per reader.
+const CAPACITY_FACTOR: u64 = 3;
 /// For how long a downloaded extent is safe from eviction, and a request for one stays queued.
 const TURN_MS: u64 = 2_000;
 /// For how long an extent stays after its last batch was read: a fetch may have had no room for it.
@@ -27,7 +31,8 @@ const RETRY_MS: u64 = 1_000;
 /// the log. All times are monotonic milliseconds.
 #[derive(Debug)]
 pub struct ExtentCache<L, T, E> {
-    capacity: u64,
+    min_capacity: u64,
+    max_capacity: u64,
     entries: BTreeMap<Location, Entry<T, E>>,
     /// The extents to download, in order of arrival. None of them has an entry.
     queue: Vec<Wanted<L>>,
@@ -37,9 +42,12 @@ pub struct ExtentCache<L, T, E> {
 struct Entry<T, E> {
     /// `None` during the download.
     result: Option<Result<T, E>>,
+    /// 0 once its reader has moved on to the next extent.
     keep_until_ms: u64,
     used_ms: u64,
     first_read_ms: Option<u64>,
+    /// Whether a reader has asked for it, which none has for read-ahead.
+    is_demanded: bool,
 }
 
 #[derive(Debug)]
@@ -56,10 +64,18 @@ fn cost(location: &Location) -> u64 {
 }
 
 impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
-    /// Creates a cache of `capacity` bytes. A single larger extent is admitted alone.
+    /// Creates a cache of `min_capacity` bytes, which its readers may raise to `max_capacity`. A
+    /// single larger extent is admitted alone.
     #[must_use]
-    pub fn new(capacity: u64) -> Self {
-        Self { capacity, entries: BTreeMap::new(), queue: Vec::new() }
+    pub fn new(min_capacity: u64, max_capacity: u64) -> Self {
+        Self { min_capacity, max_capacity, entries: BTreeMap::new(), queue: Vec::new() }
+    }
+
+    fn capacity(&self) -> u64 {
+        let current = self.entries.iter().filter(|(_, it)| it.is_demanded && it.keep_until_ms > 0);
+        let awaited = self.queue.iter().filter(|it| it.distance == 0).map(|it| &it.extent.batches);
+        let bytes: u64 = current.map(|(location, _)| location).chain(awaited).map(cost).sum();
+        (CAPACITY_FACTOR * bytes).min(self.max_capacity).max(self.min_capacity)
     }
 
     /// Returns the first of `extents`, or else queues its download. The others follow it in the
@@ -86,11 +102,18 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
             }
             entry.first_read_ms
         });
+        // What was downloaded ahead of this reader is in use, or more read-ahead would evict it.
+        for next in following.iter().take(READ_AHEAD) {
+            if let Some(entry) = self.entries.get_mut(&next.batches) {
+                entry.used_ms = now_ms;
+            }
+        }
         let Some(entry) = self.entries.get_mut(&extent.batches) else {
             self.enqueue(wanted(extent, 0));
             return None;
         };
         entry.used_ms = now_ms;
+        entry.is_demanded = true;
         let result = entry.result.clone();
         if matches!(result, Some(Ok(_))) && entry.first_read_ms.is_none() {
             entry.first_read_ms = Some(now_ms);
@@ -137,18 +160,23 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
 
     /// The next download to start. Its result must be passed to [`Self::on_downloaded`].
     pub fn next_download(&mut self, now_ms: u64) -> Option<(L, Extent)> {
+        let (at, next) = self.queue.iter().enumerate().min_by_key(|(_, it)| it.distance)?;
         if self.entries.values().filter(|it| it.result.is_none()).count() >= MAX_DOWNLOADS {
             return None;
         }
-        let (at, next) = self.queue.iter().enumerate().min_by_key(|(_, it)| it.distance)?;
         let location = next.extent.batches;
         let is_demanded = next.distance == 0;
         if !self.make_room(now_ms, cost(&location), is_demanded) {
             return None;
         }
         let Wanted { log, extent, .. } = self.queue.remove(at);
-        let entry =
-            Entry { result: None, keep_until_ms: u64::MAX, used_ms: now_ms, first_read_ms: None };
+        let entry = Entry {
+            result: None,
+            keep_until_ms: u64::MAX,
+            used_ms: now_ms,
+            first_read_ms: None,
+            is_demanded,
+        };
         self.entries.insert(location, entry);
         Some((log, extent))
     }
@@ -156,7 +184,8 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
     /// Evicts the least recently used extents for `bytes`, if enough of them may go.
     fn make_room(&mut self, now_ms: u64, bytes: u64, is_demanded: bool) -> bool {
         // Read-ahead leaves a part free for other readers, and evicts nothing that is in use.
-        let limit = if is_demanded { self.capacity } else { self.capacity / 4 * 3 };
+        let capacity = self.capacity();
+        let limit = if is_demanded { capacity } else { capacity / 4 * 3 };
         let may_go = |entry: &Entry<T, E>| {
             let is_unused = entry.keep_until_ms == 0 || entry.used_ms + TURN_MS <= now_ms;
             entry.keep_until_ms <= now_ms && (is_demanded || is_unused)
@@ -166,7 +195,7 @@ impl<L: Clone, T: Clone, E: Clone> ExtentCache<L, T, E> {
         if kept > 0 && kept + bytes > limit {
             return false;
         }
-        while self.bytes() + bytes > self.capacity {
+        while self.bytes() + bytes > capacity {
             let candidates = self.entries.iter().filter(|(_, it)| may_go(it));
             let oldest = candidates.min_by_key(|(_, it)| (it.keep_until_ms > 0, it.used_ms));
             let Some(location) = oldest.map(|(location, _)| *location) else { break };

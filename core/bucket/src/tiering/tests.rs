@@ -106,7 +106,7 @@ fn a_read_crosses_gaps_but_not_what_the_catalog_lacks() {
 fn read_concurrently(readers: usize) -> (u64, usize) {
     const CAPACITY: u64 = 12 << 20;
     let extents = saved(200 * readers as i64).extents;
-    let mut cache = ExtentCache::<(), (), ()>::new(CAPACITY);
+    let mut cache = ExtentCache::<(), (), ()>::new(CAPACITY, CAPACITY);
     let mut reads = vec![0_usize; readers];
     let mut downloads: Vec<(u64, Extent)> = Vec::new();
     for now_ms in 1..20_000 {
@@ -150,4 +150,43 @@ fn more_readers_than_fit_take_turns_and_download_nothing_twice() {
     for readers in [3, 8, 30] {
         assert_eq!(read_concurrently(readers).1, 20 * readers);
     }
+}
+
+/// Like `read_concurrently`, with a pause between two reads, and a cache of 6 to 200 MiB. Returns
+/// the number of downloads and the most MiB that were in memory.
+fn read_slowly(readers: usize, pause_ms: u64) -> (usize, u64) {
+    let extents = saved(200 * readers as i64).extents;
+    let mut cache = ExtentCache::<(), (), ()>::new(6 << 20, 200 << 20);
+    let mut positions = vec![(0_usize, 0_u64); readers];
+    let (mut in_flight, mut downloads, mut most) = (Vec::new(), 0, 0);
+    for now_ms in (1..50_000).map(|tick| tick * 50) {
+        in_flight.drain(..).for_each(|extent| cache.on_downloaded(now_ms, &extent, Ok(())));
+        cache.expire(now_ms);
+        for (log, (reads, due_ms)) in extents.chunks(20).zip(&mut positions) {
+            let (before, rest) = log.split_at(*reads / 4);
+            if *due_ms <= now_ms && cache.read(now_ms, &(), before.last(), rest).is_some() {
+                (*reads, *due_ms) = (*reads + 1, now_ms + pause_ms);
+                if reads.is_multiple_of(4) {
+                    cache.on_read_to_end(now_ms, &rest[0]);
+                }
+            }
+        }
+        in_flight.extend(std::iter::from_fn(|| cache.next_download(now_ms)).map(|it| it.1));
+        (downloads, most) = (downloads + in_flight.len(), most.max(cache.bytes() >> 20));
+        if positions.iter().all(|(reads, _)| *reads == 80) {
+            return (downloads, most);
+        }
+    }
+    panic!("the readers are stuck: {positions:?}");
+}
+
+#[test]
+fn the_cache_grows_with_slow_readers_so_that_they_download_nothing_twice() {
+    for pause_ms in [300, 1_000, 5_000] {
+        assert_eq!(read_slowly(1, pause_ms), (20, 6), "{pause_ms}");
+        let (downloads, mebibytes) = read_slowly(32, pause_ms);
+        assert_eq!(downloads, 20 * 32, "{pause_ms}");
+        assert!(mebibytes <= 3 * 32, "{mebibytes}");
+    }
+    assert_eq!(read_slowly(100, 300).1, 200);
 }

@@ -18,8 +18,8 @@ use crate::partition::Expired;
 pub(super) const RETRY_MS: u64 = 100;
 /// The limit of the exponential backoff after corrupt records or a failed write.
 const MAX_BACKOFF_MS: u64 = 10_000;
-/// How often an unregistered broker checks whether it has been registered.
-const REGISTRATION_POLL_MS: u64 = 20;
+/// How often a fetcher that is paused, or whose broker is unregistered, checks whether it still is.
+const CONDITIONS_POLL_MS: u64 = 20;
 /// How often all log positions are read again if consumers fetch from this broker.
 const REFRESH_MS: u64 = 5_000;
 
@@ -203,11 +203,6 @@ impl FollowerMachine {
         }
     }
 
-    /// Removes all partitions, except those that are assigned again before the next poll.
-    pub fn on_unassign_all(&mut self) {
-        self.pending = self.partitions.keys().map(|id| (*id, None)).collect();
-    }
-
     /// Whether any partition is outside the ISR; otherwise the throttle is irrelevant.
     #[must_use]
     pub fn may_throttle(&self) -> bool {
@@ -253,6 +248,9 @@ impl FollowerMachine {
         if now_ms < self.link.retry_at_ms {
             return Phase::Idle { wake_ms: Some(self.link.retry_at_ms) };
         }
+        if conditions.is_paused {
+            return Phase::Idle { wake_ms: Some(now_ms + CONDITIONS_POLL_MS) };
+        }
         if self.step == Step::ReadPositions {
             self.step = Step::ListOffsets;
             let commands = self.local_commands(now_ms);
@@ -263,7 +261,7 @@ impl FollowerMachine {
         let Some(broker_epoch) = conditions.broker_epoch else {
             self.step = Step::ReadPositions;
             self.session.reset();
-            return Phase::Idle { wake_ms: Some(now_ms + REGISTRATION_POLL_MS) };
+            return Phase::Idle { wake_ms: Some(now_ms + CONDITIONS_POLL_MS) };
         };
         if self.step == Step::ListOffsets {
             self.step = Step::Fetch;

@@ -14,6 +14,9 @@ const EARLIEST_LOCAL: i64 = -4;
 /// How often the leader's log start offset is requested for a log that rejects writes.
 const LIST_INTERVAL_MS: u64 = 1_000;
 
+/// The most that a large fetch asks of one partition, whose core appends it in one step.
+const LARGE_FETCH_BYTES: u32 = 8 << 20;
+
 impl FollowerMachine {
     /// Sends the next Fetch of the session.
     pub(super) fn fetch(
@@ -32,7 +35,7 @@ impl FollowerMachine {
         }
         listed.sort_unstable();
         listed.dedup();
-        let mut wait_ms = self.config.max_wait_ms;
+        let mut wait_ms = self.config.max_wait_ms.min(conditions.max_wait_ms.unwrap_or(u32::MAX));
         if !self.waiting.is_empty() || !self.lagging.is_empty() {
             // Only the next request lets a partition join the session, or the ISR.
             wait_ms = wait_ms.min(RETRY_MS as u32);
@@ -82,10 +85,21 @@ impl FollowerMachine {
     fn request(&self, partitions: Vec<ListedPartition>) -> ReplicaFetch {
         ReplicaFetch {
             max_bytes: self.size.limit(),
-            partition_max_bytes: self.config.partition_max_bytes,
+            partition_max_bytes: self.partition_max_bytes(&partitions),
             partitions,
             ..ReplicaFetch::default()
         }
+    }
+
+    /// A few lagging partitions share the whole response, so that a long round trip does not limit
+    /// them. Each asks only for its share, because a leader may read all that is asked for.
+    fn partition_max_bytes(&self, listed: &[ListedPartition]) -> u32 {
+        let is_large = |it: &ListedPartition| {
+            self.partitions.get(&it.id).is_some_and(|it| it.assignment.large_fetches)
+        };
+        let sharing = u32::try_from(listed.len()).ok().filter(|_| listed.iter().all(is_large));
+        let share = sharing.and_then(|count| self.size.limit().checked_div(count)).unwrap_or(0);
+        share.min(LARGE_FETCH_BYTES).max(self.config.partition_max_bytes)
     }
 
     /// Requests the leader's log start offset for the partitions that need it, if any do.

@@ -20,6 +20,7 @@ use crate::partition::{Expired, PartitionError};
 const TOPIC: TopicId = TopicId::from_u128(7);
 const OTHER: BrokerId = BrokerId(3);
 const MAX_BYTES: u32 = 10 << 20;
+const PARTITION_MAX_BYTES: u32 = 1 << 20;
 
 type Applied = Result<FollowerPosition, PartitionError>;
 
@@ -41,6 +42,7 @@ fn in_sync(index: i32) -> Assignment {
         in_sync: true,
         throttled: false,
         rate_limited: false,
+        large_fetches: false,
         other_followers: Vec::new(),
     }
 }
@@ -89,7 +91,7 @@ impl Rig {
         let machine = FollowerMachine::new(FollowerConfig {
             broker: BrokerId(2),
             max_wait_ms: 500,
-            partition_max_bytes: MAX_BYTES,
+            partition_max_bytes: PARTITION_MAX_BYTES,
             response_max_bytes: MAX_BYTES,
             serves_consumers: false,
         });
@@ -208,12 +210,12 @@ fn a_response_is_applied_under_the_epoch_of_its_request() {
 fn resending_the_assignments_keeps_the_session_and_drops_the_rest() {
     let mut rig = Rig::new(vec![in_sync(0), in_sync(1)]);
     rig.fetch(Vec::new());
-    rig.machine.on_unassign_all();
+    rig.machine.on_assignment(id(1), None);
     rig.machine.on_assignment(id(0), Some(in_sync(0)));
     let request = rig.fetch(Vec::new());
     assert_eq!((request.session_epoch, listed(&request)), (1, Vec::new()));
     assert_eq!(request.forgotten_topics_data[0].partitions, [1]);
-    rig.machine.on_unassign_all();
+    rig.machine.on_assignment(id(0), None);
     assert_eq!(rig.next(), FollowerOutput::Disconnect);
 }
 
@@ -385,6 +387,39 @@ fn retention_of_an_idle_partition_is_reported_if_consumers_read_it() {
     rig.machine.config.serves_consumers = true;
     rig.apply(vec![at(9).map(|position| FollowerPosition { start: Offset(6), ..position })]);
     assert_eq!(rig.request().topics[0].partitions[0].log_start_offset, 6);
+}
+
+#[test]
+fn a_fetcher_waits_briefly_or_pauses_for_its_siblings() {
+    let mut rig = Rig::new(vec![in_sync(0)]);
+    rig.conditions.max_wait_ms = Some(10);
+    assert_eq!(rig.fetch(Vec::new()).max_wait_ms, 10);
+    rig.conditions.is_paused = true;
+    rig.poll();
+    assert!(rig.out.is_empty() && rig.machine.next_deadline().is_some());
+    rig.conditions.is_paused = false;
+    assert_eq!(rig.request().session_epoch, 1);
+}
+
+#[test]
+fn lagging_partitions_share_the_response_if_all_may_fetch_more() {
+    let partition_limit = |large: &[bool]| {
+        let lagging = |(index, &large_fetches)| Assignment {
+            in_sync: false,
+            large_fetches,
+            ..in_sync(index)
+        };
+        let mut rig = Rig::new((0..).zip(large).map(lagging).collect());
+        for end in 1..=5 {
+            rig.fetch(vec![records(0, MAX_BYTES as usize / 2)]);
+            rig.apply(vec![at(end)]);
+        }
+        rig.request().topics[0].partitions[0].partition_max_bytes.unsigned_abs()
+    };
+    assert_eq!(partition_limit(&[true]), 8 << 20);
+    assert_eq!(partition_limit(&[true; 2]), MAX_BYTES / 2);
+    assert_eq!(partition_limit(&[true; 40]), PARTITION_MAX_BYTES);
+    assert_eq!(partition_limit(&[true, false]), PARTITION_MAX_BYTES);
 }
 
 #[test]

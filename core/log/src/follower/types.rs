@@ -54,6 +54,8 @@ pub struct Assignment {
     pub throttled: bool,
     /// Whether a reassignment is adding this replica, and the reassignment rate applies to it.
     pub rate_limited: bool,
+    /// Whether a fetch may ask for more of this partition than `replica.fetch.max.bytes`.
+    pub large_fetches: bool,
     /// The ISR without the leader and this broker: the other sources of committed records.
     pub other_followers: Vec<BrokerId>,
 }
@@ -68,6 +70,10 @@ pub struct Conditions {
     pub throttle_pause_ms: Option<u32>,
     /// How long rate-limited replicas must wait, if the reassignment rate has been exceeded.
     pub rate_pause_ms: Option<u32>,
+    /// A limit on how long the leader may hold the fetch, below `replica.fetch.wait.max.ms`.
+    pub max_wait_ms: Option<u32>,
+    /// Whether no step may begin, because another fetcher of the same leader is stuck.
+    pub is_paused: bool,
 }
 
 /// The extent of a follower's log.

@@ -84,7 +84,10 @@ impl FollowerSession {
         let Some(slot) = self.slots.get_mut(number as usize) else { return };
         match slot {
             Some(slot) => {
-                (slot.request, slot.state, slot.is_reported) = (request, State::Due, false);
+                // A follower outside the ISR lists all its partitions in every request. Those that
+                // still wait for their turn have nothing new to report.
+                slot.is_reported &= slot.state == State::Due && slot.request == request;
+                (slot.request, slot.state) = (request, State::Due);
             }
             None => {
                 let none = (Offset::NONE, Offset::NONE);
@@ -167,10 +170,10 @@ impl FollowerSession {
     }
 
     /// Marks the partition in slot `number` to be read again on the next request, because its
-    /// result did not fit in the response.
+    /// records did not fit in the response. The partition must know the follower's fetch offset.
     pub fn defer(&mut self, number: u32) {
         if let Some(slot) = self.slot_mut(number) {
-            slot.state = State::Due;
+            (slot.state, slot.is_reported) = (State::Due, true);
             self.due.push(number);
             self.first_deferred.get_or_insert(number);
         }

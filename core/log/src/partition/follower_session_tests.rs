@@ -96,6 +96,21 @@ fn removed_partitions_are_skipped_and_deferred_ones_read_again() {
 }
 
 #[test]
+fn a_deferred_partition_is_reported_again_only_if_its_offset_changes() {
+    let mut session = FollowerSession::default();
+    session.upsert(request(0, 5));
+    session.defer(0);
+    session.upsert(request(0, 5));
+    assert!(session.is_reported(0));
+    session.upsert(request(0, 6));
+    assert!(!session.is_reported(0));
+    // The leader considers a follower for the ISR whenever a caught-up partition is listed.
+    session.on_read(0, &found(false, 6), Offset(6));
+    session.upsert(request(0, 6));
+    assert!(!session.is_reported(0));
+}
+
+#[test]
 fn partitions_take_turns_when_a_response_holds_only_one() {
     let mut session = FollowerSession::default();
     (0..3).for_each(|partition| session.upsert(request(partition, 0)));

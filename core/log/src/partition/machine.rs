@@ -213,6 +213,7 @@ impl LogBounds {
         let limit = self.limit(last_stable_offset, request.isolation);
         ReadPlan {
             is_follower: false,
+            checks_only: false,
             follower_start: Offset::NONE,
             limit,
             high_watermark: self.high_watermark,
@@ -308,6 +309,8 @@ pub struct ReadPlan {
     pub is_consumer: bool,
     /// Whether the reader is a follower, which must get past records that no replica has.
     pub is_follower: bool,
+    /// Whether the reader's position is only checked. `limit` then admits no records.
+    pub checks_only: bool,
     /// The follower's log start offset, if the log must check it; otherwise -1.
     pub follower_start: Offset,
     /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,

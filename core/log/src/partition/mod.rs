@@ -29,6 +29,7 @@ mod fetch_session;
 mod follower_session;
 mod machine;
 mod mirroring;
+mod producer_history;
 mod producer_snapshot;
 mod producers;
 mod purgatory;
@@ -53,6 +54,7 @@ pub use machine::{
     PartitionMachine, PartitionRules, PendingAck, ReadPlan, ReadRequest, WakeReason,
 };
 pub use mirroring::Writers;
+pub(crate) use producer_history::ProducerHistory;
 pub(crate) use producer_snapshot::encode_snapshot;
 pub use producer_snapshot::{SnapshotError, decode_snapshot};
 pub use producers::{BatchMetadata, LastRecord, ProducerState, ProducerStates, SequenceError};

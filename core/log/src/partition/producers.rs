@@ -710,6 +710,17 @@ impl ProducerStates {
         }
     }
 
+    /// Gives a producer an earlier `state`. It is removed if it had none, or that has expired.
+    pub(super) fn reset(&mut self, id: ProducerId, state: Option<ProducerState>, now_ms: i64) {
+        if let Some(first) = self.producers.remove(&id).and_then(|it| it.current_txn_first_offset) {
+            self.open.remove(&first);
+        }
+        if let Some(state) = state.filter(|state| !self.expired(state, now_ms)) {
+            self.open.extend(state.current_txn_first_offset);
+            self.producers.insert(id, state);
+        }
+    }
+
     /// Removes expired producers and returns their number.
     pub(crate) fn remove_expired(&mut self, now_ms: i64) -> usize {
         let before = self.producers.len();

@@ -38,6 +38,8 @@ pub struct DirHealth {
     rejection_logged: AtomicBool,
     /// How many scans of segments have found bad sectors.
     unreadable_segments: AtomicU64,
+    /// See [`Self::progress_bytes`].
+    progress_bytes: AtomicU64,
     /// Tracks the free space and the reserve file; unset unless `enable_space_guard` has enabled
     /// it.
     space_guard: OnceLock<SpaceGuard>,
@@ -65,6 +67,7 @@ impl DirHealth {
             rejection_episodes: AtomicU64::new(0),
             rejection_logged: AtomicBool::new(false),
             unreadable_segments: AtomicU64::new(0),
+            progress_bytes: AtomicU64::new(0),
             space_guard: OnceLock::new(),
             on_failure: OnceLock::new(),
         })
@@ -279,6 +282,18 @@ impl DirHealth {
             self.record_written(0);
         }
         tried.is_ok()
+    }
+
+    /// The bytes that replays have read and truncations have copied. While the count rises, such
+    /// work is long, but the disk does not hang.
+    #[must_use]
+    pub fn progress_bytes(&self) -> u64 {
+        self.progress_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Adds to [`Self::progress_bytes`].
+    pub(crate) fn record_progress(&self, bytes: usize) {
+        self.progress_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Records a successful write of `bytes`.

@@ -13,6 +13,7 @@
 //!   ottla.incarnation                       the registered process that last used it (clusters)
 //!   ottla.log-start-offsets                 a copy of their checkpoint, to recognise corruption
 //!   ottla.reserve                           space released for broker writes on a full disk
+//!   ottla.scrub-position                    where the scrubber continues after a restart
 //!   ottla.unconfirmed                       partitions whose checkpointed high watermark may lag
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset
 //!   log-start-offset-checkpoint             each partition's log start offset
@@ -81,9 +82,9 @@ pub use buffer_pool::{BufferPool, PooledBuffer};
 pub use config::LogConfig;
 pub use dir::{
     Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
-    ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, Trust, UncheckedLog, base64_uuid,
-    complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
-    write_partition_metadata,
+    ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, ScrubPosition, Trust, UncheckedLog,
+    base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
+    read_partition_metadata, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

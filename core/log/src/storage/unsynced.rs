@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Disk, DiskFile, OpenMode};
 
-/// A closed segment is written back in chunks of this size.
+/// A paced file is written back in chunks of this size.
 const WRITE_BACK_CHUNK: u32 = 8 << 20;
 
 /// A file that needs a sync.
@@ -17,9 +17,8 @@ const WRITE_BACK_CHUNK: u32 = 8 << 20;
 pub(crate) enum Unsynced {
     /// A file that has stayed open since it was written.
     Open(Arc<dyn DiskFile>),
-    /// Like [`Self::Open`], for the file of a closed segment, which no longer grows; holds its
-    /// final size in bytes.
-    Full(Arc<dyn DiskFile>, u32),
+    /// Like [`Self::Open`], for a segment of this size in bytes, most of which may be dirty.
+    Paced(Arc<dyn DiskFile>, u32),
     /// A file that is reopened by path for the sync. A write-back error may then go unreported, so
     /// this is only for files written by an earlier process, or whose loss is detected on read.
     Closed(PathBuf),
@@ -30,7 +29,7 @@ impl Unsynced {
     pub(crate) fn sync(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
             Self::Open(file) => file.sync_data(),
-            Self::Full(file, size) => {
+            Self::Paced(file, size) => {
                 // Write the file back one chunk at a time first: a plain fsync would queue the
                 // whole file at once and stall other I/O on the disk.
                 for from in (0..*size).step_by(WRITE_BACK_CHUNK as usize) {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Bound;
 
-use ottla_wire::base::Principal;
+use ottla_wire::base::{GroupDigest, Principal};
 
 use super::binding::{Acl, Resource};
 use super::store::{Acls, Hosts, Rule, Rules};
@@ -12,6 +13,9 @@ use crate::names::{CONNECT_CONFIGS, SCHEMAS};
 
 /// In an ACL, matches every principal.
 const EVERYBODY: &str = "User:*";
+/// All principals that name a group. The semicolon follows the colon in ASCII.
+const GROUPS: (Bound<&str>, Bound<&str>) =
+    (Bound::Included(GroupDigest::PRINCIPAL_PREFIX), Bound::Excluded("Group;"));
 
 /// Who asks for access.
 #[derive(Clone, Copy, Debug)]
@@ -26,9 +30,22 @@ impl Subject<'_> {
     /// Those of `rules` that apply to this subject.
     fn select(self, rules: &Rules) -> impl Iterator<Item = &Rule> {
         let lists = [self.principal.as_str(), EVERYBODY].map(|name| rules.get(name));
-        let host = self.host;
-        let all = lists.into_iter().flatten().flat_map(|list| list.iter());
+        let (host, groups) = (self.host, self.principal.groups());
+        let of_groups = (!groups.is_empty()).then(|| rules.range::<str, _>(GROUPS));
+        let of_groups = of_groups.into_iter().flatten().map(|(_, list)| list).filter(|list| {
+            list.first().and_then(|rule| rule.group).is_some_and(|group| groups.contains(group))
+        });
+        let all = lists.into_iter().flatten().chain(of_groups).flat_map(|list| list.iter());
         all.filter(move |rule| rule.hosts.contain(host))
+    }
+
+    /// Whether `principals` has this subject or one of its groups.
+    fn is_among(self, principals: &BTreeSet<String>) -> bool {
+        let groups = self.principal.groups();
+        let is_own =
+            |it: &String| GroupDigest::of_principal(it).is_some_and(|it| groups.contains(it));
+        principals.contains(self.principal.as_str())
+            || !groups.is_empty() && principals.range::<str, _>(GROUPS).any(is_own)
     }
 }
 
@@ -117,7 +134,7 @@ impl Authorizer {
         resource: Resource<'_>,
         needs_exact_acl: bool,
     ) -> Verdict<'a> {
-        if subject.principal.is_node() || self.super_users.contains(subject.principal.as_str()) {
+        if subject.principal.is_node() || subject.is_among(&self.super_users) {
             return Verdict::Privileged;
         }
         let (mut allowed_by, mut is_protected) = (None, needs_exact_acl);

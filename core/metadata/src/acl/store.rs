@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use ottla_wire::base::GroupDigest;
 use uuid::Uuid;
 
 use super::binding::{Acl, AclFilter, PatternFilter, Resource, WILDCARD};
@@ -52,6 +53,8 @@ pub(super) struct Rule {
     pub(super) id: Uuid,
     pub(super) acl: Arc<Acl>,
     pub(super) hosts: Hosts,
+    /// Set if the principal is a group.
+    pub(super) group: Option<GroupDigest>,
 }
 
 /// The ACLs with one resource pattern, by principal. Each list is sorted by id and is not empty.
@@ -92,7 +95,8 @@ impl Acls {
         }
         let rules = patterns.by_name.get_mut(acl.name.as_str()).expect("the name is indexed");
         let own = Arc::make_mut(rules).entry(acl.principal.as_str().into()).or_default();
-        let rule = Rule { id, acl: Arc::clone(&acl), hosts: Hosts::parse(&acl.host) };
+        let (hosts, group) = (Hosts::parse(&acl.host), GroupDigest::of_principal(&acl.principal));
+        let rule = Rule { id, acl: Arc::clone(&acl), hosts, group };
         let at = own.partition_point(|it| it.id < id);
         Arc::make_mut(own).insert(at, rule);
         self.by_id.insert_mut(id, acl);

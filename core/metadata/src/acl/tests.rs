@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_wire::base::Principal;
+use ottla_wire::base::{Principal, UserGroups};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -48,6 +48,35 @@ fn secure_image() -> MetadataImage {
 
 fn created(image: &MetadataImage, acls: &[Acl]) -> MetadataImage {
     image.apply(&create_acls(image, acls, &mut FixedRng::default()).records).unwrap().0
+}
+
+#[test]
+fn a_member_has_the_rights_of_each_group_and_a_denial_for_one_wins() {
+    let member = Principal::user("a").with_groups(UserGroups::named(&["x", "y"]).unwrap());
+    let may_read = |authorizer: &Authorizer, rules, who: &Principal| {
+        let (acls, orders) = (acls(rules), Resource::topic("orders"));
+        authorizer.decide(&acls, subject(who), Operation::Read, orders).is_allowed()
+    };
+    for (rules, as_member, alone) in [
+        ("Allow Group:x * Read orders", true, false),
+        ("Allow Group:w * Read o+; Allow Group:y * Read o+; Deny Group:z * All *", true, false),
+        ("Allow Group:X * All *; Allow Group:* * All *; Allow User:x * All *", false, false),
+        ("Allow Group:a * Read orders; Allow Groups:x * Read orders", false, false),
+        ("Allow Group:x 10.0.0.8 Read orders", false, false),
+        ("Allow Group:x * Read orders; Deny Group:y * Read o+", false, false),
+        ("Allow Group:x * Read orders; Deny User:a * Read orders", false, false),
+        ("Allow User:a * Read orders; Deny Group:y * All *", false, true),
+    ] {
+        let found = [&member, &Principal::user("a")];
+        let found = found.map(|who| may_read(&Authorizer::default(), rules, who));
+        assert_eq!(found, [as_member, alone], "{rules}");
+    }
+    for (name, expected) in [("Group:y", true), ("Group:z", false), ("User:y", false)] {
+        let authorizer = Authorizer { super_users: [name.into()].into(), ..Authorizer::default() };
+        assert_eq!(may_read(&authorizer, "", &member), expected, "{name}");
+    }
+    let (acls, kind) = (acls("Allow Group:x * Write o+"), ResourceKind::Topic);
+    assert!(Authorizer::default().allows_on_any(&acls, subject(&member), Operation::Write, kind));
 }
 
 #[test]

@@ -19,6 +19,9 @@ pub enum MirrorRequest {
         options: MirrorOptions,
         /// How to connect.
         client_settings: ClientSettings,
+        /// What to do with ACLs that cover local topics.
+        #[serde(default)]
+        acl_choice: AclChoice,
         /// Only makes the plan. Its errors then do not fail the request.
         dry_run: bool,
     },
@@ -92,6 +95,34 @@ impl MirrorRequest {
     pub const TAG: i32 = 1040;
 }
 
+/// How a new mirror gets past each [`AclObstacle`]. By default it does not.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AclChoice {
+    /// The local topics whose rights may change, as `acls:TOPIC`, or `acls` for all.
+    pub ignore: Vec<String>,
+    /// Whether the ACLs that cover other local topics are copied for the mirrored topics only.
+    pub narrow: bool,
+}
+
+/// An ACL of the source that would change the rights to local topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AclObstacle {
+    /// The ACL, in words.
+    pub acl: String,
+    /// The first of those topics, as far as the caller may describe them.
+    pub topics: Vec<String>,
+    /// The number of all.
+    pub topic_count: usize,
+}
+
+impl AclObstacle {
+    /// The ways past such obstacles.
+    pub const ADVICE: &str = "--narrow-acls copies such ACLs for the mirrored topics only; \
+                              --ignore acls, or acls:TOPIC, lets them change the local rights";
+}
+
 /// A change of a mirror; `None` means unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -131,6 +162,8 @@ pub struct MirrorPlan {
     pub groups: Vec<String>,
     /// The number of ACLs that are copied.
     pub acls: usize,
+    /// The ACLs that prevent the creation. A broker of an earlier release does not look for them.
+    pub acl_obstacles: Option<Vec<AclObstacle>>,
     /// Sentences about what else is not copied.
     pub notes: Vec<String>,
 }

@@ -30,8 +30,8 @@ pub use adoption::{
     AdoptionStep, BEING_ADOPTED, Fork, TruncatedReplica,
 };
 pub use api::{
-    GroupPosition, MirrorPlan, MirrorRequest, MirrorStatus, MirrorUpdate, PartitionProgress,
-    PlannedTopic, PromotedTopic, Promotion, SkippedTopic, TopicStatus,
+    AclChoice, AclObstacle, GroupPosition, MirrorPlan, MirrorRequest, MirrorStatus, MirrorUpdate,
+    PartitionProgress, PlannedTopic, PromotedTopic, Promotion, SkippedTopic, TopicStatus,
 };
 pub use changes::{MirrorChange, MirrorOutcome, SourceEpoch, change_mirror, may_lack_tombstones};
 pub(crate) use codec::RECORD_TYPES;

@@ -1,4 +1,4 @@
-//! Tests of the precedence and validation of quotas, and of the token bucket.
+//! Tests of the precedence and validation of quotas.
 
 use kafka_protocol::messages::DescribeClientQuotasRequest;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -84,24 +84,4 @@ fn a_quota_that_would_not_be_enforced_is_rejected() {
     ] {
         assert!(read_quota_alteration(&entry(entity, key, value)).is_err(), "{entity} {key}");
     }
-}
-
-#[test]
-fn a_client_that_waits_its_throttle_times_gets_its_rate() {
-    let rate = Rate { per_second: 1_000.0, burst_seconds: 1.0 };
-    for size in [7, 900, 25_000] {
-        let (mut bucket, mut now_ms, count) = (Bucket::default(), 50_000, 100_000 / size);
-        for _ in 0..count {
-            now_ms += u64::from(bucket.on_use(now_ms, rate, size as f64));
-        }
-        assert_eq!(now_ms - 50_000, count * size - 1_000, "requests of {size} bytes");
-        assert!(!bucket.is_full(now_ms + 999) && bucket.is_full(now_ms + 1_000));
-    }
-}
-
-#[test]
-fn a_refund_cancels_a_debt_but_does_not_overfill_the_bucket() {
-    let (mut bucket, rate) = (Bucket::default(), Rate { per_second: 1.0, burst_seconds: 1.0 });
-    let times = [5.0, -9.0, 2.0].map(|amount| bucket.on_use(0, rate, amount));
-    assert_eq!(times, [4_000, 0, 1_000]);
 }

@@ -23,12 +23,21 @@ pub enum HealthRequest {
         /// The partitions, each with the log start offset that a trim would give it.
         starts: Vec<(i32, Offset)>,
     },
+    /// The response is a [`HiddenReport`](super::HiddenReport).
+    HiddenTopics,
+    /// The response lists those of the names that the client may not describe.
+    HiddenAmong {
+        /// Whether they name groups, and not topics.
+        are_groups: bool,
+        /// The names, which need not exist.
+        names: Vec<String>,
+    },
 }
 
 impl HealthRequest {
     /// The tagged field of DescribeCluster that carries the request and its response.
     pub const TAG: i32 = 1_090;
-    /// The most partitions in one request.
+    /// The most partitions or names in one request.
     pub const MAX_PARTITIONS: usize = 1_000;
 }
 

@@ -10,6 +10,7 @@ mod cleaner;
 mod clients;
 mod damage;
 mod health;
+mod hidden;
 mod http;
 mod settings;
 mod topic_recovery;
@@ -26,6 +27,7 @@ pub use damage::{DamageReport, ReportedDamage};
 pub use health::{
     HealthRequest, ProblemKind, ProblemSeverity, ReportedLog, ReportedProblem, ReportedSpace,
 };
+pub use hidden::{HiddenPartition, HiddenReport, HiddenTopic};
 pub use http::HttpReport;
 pub use settings::{SettingNotice, SettingsReport};
 pub use topic_recovery::{RecoveryOptions, RecoveryReport, RecoveryRequest, RecoveryState};

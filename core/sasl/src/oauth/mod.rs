@@ -1,11 +1,14 @@
 //! OAUTHBEARER (RFC 7628): the client's message, and the signed JSON web token in it.
 
+mod groups;
 mod keys;
 mod openid;
+mod signed_session;
 mod token;
 
 pub use keys::KeySet;
-pub use openid::{IdTokenError, IdTokenRules, IdTokenUse, SignIn};
+pub use openid::{IdTokenError, IdTokenRules, IdTokenUse, SignIn, ValidToken};
+pub use signed_session::SessionKey;
 pub use token::Token;
 pub(crate) use token::{Claims, TokenError, TokenRules};
 

@@ -32,6 +32,7 @@ pub(crate) struct Claims {
 pub(crate) enum TokenError {
     Malformed,
     Unsigned,
+    SharedSecret,
     UnknownKey,
     Signature,
     Missing(&'static str),
@@ -46,6 +47,10 @@ impl fmt::Display for TokenError {
         f.write_str(match self {
             Self::Malformed => "the token is not a signed JSON web token",
             Self::Unsigned => "the token is unsigned",
+            Self::SharedSecret => {
+                "the token is signed with a shared secret, such as HS256: have the provider use \
+                 RS256 or another public-key algorithm"
+            }
             Self::UnknownKey => "the token's key id is not in the key set",
             Self::Signature => "the token's signature is invalid",
             Self::Missing(claim) => return write!(f, "the token has no {claim} claim"),
@@ -85,10 +90,7 @@ impl TokenRules {
         if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
             return Err(TokenError::Issuer);
         }
-        let audiences = match claims.get("aud") {
-            Some(Value::Array(several)) => several.as_slice(),
-            one => one.map_or(&[][..], std::slice::from_ref),
-        };
+        let audiences = claims.get("aud").map(one_or_several).unwrap_or_default();
         let is_expected = |audience: &str| self.audiences.iter().any(|it| it == audience);
         let is_unaddressed = audiences.is_empty() && self.audiences.is_empty();
         if !is_unaddressed && !audiences.iter().filter_map(Value::as_str).any(is_expected) {
@@ -114,7 +116,7 @@ impl Token {
     /// a re-authentication, which comes later than that, gets a new one.
     #[must_use]
     pub fn new(text: &str, now_ms: i64) -> Self {
-        let claims = text.split('.').nth(1).and_then(json);
+        let claims = unverified_claims(text);
         let expires_ms = claims.and_then(|claims| time_ms(&claims, "exp")).unwrap_or(now_ms);
         Self { value: Secret::new(text.trim()), stale_at_ms: now_ms.midpoint(expires_ms) }
     }
@@ -130,13 +132,31 @@ impl Token {
 
 /// The claims of `token`, if one of `keys` has signed it.
 pub(super) fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, TokenError> {
+    verified_claims(token, |header, signed, signature| keys.verify(header, signed, signature))
+}
+
+/// The claims of `token`, if `verify` accepts its header, its signed part and its signature.
+pub(super) fn verified_claims(
+    token: &str,
+    verify: impl FnOnce(&Value, &[u8], &[u8]) -> Result<(), TokenError>,
+) -> Result<Value, TokenError> {
     let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
     // `crit` lists extensions that must be understood, and none is.
     let header = json(header).filter(|header| header.get("crit").is_none());
     let (header, signature) = header.zip(decode(signature)).ok_or(TokenError::Malformed)?;
-    keys.verify(&header, signed.as_bytes(), &signature)?;
+    verify(&header, signed.as_bytes(), &signature)?;
     json(claims).ok_or(TokenError::Malformed)
+}
+
+/// What `token` claims, whoever has made it.
+pub(super) fn unverified_claims(token: &str) -> Option<Value> {
+    token.split('.').nth(1).and_then(json)
+}
+
+/// The items of a claim that is a list, which providers replace by its item if it has only one.
+pub(super) fn one_or_several(claim: &Value) -> &[Value] {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
 }
 
 fn json(encoded: &str) -> Option<Value> {

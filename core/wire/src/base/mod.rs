@@ -10,6 +10,7 @@ mod principal;
 mod retriable;
 mod thread;
 mod tick;
+mod user_groups;
 mod validation;
 mod wheel;
 
@@ -26,6 +27,7 @@ pub use principal::Principal;
 pub use retriable::Retriable;
 pub use thread::{allow_blocking, may_block, without_blocking};
 pub use tick::Tick;
+pub use user_groups::{GroupDigest, UserGroups};
 pub use validation::{enable_validation, is_validating};
 pub use wheel::{TimerId, TimerWheel};
 

@@ -137,11 +137,15 @@ pub enum Bug {
     SuccessorRenewsSession,
     /// Elections parse a setting with a parser of their own, and take a failure for "not set".
     SettingParsedTwice,
+    /// No fetch gets records while a shared quota is in debt, and all pauses end with that debt.
+    QuotaGoesToFastest,
+    /// The row of DescribeGroups in the handler table lacks the right that is checked on topics.
+    RowLacksRight,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 67] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -207,6 +211,8 @@ impl Bug {
         Self::SelfFencedObserverPolls,
         Self::SuccessorRenewsSession,
         Self::SettingParsedTwice,
+        Self::QuotaGoesToFastest,
+        Self::RowLacksRight,
     ];
 
     /// Whether this bug is enabled on the current thread.

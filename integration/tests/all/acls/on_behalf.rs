@@ -4,11 +4,13 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
     alter_configs_request as replace, incremental_alter_configs_request as change,
 };
-use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_config::{AuthorizerSettings, DEAD_LETTER_TOPIC};
+use ottla_integration::OttlaOptions;
 use ottla_integration::raw::RawClient;
 use ottla_integration::wait::wait_for;
 use ottla_wire::messages::StreamsGroupHeartbeatRequest;
 use ottla_wire::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+use serde_json::json;
 
 use super::cases::text;
 use super::{STRANGER, WAIT, append, create, creation, start};
@@ -37,7 +39,7 @@ fn internal_topics_need_create_and_dead_letters_need_write() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs several loopback addresses")]
-fn dead_letters_wait_until_whoever_named_their_topic_may_read_the_source() {
+fn dead_letters_wait_while_whoever_named_their_topic_lacks_a_right() {
     let (broker, mut admin) = start();
     assert_eq!((admin.create_topic("t", 1).unwrap(), append(&mut admin, "t")), (0, 0));
     let mut grant = |right| create(&mut admin, vec![creation(right, &STRANGER.to_string())]);
@@ -64,6 +66,58 @@ fn dead_letters_wait_until_whoever_named_their_topic_may_read_the_source() {
     assert!(!has_letter());
     grant("Read Topic t");
     wait_for("the letter", WAIT, || has_letter().then_some(()));
+
+    let denial = "--deny-principal User:ANONYMOUS --deny-host 127.0.0.9 --operation Write";
+    let change_denial = |how: &str| {
+        command_output(&format!("acls {how} {denial} --topic dlq.jobs"), &broker.bootstrap())
+    };
+    change_denial("--add");
+    assert_eq!(append(&mut admin, "t"), 0);
+    run("console-share-consumer --topic t --group queue --reject --max-messages 1");
+    wait_for("the doctor's finding", WAIT, || {
+        let report = crate::monitoring::run("doctor", &broker.bootstrap(), "").out;
+        let report = Vec::from_iter(report.split_whitespace()).join(" ");
+        report.contains("needs Write on the dead-letter topic").then_some(())
+    });
+    assert!(has_letter(), "the second letter waits");
+    change_denial("--remove --force");
+    wait_for("the second letter", WAIT, || {
+        run("get-offsets --topic dlq.jobs").contains("dlq.jobs:0:2").then_some(())
+    });
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_new_queue_reports_an_open_or_a_forbidden_dead_letter_topic() {
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let broker = OttlaOptions::default()
+        .with_http()
+        .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
+        .set("sasl.enabled.mechanisms", "PLAIN")
+        .set("listener.name.plaintext.plain.sasl.jaas.config", format!(r#"{module} user_ann="a";"#))
+        .set("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
+        .set("allow.everyone.if.no.acl.found", true)
+        .start();
+    let ann = broker.http().login("ann", "a");
+    let login = tempfile::NamedTempFile::new().unwrap();
+    let settings = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN sasl.username=ann";
+    std::fs::write(&login, format!("{settings} sasl.password=a").replace(' ', "\n")).unwrap();
+    let allow = |right: &str| {
+        let words = format!("acls --add --command-config {}", login.path().display());
+        command_output(&format!("{words} --allow-principal User:{right}"), &broker.bootstrap())
+    };
+    let create = || ann.post("/api/queues", &json!({"topic": "jobs"}));
+    let warnings = || create().ok()["warnings"].to_string();
+
+    assert_eq!(warnings(), "[]");
+    allow("ann --operation All --topic jobs");
+    assert!(warnings().contains("dlq.jobs gets the failed jobs of jobs, but is open to all"));
+    allow("ann --operation All --topic dlq.jobs");
+    assert_eq!(warnings(), "[]");
+    allow("bob --operation All --topic dlq.mail");
+    assert_eq!(ann.post("/api/queues", &json!({"topic": "mail"})).status, 403);
+    allow("bob --operation All --cluster");
+    assert!(warnings().contains("cannot check who may read"));
 }
 
 /// The error codes of both requests that change settings.

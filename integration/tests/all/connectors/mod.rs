@@ -8,6 +8,7 @@ mod http_sink;
 mod nginx;
 mod positions;
 mod rest;
+mod revocations;
 pub(crate) mod rig;
 mod security;
 mod workers;

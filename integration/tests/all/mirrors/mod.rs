@@ -1,5 +1,6 @@
 //! `ottla mirror`, with real sources and clients. The mirror of every test is named `old`.
 
+mod acls;
 mod adoption;
 mod bad_input;
 mod clients;

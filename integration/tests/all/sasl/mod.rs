@@ -5,6 +5,8 @@ mod cluster;
 #[cfg(test)]
 mod controllers;
 #[cfg(test)]
+mod hidden_topics;
+#[cfg(test)]
 mod http;
 mod oauth;
 mod protocol;

@@ -11,7 +11,7 @@ use ottla_integration::OttlaOptions;
 use ottla_integration::raw::now_ms;
 use ottla_tls::{Acceptor, TlsSettings};
 use ring::signature::{Ed25519KeyPair, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use super::SECRET;
@@ -20,7 +20,8 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 /// The key number for which the provider publishes an empty key set.
 pub(super) const NO_KEY: u8 = u8::MAX;
 
-/// Serves `/keys`, a redirect to it at `/moved`, and `/token` to the client `app`.
+/// Serves `/keys`, a redirect to it at `/moved`, and `/token` to the client `app`. Under
+/// `/openid` it is an OpenID provider, whose authorization codes are the ID tokens themselves.
 pub(super) struct Provider {
     address: SocketAddr,
     scheme: &'static str,
@@ -35,9 +36,17 @@ fn key_pair(key: u8) -> Ed25519KeyPair {
 
 /// A token for the user `app`. A new provider has the key 1.
 pub(super) fn token(key: u8, audience: &str) -> String {
+    token_with(key, &json!({"aud": audience}))
+}
+
+/// Like [`token`], with further or other claims.
+pub(super) fn token_with(key: u8, changed: &Value) -> String {
     let now = now_ms() / 1000;
     let header = json!({"alg": "EdDSA", "kid": key.to_string()});
-    let claims = json!({"sub": "app", "iss": "idp", "aud": audience, "iat": now, "exp": now + 600});
+    let mut claims = json!({"sub": "app", "iss": "idp", "iat": now, "exp": now + 600});
+    for (name, value) in changed.as_object().expect("claims") {
+        claims[name] = value.clone();
+    }
     let signed = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
     format!("{signed}.{}", BASE64.encode(key_pair(key).sign(signed.as_bytes())))
 }
@@ -53,7 +62,8 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, key: u8) -> std::i
     let length = head
         .lines()
         .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
-    stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
+    let mut form = vec![0; length.unwrap_or(0)];
+    stream.read_exact(&mut form).await?;
     let client = BASE64_STANDARD.encode(format!("app:{SECRET}"));
     let (status, body) = if head.starts_with("GET /keys ") && key == NO_KEY {
         ("200 OK", json!({"keys": []}))
@@ -65,6 +75,18 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, key: u8) -> std::i
         ("302 Found\r\nLocation: /keys", json!({}))
     } else if head.starts_with("POST /token ") && head.contains(&client) {
         ("200 OK", json!({"access_token": token(key, "kafka")}))
+    } else if head.starts_with("GET /openid/.well-known/") {
+        let head = head.to_ascii_lowercase();
+        let host = head.lines().find_map(|it| it.strip_prefix("host: ")).expect("a host");
+        let url = |path| format!("http://{host}/{path}");
+        let document = json!({
+            "issuer": url("openid"), "authorization_endpoint": url("openid/authorize"),
+            "token_endpoint": url("openid/token"), "jwks_uri": url("keys"),
+        });
+        ("200 OK", document)
+    } else if head.starts_with("POST /openid/token ") {
+        let form = String::from_utf8_lossy(&form);
+        ("200 OK", json!({"id_token": form.split('&').find_map(|it| it.strip_prefix("code="))}))
     } else {
         ("401 Unauthorized", json!({}))
     };

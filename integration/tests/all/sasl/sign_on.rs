@@ -3,13 +3,14 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
+use ottla_integration::http::{Http, Response};
 use ottla_integration::tools::browser_script;
-use ottla_integration::{OttlaCluster, OttlaOptions};
-use serde_json::json;
+use ottla_integration::{OttlaCluster, OttlaOptions, wait_for};
+use serde_json::{Value, json};
 
-use super::SECRET;
 use super::http::secured_nodes;
-use super::provider::Provider;
+use super::provider::{Provider, token_with};
+use super::{AUTHORIZER, LIMIT, SECRET};
 
 /// Has characters that an `Authorization` header must encode.
 const CLIENT_SECRET: &str = "a+b/c:d%e";
@@ -20,6 +21,114 @@ fn with_issuer(options: OttlaOptions, issuer: &str) -> OttlaOptions {
         .set("ottla.http.oidc.client.id", "ottla")
         .set("ottla.http.oidc.client.secret", CLIENT_SECRET)
         .set("ottla.http.oidc.user.claim", "email")
+}
+
+/// A broker with ACLs but without SASL, whose only password is that of `admin`.
+fn plain_broker(provider: &Provider) -> OttlaOptions {
+    with_issuer(OttlaOptions::default().with_http(), &provider.url("openid"))
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("super.users", "User:admin;User:ANONYMOUS")
+        .set("ottla.scram.bootstrap.users", format!("admin={SECRET},ANONYMOUS={SECRET}"))
+}
+
+fn add_acl(admin: &Http, permission: &str, principal: &str, prefix: &str) {
+    let acl = json!({
+        "principal": principal, "host": "*", "permission": permission, "operation": "All",
+        "resource_type": "Topic", "resource_name": prefix, "pattern_type": "Prefixed",
+    });
+    admin.post("/api/acls", &json!({"acls": [acl]})).ok();
+}
+
+fn group(number: usize) -> String {
+    format!("department-{number}-of-a-company-with-long-names")
+}
+
+/// Creates topics whose partitions each have one replica and one record. A member of the first 200
+/// groups may see exactly `sales` and `support`.
+fn add_teams(admin: &Http) {
+    for name in ["sales", "sales-secrets", "support", "payroll"] {
+        let topic = json!({"name": name, "partitions": 3, "replication_factor": 1});
+        admin.post("/api/topics", &topic).ok();
+        let records = [0, 1, 2].map(|it| json!({"partition": it, "value": format!("{name} {it}")}));
+        admin.post(&format!("/api/topics/{name}/records"), &json!({"records": records})).ok();
+    }
+    add_acl(admin, "Deny", &format!("Group:{}", group(100)), "sales-secrets");
+    for (number, prefix) in [(0, "sales"), (199, "support"), (9_999, "payroll")] {
+        add_acl(admin, "Allow", &format!("Group:{}", group(number)), prefix);
+    }
+}
+
+fn claims(provider: &Provider, audience: &str, groups: usize) -> Value {
+    let (issuer, groups) = (provider.url("openid"), Vec::from_iter((0..groups).map(group)));
+    json!({"iss": issuer, "aud": audience, "email": "ann@example.com", "groups": groups})
+}
+
+/// Does what the console and the provider's page do, for a member of `groups` groups.
+fn sign_in(http: &Http, provider: &Provider, groups: usize) -> Response {
+    let (path, uri) = ("/api/session/oidc", http.url());
+    let begun = http.post(path, &json!({"redirect_uri": uri}));
+    let url = begun.ok()["url"].as_str().unwrap().to_owned();
+    let parameter = |name| url.split('&').find_map(|it| it.strip_prefix(name));
+    let mut claims = claims(provider, "ottla", groups);
+    claims["nonce"] = json!(parameter("nonce="));
+    let code = token_with(1, &claims);
+    let body = json!({"redirect_uri": uri, "state": parameter("state="), "code": code});
+    http.header("Cookie", &begun.cookies()).put(path, &body)
+}
+
+fn topics(http: &Http) -> Vec<String> {
+    let mut names: Vec<String> = serde_json::from_value(http.get("/topics").ok()).unwrap();
+    names.sort_unstable();
+    names
+}
+
+#[test]
+fn without_sasl_programs_use_passwords_and_without_a_claim_groups_do_not_count() {
+    let provider = Provider::start(None);
+    let broker = plain_broker(&provider).start();
+    let http = broker.http();
+    add_teams(&http.login("admin", SECRET));
+    let bearer = format!("Bearer {}", token_with(1, &claims(&provider, "ottla", 1)));
+    for stranger in [
+        http.clone(),
+        http.login("admin", "wrong"),
+        http.login("ANONYMOUS", SECRET),
+        http.header("Authorization", &bearer),
+    ] {
+        assert_eq!(stranger.get("/subjects").status, 401);
+    }
+    // The first form is the one that earlier releases read.
+    for (groups, form) in [(1, "=oidc:"), (200, "=signed:")] {
+        let cookies = sign_in(&http, &provider, groups).cookies();
+        assert!(cookies.contains(form), "{cookies}");
+        let person = http.header("Cookie", &cookies);
+        assert_eq!(person.get("/api/session").ok()["principal"], "User:ann@example.com");
+        assert_eq!(topics(&person), [""; 0]);
+    }
+}
+
+#[test]
+fn groups_count_up_to_their_limit_for_people_and_for_access_tokens() {
+    let provider = Provider::start(None);
+    let options = plain_broker(&provider).set("ottla.http.oidc.groups.claim", "groups");
+    let mut broker = options.set("ottla.http.oidc.audience", "api").start();
+    let http = broker.http();
+    add_teams(&http.login("admin", SECRET));
+    let bearer = format!("Bearer {}", token_with(1, &claims(&provider, "api", 200)));
+    assert_eq!(topics(&http.header("Authorization", &bearer)), ["sales", "support"]);
+
+    let refused = sign_in(&http, &provider, 501);
+    assert!(refused.status == 401 && refused.body.contains("the limit is 500"), "{refused:?}");
+    let cookies = sign_in(&http, &provider, 500).cookies();
+    assert!(cookies.len() < 7_500, "a proxy limits a header to 8 KiB");
+    let first_cookie = cookies.split("; ").min().unwrap();
+    assert_eq!(http.header("Cookie", first_cookie).get("/topics").status, 401);
+
+    broker.restart();
+    let person = broker.http().header("Cookie", &cookies);
+    assert_eq!(topics(&person), ["sales", "support"]);
+    add_acl(&broker.http().login("admin", SECRET), "Deny", &format!("Group:{}", group(499)), "su");
+    wait_for("the denial", LIMIT, || (topics(&person) == ["sales"]).then_some(()));
 }
 
 #[test]
@@ -44,17 +153,14 @@ fn a_person_signs_in_behind_a_load_balancer_and_has_only_their_rights() {
     let mut lines = BufReader::new(script.stdout.take().unwrap()).lines().map(Result::unwrap);
     let issuer = lines.find_map(|line| line.strip_prefix("issuer ").map(str::to_owned)).unwrap();
 
-    let mut cluster = OttlaCluster::start(3, &with_issuer(secured_nodes(), &issuer));
+    let options = with_issuer(secured_nodes(), &issuer)
+        .set("ottla.http.oidc.scope", "email groups")
+        .set("ottla.http.oidc.groups.claim", "groups");
+    let mut cluster = OttlaCluster::start(3, &options);
     let admin = cluster.node(1).http().login("admin", SECRET);
-    let acl = json!({
-        "principal": "User:alice@example.com", "host": "*", "permission": "Allow",
-        "operation": "All", "resource_type": "Topic", "resource_name": "orders",
-        "pattern_type": "Literal",
-    });
-    admin.post("/api/acls", &json!({"acls": [acl]})).ok();
-    for name in ["orders", "payroll"] {
-        admin.post("/api/topics", &json!({"name": name, "partitions": 1})).ok();
-    }
+    add_acl(&admin, "Allow", "User:alice@example.com", "orders");
+    admin.post("/api/topics", &json!({"name": "orders", "partitions": 1})).ok();
+    add_teams(&admin);
     let urls = [1, 2, 3].map(|id| cluster.node(id).http().url()).join(" ");
     script.stdin.take().unwrap().write_all(urls.as_bytes()).unwrap();
     let output: Vec<_> = lines.collect();

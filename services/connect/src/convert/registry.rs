@@ -315,7 +315,15 @@ impl RegistryConverter {
     }
 
     async fn add_reader(&mut self, id: SchemaId) -> Result<()> {
-        let registered = self.registry.schema(id).await.map_err(of_registry)?;
+        let found = self.registry.schema(id).await;
+        // As bad records, all that have this schema could be skipped for lack of a right.
+        if found.as_ref().is_err_and(RegistryError::is_not_found)
+            && self.registry.hides(id).await.map_err(of_registry)?
+        {
+            let text = format!("schema registry: schema {id} needs Read on one of its subjects");
+            return Err(Error::fatal(text));
+        }
+        let registered = found.map_err(of_registry)?;
         let schema = match (self.format, registered.format()) {
             (Format::Json, Format::Json) => json_schema::read(&registered.definition().text),
             _ => registered.avro_json().and_then(|it| avro_schema::Reader::default().read(&it, "")),

@@ -15,6 +15,9 @@ use crate::Result;
 pub struct Creator {
     /// The principal, such as `User:ann`.
     pub principal: String,
+    /// The groups that single sign-on gave the principal then, as `UserGroups` encodes them.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub groups: String,
     /// The address, which ACLs may name.
     pub address: IpAddr,
     /// What the connector logs in with, outside a broker. It is stored among the secrets.

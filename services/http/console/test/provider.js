@@ -11,8 +11,11 @@ export async function listen(server) {
   return `http://127.0.0.1:${port}`;
 }
 
-/** @param {string} redirectUri @param {string} secret */
-export async function startProvider(redirectUri, secret) {
+/**
+ * Everybody is in `groups`, which only the user info lists.
+ * @param {string} redirectUri @param {string} secret @param {string[]} groups
+ */
+export async function startProvider(redirectUri, secret, groups) {
   const server = createServer();
   /** `changedClaims` replace those of the next ID tokens. */
   const control = { issuer: await listen(server), server, changedClaims: {} };
@@ -21,11 +24,11 @@ export async function startProvider(redirectUri, secret) {
     clients: [{ client_id: "ottla", client_secret: secret, redirect_uris: [redirectUri] }],
     jwks: { keys: [privateKey.export({ format: "jwk" })] },
     pkce: { required: () => true },
-    claims: { email: ["email", "email_verified"] },
+    claims: { email: ["email", "email_verified"], groups: ["groups"] },
     features: { claimsParameter: { enabled: true } },
     findAccount: (_, sub) => ({
       accountId: sub,
-      claims: () => ({ sub, email: `${sub}@example.com`, email_verified: true }),
+      claims: () => ({ sub, email: `${sub}@example.com`, email_verified: true, groups }),
     }),
   });
   provider.use(async (context, next) => {

@@ -32,13 +32,30 @@ const proxy = createServer((incoming, outgoing) => {
   incoming.pipe(forwarded.on("error", () => outgoing.destroy()));
 });
 const base = `${await listen(proxy)}/kafka`;
-const provider = await startProvider(`${base}/`, secret);
+const groups = Array.from({ length: 200 }, (_, n) => `department-${n}-of-a-company-with-long-names`);
+const provider = await startProvider(`${base}/`, secret, groups);
 otherSites.push(provider.issuer);
 console.log(`issuer ${provider.issuer}`);
 const nodes = (await text(process.stdin)).split(" ");
 
 function logOut() {
   return press("Log out alice@example.com", page.locator("aside"));
+}
+
+/** Fails if the provider does not ask, as it would after a logout that it has not heard of. */
+async function signIn() {
+  await press(BUTTON);
+  await page.locator("[name=login]").fill("alice");
+  await page.locator("[name=password]").fill("any");
+  await press("Sign-in", page.locator("body"));
+}
+
+/** @param {string[]} expected */
+async function seeExactly(...expected) {
+  await visit("topics");
+  await main.getByRole("link", { name: "sales", exact: true }).waitFor();
+  const links = await main.locator("tbody a").allInnerTexts();
+  assert.deepEqual(links.sort(), expected);
 }
 
 async function cancelAtProvider() {
@@ -51,16 +68,29 @@ async function cancelAtProvider() {
 
 async function seeOwnTopics() {
   await visit("topics");
-  await press(BUTTON);
-  await page.locator("[name=login]").fill("alice");
-  await page.locator("[name=password]").fill("any");
-  await press("Sign-in", page.locator("body"));
+  await signIn();
   await press("Continue", page.locator("body"));
   await main.getByRole("link", { name: "orders" }).waitFor();
   assert.equal(page.url(), `${base}/#/topics`);
-  assert.doesNotMatch(await main.innerText(), /payroll/);
+  await seeExactly("orders", "sales", "support");
   await assert.rejects(api("DELETE", "api/topics/payroll"), /User:alice@example.com lacks/);
   await api("DELETE", "api/topics/orders");
+}
+
+async function readFromEveryLeader() {
+  const { partitions } = await api("GET", "api/topics/support");
+  assert.equal(new Set(partitions.map((/** @type {any} */ it) => it.leader)).size, nodes.length);
+  await visit("topics/support");
+  await see("support 0", "support 1", "support 2");
+  for (const _ of nodes) await assert.rejects(api("GET", "api/topics/sales-secrets/records"), /lacks/);
+  await logOut();
+}
+
+async function takeGroupsFromIdToken() {
+  provider.changedClaims = { groups: groups.with(199, "another") };
+  await signIn();
+  await see("Log out alice");
+  await seeExactly("sales");
   await logOut();
 }
 
@@ -73,7 +103,7 @@ async function refuseWrongTokens() {
   };
   for (const [message, claims] of Object.entries(faults)) {
     provider.changedClaims = claims;
-    await press(BUTTON);
+    await signIn();
     await see(message);
   }
   provider.changedClaims = {};
@@ -83,7 +113,7 @@ async function refuseWrongTokens() {
 }
 
 async function usePasswordWhileProviderIsDown() {
-  await press(BUTTON);
+  await signIn();
   await see("Log out alice");
   provider.server.close().closeAllConnections();
   for (const _ of nodes) await api("GET", "api/topics");
@@ -93,4 +123,4 @@ async function usePasswordWhileProviderIsDown() {
   await see("Log out admin");
 }
 
-await run(cancelAtProvider, seeOwnTopics, refuseWrongTokens, usePasswordWhileProviderIsDown);
+await run(cancelAtProvider, seeOwnTopics, readFromEveryLeader, takeGroupsFromIdToken, refuseWrongTokens, usePasswordWhileProviderIsDown);

@@ -38,7 +38,9 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post(
             "/api/queues",
             Access::Checked(
-                "AlterConfigs and Read on the group, and Create and Read on its topics",
+                "AlterConfigs and Read on the group, Read on the topic, Write and DescribeConfigs \
+                 on the dead-letter topic, and Create on new topics; AlterConfigs on a dead-letter \
+                 topic that is not enabled yet",
             ),
             "Creates a queue, as `ottla queues create` does",
             create_queue,

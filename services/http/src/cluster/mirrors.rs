@@ -13,6 +13,6 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(caller: Caller) -> Reply<Vec<Mirror>> {
-    let all = mirrors::list(&caller.admin().await?).await?;
-    Ok(Json(all.into_iter().map(Mirror::from).collect()))
+    let admin = caller.admin().await?;
+    Ok(Json(mirrors::views(&admin, mirrors::list(&admin).await?).await))
 }

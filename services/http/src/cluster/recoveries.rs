@@ -43,7 +43,7 @@ struct NewRecovery {
 }
 
 async fn list(caller: Caller) -> Reply<Vec<TopicRecovery>> {
-    let all = recoveries::list(&caller.admin().await?).await?;
+    let all = recoveries::list_masked(&caller.admin().await?).await?;
     Ok(Json(all.into_iter().map(TopicRecovery::from).collect()))
 }
 

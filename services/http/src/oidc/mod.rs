@@ -3,6 +3,7 @@
 //! The provider redirects to the console's page, which passes the code on. So no node needs to know
 //! its address behind a proxy, and each step may reach another node.
 
+mod cookies;
 mod provider;
 
 use std::fmt::Display;
@@ -11,15 +12,16 @@ use std::sync::Arc;
 use actix_web::http::header::SET_COOKIE;
 use actix_web::{HttpRequest, HttpResponse, web};
 use ottla_runtime::new_id;
-use ottla_sasl::{IdTokenRules, IdTokenUse, Secret, SignIn};
-use ottla_wire::base::Principal;
+use ottla_sasl::{IdTokenRules, IdTokenUse, Secret, SignIn, ValidToken, Verified};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::cookies::{has_logged_out, new_session, session_secret, sign_in_cookies};
+pub(crate) use self::cookies::{log_out_cookies, session_cookie, validate_session};
 pub(crate) use self::provider::Provider;
 use crate::guard::audit_sign_in;
 use crate::login::{cookie, cookie_name, peer};
-use crate::session::{MAX_COOKIE_BYTES, Session, set_cookie};
+use crate::session::{Session, set_cookie};
 use crate::state::State;
 use crate::{Access, ApiError, ApiResult, Body, Node, Route};
 
@@ -31,7 +33,6 @@ const SIGN_IN_SECONDS: u64 = 1_800;
 #[derive(Clone, Debug)]
 pub struct OidcOptions {
     rules: IdTokenRules,
-    client_secret: Option<Secret>,
     scope: String,
     truststore: Option<String>,
 }
@@ -45,12 +46,14 @@ impl OidcOptions {
             rules: IdTokenRules {
                 issuer: text("ottla.http.oidc.issuer")?,
                 client_id: text("ottla.http.oidc.client.id")?,
+                client_secret: text("ottla.http.oidc.client.secret").map(Secret::new),
+                audience: text("ottla.http.oidc.audience"),
+                groups_claim: text("ottla.http.oidc.groups.claim"),
                 user_claim: text("ottla.http.oidc.user.claim")?,
                 user_prefix: text("ottla.http.oidc.user.prefix").unwrap_or_default(),
                 clock_skew_ms: 1_000 * number("sasl.oauthbearer.clock.skew.seconds"),
                 session_ms: number("ottla.http.session.ms"),
             },
-            client_secret: text("ottla.http.oidc.client.secret").map(Secret::new),
             scope: text("ottla.http.oidc.scope").unwrap_or_default(),
             truststore: text(TRUSTSTORE),
         })
@@ -101,8 +104,13 @@ async fn begin(
 ) -> ApiResult<HttpResponse> {
     let node = &*state.node;
     let seed = format!("{}{}", new_id().simple(), new_id().simple());
+    let (provider, asks_again) = (provider(&state)?, has_logged_out(node, &request));
     let url =
-        provider(&state)?.authorization_url(&sign_in(node, &seed), &body.redirect_uri).await?;
+        provider.authorization_url(&sign_in(node, &seed), &body.redirect_uri, asks_again).await?;
+    if provider.rules().groups_claim.is_some() {
+        // A new secret reaches the other nodes while the person is at the provider.
+        session_secret(node).await?;
+    }
     let cookie = set_cookie(&request, &seed_cookie(node), &seed, SIGN_IN_SECONDS);
     Ok(HttpResponse::Ok().insert_header((SET_COOKIE, cookie)).json(SignInRedirect { url }))
 }
@@ -137,30 +145,18 @@ async fn start_session(
         let reason: String = reason.chars().take(300).collect();
         return Err(refusal(format!("the provider refuses: {reason:?}")));
     };
-    let token = provider.redeem(&sign_in, &code, &body.redirect_uri).await?;
-    let verified = provider.validate(token.expose(), IdTokenUse::SignIn, &sign_in).await?;
-    let value = format!("oidc:{}.{}", sign_in.seed, token.expose());
-    if value.len() >= MAX_COOKIE_BYTES {
-        return Err(refusal(
-            "the ID token is too long for a cookie: have the provider omit groups",
-        ));
+    let tokens = provider.redeem(&sign_in, &code, &body.redirect_uri).await?;
+    let ValidToken { login, claims } =
+        provider.validate(tokens.id.expose(), IdTokenUse::SignIn, &sign_in).await?;
+    let login = Verified { groups: provider.groups(&claims, &tokens).await?, ..login };
+    let value = new_session(node, provider, &sign_in, &tokens.id, &login).await?;
+    let mut response = HttpResponse::Ok();
+    for cookie in sign_in_cookies(node, request, &value, login.lifetime_ms / 1000)? {
+        response.append_header((SET_COOKIE, cookie));
     }
-    let principal = Principal::user(&verified.user);
-    audit_sign_in(&principal, request);
-    let session = set_cookie(request, &cookie_name(node), &value, verified.lifetime_ms / 1000);
-    Ok(HttpResponse::Ok()
-        .append_header((SET_COOKIE, session))
-        .append_header((SET_COOKIE, set_cookie(request, &seed_cookie(node), "", 0)))
-        .json(Session::new(state, Some(principal))))
-}
-
-/// The sign-in and the ID token in the value of a session cookie, if single sign-on has set it.
-pub(crate) fn parse_session<'a>(
-    node: &'a dyn Node,
-    value: &'a str,
-) -> Option<(SignIn<'a>, &'a str)> {
-    let (seed, token) = value.strip_prefix("oidc:")?.split_once('.')?;
-    Some((sign_in(node, seed), token))
+    response.append_header((SET_COOKIE, set_cookie(request, &seed_cookie(node), "", 0)));
+    audit_sign_in(&login.principal(), request);
+    Ok(response.json(Session::new(state, Some(login.principal()))))
 }
 
 fn sign_in<'a>(node: &'a dyn Node, seed: &'a str) -> SignIn<'a> {

@@ -8,7 +8,11 @@ use actix_web::{rt, web};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ottla_client::HttpEndpoint;
-use ottla_sasl::{IdTokenError, IdTokenRules, IdTokenUse, KeySet, Secret, SignIn, Verified};
+use ottla_runtime::now;
+use ottla_sasl::{
+    IdTokenError, IdTokenRules, IdTokenUse, KeySet, Secret, SignIn, ValidToken, Verified,
+};
+use ottla_wire::base::UserGroups;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,6 +28,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const MAX_EXCHANGES: usize = 64;
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// The provider's discovery document.
 #[derive(Deserialize)]
@@ -32,6 +37,7 @@ struct Metadata {
     authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     #[serde(default)]
     token_endpoint_auth_methods_supported: Vec<String>,
     #[serde(default)]
@@ -42,6 +48,12 @@ struct Discovered {
     metadata: Metadata,
     keys: KeySet,
     rules: IdTokenRules,
+}
+
+/// What the provider gives for an authorization code.
+pub(super) struct Tokens {
+    pub(super) id: Secret,
+    access: Option<Secret>,
 }
 
 type Discovery = ApiResult<Arc<Discovered>>;
@@ -65,12 +77,19 @@ impl Provider {
         }
     }
 
+    /// The rules as they are configured.
+    pub(crate) fn rules(&self) -> &IdTokenRules {
+        &self.options.rules
+    }
+
     /// Where the browser signs in. Fails while the provider is down, so that the person stays on
-    /// the page that also takes a password.
+    /// the page that also takes a password. `asks_again` keeps the provider from reusing its own
+    /// session.
     pub(super) async fn authorization_url(
         &self,
         sign_in: &SignIn<'_>,
         redirect_uri: &str,
+        asks_again: bool,
     ) -> ApiResult<String> {
         let Discovered { metadata, rules, .. } = &*self.discover().await?;
         let scopes = self.options.scope.split([' ', ',']).filter(|it| !["", "openid"].contains(it));
@@ -86,6 +105,11 @@ impl Provider {
             ("code_challenge", &sign_in.verifier().digest()),
             ("code_challenge_method", "S256"),
         ]);
+        if asks_again {
+            // Google does not implement `login`.
+            let prompt = if self.is_issuer(GOOGLE) { "select_account" } else { "login" };
+            query.append_pair("prompt", prompt);
+        }
         // A strict provider otherwise offers these claims only at its user info endpoint.
         if metadata.claims_parameter_supported && rules.user_claim != "sub" {
             let claims = json!({"id_token": {&rules.user_claim: null, "email_verified": null}});
@@ -101,13 +125,13 @@ impl Provider {
         issuer.trim_end_matches('/') == self.options.rules.issuer.trim_end_matches('/')
     }
 
-    /// Exchanges an authorization code for an ID token.
+    /// Exchanges an authorization code for tokens.
     pub(super) async fn redeem(
         &self,
         sign_in: &SignIn<'_>,
         code: &str,
         redirect_uri: &str,
-    ) -> ApiResult<Secret> {
+    ) -> ApiResult<Tokens> {
         let _turn = self.exchanges.take(1)?;
         let Discovered { metadata, rules, .. } = &*self.discover().await?;
         let verifier = sign_in.verifier();
@@ -119,7 +143,7 @@ impl Provider {
         ];
         let methods = &metadata.token_endpoint_auth_methods_supported;
         let has_basic = methods.is_empty() || methods.iter().any(|it| it == "client_secret_basic");
-        let secret = self.options.client_secret.as_ref().map(Secret::expose);
+        let secret = rules.client_secret.as_ref().map(Secret::expose);
         let basic = secret.filter(|_| has_basic).map(|secret| basic(&rules.client_id, secret));
         let mut headers = vec![("Content-Type", "application/x-www-form-urlencoded")];
         if let Some(basic) = &basic {
@@ -140,25 +164,69 @@ impl Provider {
                 let description = text("error_description").unwrap_or("no description");
                 Err(refusal(format!("the provider refuses with {error:?}: {description:?}")))
             }
-            (Some(token), None) => Ok(Secret::new(token)),
+            (Some(id), None) => {
+                Ok(Tokens { id: Secret::new(id), access: text("access_token").map(Secret::new) })
+            }
             (None, None) => Err(unusable(url, format!("no ID token, status {}", response.status))),
         }
     }
 
-    /// Validates an ID token, with new keys if the known ones have not signed it.
-    pub(crate) async fn validate(
+    /// The groups in the `claims` of an ID token, or else in the user info, where Okta has them.
+    pub(super) async fn groups(&self, claims: &Value, tokens: &Tokens) -> ApiResult<UserGroups> {
+        if let Some(groups) = self.rules().groups(claims).map_err(refusal)? {
+            return Ok(groups);
+        }
+        let _turn = self.exchanges.take(1)?;
+        let discovered = self.discover().await?;
+        // Most providers omit the claim for a person without groups.
+        let Some(url) = &discovered.metadata.userinfo_endpoint else { return Ok(UserGroups::NONE) };
+        if !self.is_secure(url) {
+            return Err(unusable(url, "it does not use HTTPS"));
+        }
+        let token = tokens.access.as_ref().ok_or_else(|| unusable(url, "no access token"))?;
+        let bearer = Secret::new(format!("Bearer {}", token.expose()));
+        let (endpoint, headers) = (self.endpoint(url).await?, [("Authorization", bearer.expose())]);
+        let response =
+            endpoint.request("GET", "", &headers, String::new(), MAX_RESPONSE_BYTES).await;
+        let response = response.map_err(|reason| unusable(url, reason))?;
+        let info: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let is_same_person = info.get("sub").is_some_and(|it| Some(it) == claims.get("sub"));
+        if response.status != 200 || !is_same_person {
+            let reason =
+                format!("no user info in JSON for this person, status {}", response.status);
+            return Err(unusable(url, reason));
+        }
+        Ok(self.rules().groups(&info).map_err(refusal)?.unwrap_or_default())
+    }
+
+    /// Validates an ID token.
+    pub(super) async fn validate(
         self: &Arc<Self>,
         token: &str,
         purpose: IdTokenUse,
         sign_in: &SignIn<'_>,
+    ) -> ApiResult<ValidToken> {
+        self.with_keys(|it| it.rules.validate(token, purpose, sign_in, &it.keys, now().wall_ms))
+            .await
+    }
+
+    /// Validates the token of a program.
+    pub(crate) async fn validate_access_token(
+        self: &Arc<Self>,
+        token: &str,
     ) -> ApiResult<Verified> {
-        let check = |it: Arc<Discovered>| {
-            it.rules.validate(token, purpose, sign_in, &it.keys, ottla_runtime::now().wall_ms)
-        };
+        self.with_keys(|it| it.rules.validate_access_token(token, &it.keys, now().wall_ms)).await
+    }
+
+    /// Checks a token, with new keys if the known ones have not signed it.
+    async fn with_keys<T>(
+        self: &Arc<Self>,
+        check: impl Fn(&Discovered) -> Result<T, IdTokenError>,
+    ) -> ApiResult<T> {
         let known = self.known.lock().clone();
-        let result = match known.map(check) {
+        let result = match known.as_deref().map(&check) {
             None | Some(Err(IdTokenError::Signature)) => {
-                check(self.discover().await.map_err(refusal)?)
+                check(&*self.discover().await.map_err(refusal)?)
             }
             Some(result) => result,
         };
@@ -200,8 +268,7 @@ impl Provider {
         }
         let Metadata { authorization_endpoint, token_endpoint, jwks_uri, .. } = &metadata;
         for endpoint in [authorization_endpoint, token_endpoint, jwks_uri] {
-            let is_plain = issuer.starts_with("http://") && endpoint.starts_with("http://");
-            if !is_plain && !endpoint.starts_with("https://") {
+            if !self.is_secure(endpoint) {
                 return Err(unusable(&url, format!("{endpoint:?} does not use HTTPS")));
             }
         }
@@ -209,6 +276,12 @@ impl Provider {
             KeySet::parse(&self.get(jwks_uri).await?).map_err(|it| unusable(jwks_uri, it))?;
         let rules = IdTokenRules { issuer: metadata.issuer.clone(), ..self.options.rules.clone() };
         Ok(Discovered { metadata, keys, rules })
+    }
+
+    /// Whether `endpoint` is protected as well as the issuer.
+    fn is_secure(&self, endpoint: &str) -> bool {
+        let is_plain = |url: &str| url.starts_with("http://");
+        endpoint.starts_with("https://") || is_plain(&self.rules().issuer) && is_plain(endpoint)
     }
 
     async fn get(&self, url: &str) -> ApiResult<Vec<u8>> {

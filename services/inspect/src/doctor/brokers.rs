@@ -7,7 +7,7 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_quorum_response::{
     PartitionData as QuorumState, ReplicaState,
 };
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{ConfigEntry, LogDirDescription, ResourceKind};
 use ottla_client::{Admin, ClientError, Route, Transport};
@@ -19,6 +19,7 @@ use ottla_wire::base::{BrokerId, host_and_port};
 
 use super::offline::start_or_replace;
 use super::report::{Report, Section};
+use crate::hidden::Hidden;
 use crate::nodes::{self, NO_CONTROLLER_ROLE, voters_without_controller_role};
 use crate::probe::{UNRESPONSIVE_MS, is_quorum_lost, reach_broker};
 
@@ -90,7 +91,24 @@ pub async fn check_cluster(
     check_settings: impl AsyncFn(&str, &[ConfigEntry], &mut Section),
     sections: &mut Vec<Section>,
 ) -> Result<(), ClientError> {
-    let mut found = admin.describe_cluster_with(true).await?;
+    let found = admin.describe_cluster_with(true).await?;
+    let hidden = Hidden::of(admin).await;
+    let mut added = Vec::new();
+    let result = run_checks(admin, transport, check_settings, found, &hidden, &mut added).await;
+    // Every check passes through here, so that none has to know what the caller may see.
+    added.iter_mut().for_each(|section| super::mask(&hidden, &mut section.findings));
+    sections.append(&mut added);
+    result
+}
+
+async fn run_checks(
+    admin: &Admin,
+    transport: &dyn Transport,
+    check_settings: impl AsyncFn(&str, &[ConfigEntry], &mut Section),
+    mut found: DescribeClusterResponse,
+    hidden: &Hidden,
+    sections: &mut Vec<Section>,
+) -> Result<(), ClientError> {
     let mut section = Section::new("brokers");
     for DescribeClusterBroker { broker_id, .. } in found.brokers.iter().filter(|it| it.is_fenced) {
         let what = "is fenced: it is down, or cannot reach the controllers";
@@ -159,7 +177,9 @@ pub async fn check_cluster(
     let controllers = directory.registrations.brokers().filter(|it| !it.has_broker_role());
     let controllers = controllers.map(|it| it.id.0).collect();
     let settings = first_settings.unwrap_or_default();
-    sections.push(super::topics::check(admin, brokers, controllers, &settings).await?);
+    let mut topics = super::topics::check(admin, brokers, controllers, &settings).await?;
+    super::hidden::check(hidden, &mut topics);
+    sections.push(topics);
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0);
     sections.extend(super::bucket::check(admin, brokers).await);
     if has_quorum {
@@ -321,6 +341,11 @@ async fn settings_of(
             let what = "its advertised address leads to another broker";
             section.add(Severity::Error, place, what, OWN_ADDRESS);
             None
+        }
+        Ok(Some(Err(refusal))) if refusal.error == ResponseError::ClusterAuthorizationFailed => {
+            let what = "its settings were not checked: that needs DescribeConfigs on the cluster";
+            section.add(Severity::Note, place, what, "");
+            Some(Vec::new())
         }
         Ok(settings) => Some(settings.and_then(Result::ok).unwrap_or_default()),
         Err(error) => {

@@ -11,6 +11,7 @@ use ottla_log::storage::check::Severity;
 use super::report::Section;
 use crate::counted;
 use crate::groups::GroupType;
+use crate::hidden::NOT_DESCRIBABLE;
 use crate::sample::{self, Sample, Selection};
 
 /// A rebalance that is still in progress after this long is reported.
@@ -38,6 +39,7 @@ pub(super) async fn check(
         listed => listed?,
     };
     section.summary = counted(all.len(), "group");
+    let mut visible = BTreeSet::new();
     if !all.is_empty() {
         let first = sample::take(admin, transport).await?;
         unchecked(&first, &mut section);
@@ -46,8 +48,12 @@ pub(super) async fn check(
         super::queues::check(admin, &first, &mut section).await;
         not_ready(&first, &mut section);
         progress(admin, transport, &first, &mut section).await?;
+        // Without its groups, the sample does not tell which of them are hidden.
+        let ids = all.iter().filter(|_| first.has_groups).map(|it| it.group_id.as_str());
+        visible.extend(ids.filter(|id| !first.hidden_groups.contains(*id)));
     }
-    let before = rebalancing(admin).await?;
+    let mut before = rebalancing(admin).await?;
+    before.retain(|id| visible.contains(id.as_str()));
     if before.is_empty() {
         return Ok(section);
     }
@@ -129,6 +135,11 @@ fn unchecked(sample: &Sample, section: &mut Section) {
     let advice = "repeat the check once all brokers and coordinators respond";
     if !sample.has_groups {
         section.add(Severity::Note, "cluster", "the groups' offsets were not checked", advice);
+    }
+    if let count @ 1.. = sample.hidden_groups.len() {
+        let what = format!("the checks leave out {} {NOT_DESCRIBABLE}", counted(count, "group"));
+        let advice = "for a full check, run this as a user with Describe on all groups and topics";
+        section.add(Severity::Note, "cluster", what, advice);
     }
     let mut by_error = BTreeMap::<_, (&str, usize)>::new();
     for (id, group) in &sample.groups {

@@ -13,7 +13,7 @@ pub(super) async fn check(admin: &Admin) -> Vec<Section> {
     // Kafka and earlier releases have no mirrors, and other checks report the missing right.
     let expected = [ResponseError::UnsupportedVersion, ResponseError::ClusterAuthorizationFailed];
     match mirrors::list(admin).await {
-        Ok(all) => all.into_iter().map(Mirror::from).map(section_of).collect(),
+        Ok(all) => mirrors::views(admin, all).await.into_iter().map(section_of).collect(),
         Err(Error::Refused(refusal)) if expected.contains(&refusal.error) => Vec::new(),
         Err(error) => {
             let mut section = Section::new("mirrors");

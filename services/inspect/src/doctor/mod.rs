@@ -8,6 +8,7 @@ mod connectors;
 mod damage;
 mod defaults;
 mod groups;
+mod hidden;
 mod min_isr;
 mod mirrors;
 mod offline;
@@ -25,5 +26,6 @@ mod topics;
 mod transactions;
 
 pub use brokers::{check_cluster, check_free_space, examine};
+pub(crate) use hidden::mask;
 pub use min_isr::Replication;
 pub use report::{Finding, Report, Section};

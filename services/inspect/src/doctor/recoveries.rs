@@ -13,7 +13,7 @@ use crate::{Error, recoveries};
 pub(super) async fn check(admin: &Admin) -> Vec<Section> {
     // Kafka and earlier releases have no recoveries, and other checks report the missing right.
     let expected = [ResponseError::UnsupportedVersion, ResponseError::ClusterAuthorizationFailed];
-    match recoveries::list(admin).await {
+    match recoveries::list_masked(admin).await {
         Ok(all) => all.iter().map(section_of).collect(),
         Err(Error::Refused(refusal)) if expected.contains(&refusal.error) => Vec::new(),
         Err(error) => {

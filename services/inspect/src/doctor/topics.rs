@@ -53,6 +53,16 @@ pub(super) async fn check(
         oversized.extend(oversized_segments(settings).map(|_| name_of(topic)));
     }
     size_limits(&oversized, &mut section);
+    let errors = of_topics.iter().filter_map(|it| Some(it.as_ref().err()?.error));
+    if let count @ 1.. = errors.filter(|it| *it == ResponseError::TopicAuthorizationFailed).count()
+    {
+        let what = format!(
+            "cannot tell whether the ISRs of {} reach min.insync.replicas: that needs \
+             DescribeConfigs on the topic",
+            counted(count, "topic")
+        );
+        section.add(Severity::Note, "cluster", what, "");
+    }
     super::replicas::check(admin, &listed, &mut section).await;
     for internal in INTERNAL_TOPICS {
         internal_topic(internal, &listed, settings, live.len(), &mut section);

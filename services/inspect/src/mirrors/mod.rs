@@ -20,6 +20,7 @@ pub use status::{Mirror, MirrorTopic};
 pub use verify::{Verification, verify};
 
 use crate::Error;
+use crate::hidden::Hidden;
 
 /// Sends a request about mirrors. Each [`MirrorRequest`] names the type of its response.
 pub async fn request<T: DeserializeOwned>(
@@ -32,6 +33,30 @@ pub async fn request<T: DeserializeOwned>(
 /// Describes all mirrors.
 pub async fn list(admin: &Admin) -> Result<Vec<MirrorStatus>, Error> {
     request(admin, &MirrorRequest::Describe { name: None }).await
+}
+
+/// Sums up mirrors, without the names that the caller may not see.
+pub async fn views(admin: &Admin, all: Vec<MirrorStatus>) -> Vec<Mirror> {
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let hidden = hidden_in(admin, &all).await;
+    all.into_iter().map(|status| Mirror::from(status).masked(&hidden)).collect()
+}
+
+/// Finds what is hidden from the caller, including what only the mirrors' sources have.
+pub async fn hidden_in(admin: &Admin, all: &[MirrorStatus]) -> Hidden {
+    let mut hidden = Hidden::of(admin).await;
+    for status in all {
+        let (mut topics, mut groups) = (Vec::new(), status.groups.clone());
+        for difference in status.all_differences() {
+            topics.extend(difference.place.strip_prefix("topic ").map(str::to_owned));
+            groups.extend(difference.place.strip_prefix("group ").map(str::to_owned));
+            topics.extend(difference.topics);
+        }
+        hidden.look_up(admin, &topics, &groups).await;
+    }
+    hidden
 }
 
 /// Describes one mirror.

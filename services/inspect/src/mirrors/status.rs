@@ -9,7 +9,8 @@ use ottla_metadata::mirror::{
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::doctor::{Finding, Section};
+use crate::doctor::{self, Finding, Section};
+use crate::hidden::{Hidden, PLACEHOLDER};
 
 /// Records or group offsets that are further behind than this get a warning.
 const MAX_LAG_SECONDS: f64 = 300.0;
@@ -137,6 +138,21 @@ impl From<MirrorStatus> for Mirror {
             topics: status.topics.iter().map(MirrorTopic::from).collect(),
             findings: section.findings,
         }
+    }
+}
+
+impl Mirror {
+    /// Masks the names of hidden topics and groups. Their figures stay.
+    #[must_use]
+    pub fn masked(mut self, hidden: &Hidden) -> Self {
+        for MirrorTopic { name, partitions, .. } in &mut self.topics {
+            hidden.mask(partitions.iter_mut().flat_map(|it| &mut it.error).chain([name]));
+        }
+        for id in self.groups.iter_mut().filter(|id| hidden.has_group(id)) {
+            PLACEHOLDER.clone_into(id);
+        }
+        doctor::mask(hidden, &mut self.findings);
+        self
     }
 }
 

@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use super::balancer::BalancerStatus;
 use super::survey::{PartitionState, Survey};
 use crate::counted;
+use crate::hidden::{Hidden, NOT_DESCRIBABLE, PLACEHOLDER};
 use crate::nodes::NO_CONTROLLER_ROLE;
 use crate::probe::NO_QUORUM;
 use crate::problems::sentence;
@@ -158,6 +159,7 @@ pub(super) fn assess(survey: &Survey) -> Assessment {
             _ => status.notes.push(sentence(problem)),
         }
     }
+    status.account_for(&survey.hidden);
     status
 }
 
@@ -235,14 +237,36 @@ impl Assessment {
         self.problems.push(problem);
     }
 
+    /// Masks the names of hidden topics, and says what is known of those.
+    fn account_for(&mut self, hidden: &Hidden) {
+        let mut texts = Vec::from_iter(self.problems.iter_mut().chain(&mut self.notes));
+        if let Some(balancer) = &mut self.balancer {
+            texts.extend(&mut balancer.obstacles);
+            for it in &mut balancer.moves {
+                it.topic = hidden.topic_name(&it.topic).to_owned();
+            }
+        }
+        texts.into_iter().for_each(|text| hidden.mask([text]));
+        let included = hidden.describe_topics().map(|it| format!("this status includes {it}"));
+        self.notes.extend(hidden.doubt.clone().or(included));
+    }
+
     fn assess_partitions(&mut self, survey: &Survey) {
         let is_offline =
             |it: &PartitionState| it.leader < 0 || survey.unreachable.contains_key(&it.leader);
         self.offline = self.add_matching(survey, Verdict::Unavailable, "offline", is_offline);
         let below_min = "below min.insync.replicas, so writes with acks=all fail";
         self.add_matching(survey, Verdict::Unavailable, below_min, |it| {
-            !is_offline(it) && it.isr_size < it.min_isr.min(it.replication_factor)
+            !is_offline(it) && it.isr_size < it.min_isr.unwrap_or(1).min(it.replication_factor)
         });
+        let is_unknown = |it: &PartitionState| {
+            !is_offline(it) && it.isr_size < it.replication_factor && it.min_isr.is_none()
+        };
+        if survey.partitions.iter().any(is_unknown) {
+            let note = "cannot tell whether writes with acks=all fail: reading \
+                        min.insync.replicas needs DescribeConfigs on the topic";
+            self.notes.push(note.to_owned());
+        }
         self.under_replicated =
             self.add_matching(survey, Verdict::Degraded, "under-replicated", |it| {
                 it.isr_size < it.replication_factor
@@ -265,9 +289,14 @@ impl Assessment {
         matches: impl Fn(&PartitionState) -> bool,
     ) -> usize {
         let found: Vec<_> = survey.partitions.iter().filter(|it| matches(it)).collect();
-        if let Some(example) = found.iter().min_by_key(|it| is_internal_topic(&it.name.topic)) {
+        let visible = found.iter().filter(|it| &*it.name.topic != PLACEHOLDER);
+        let place = match visible.min_by_key(|it| is_internal_topic(&it.name.topic)) {
+            Some(example) => format!(": see {}", example.name),
+            None => format!(", in topics {NOT_DESCRIBABLE}"),
+        };
+        if !found.is_empty() {
             let count = counted(found.len(), "partition");
-            self.add(verdict, format!("{count} {condition}: see {}", example.name));
+            self.add(verdict, format!("{count} {condition}{place}"));
         }
         found.len()
     }
@@ -300,7 +329,7 @@ mod tests {
             replicas: vec![1, 2],
             isr_size: 2,
             replication_factor: 2,
-            min_isr: 1,
+            min_isr: Some(1),
         };
         change(&mut survey, &mut partition);
         survey.partitions.push(partition);
@@ -353,6 +382,15 @@ mod tests {
         unavailable(after(|it, _| it.quorum = None), "quorum lost");
         unavailable(after(|_, it| it.leader = -1), "1 partition offline");
         unavailable(after(|it, _| it.unreachable = [(1, String::new())].into()), "offline");
-        unavailable(after(|_, it| (it.isr_size, it.min_isr) = (1, 2)), "min.insync.replicas");
+        unavailable(after(|_, it| (it.isr_size, it.min_isr) = (1, Some(2))), "min.insync.replicas");
+    }
+
+    #[test]
+    fn what_the_caller_may_not_read_is_not_taken_for_healthy() {
+        let hidden =
+            after(|_, it| (it.name, it.leader) = (TopicPartition::new(PLACEHOLDER, 0), -1));
+        assert_problem(&hidden, Verdict::Unavailable, "1 partition offline, in topics that");
+        let unread = after(|_, it| (it.isr_size, it.min_isr) = (1, None));
+        assert!(unread.notes.concat().contains("needs DescribeConfigs"), "{unread:?}");
     }
 }

@@ -22,6 +22,7 @@ use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::balancer::{self, BalancerStatus};
+use crate::hidden::{Hidden, PLACEHOLDER};
 use crate::probe::{api_versions, finalized_level, reach_broker};
 use crate::{nodes, problems};
 
@@ -44,7 +45,9 @@ pub(super) struct Survey {
     pub(super) voters_without_role: Vec<i32>,
     /// The finalized metadata level, if a broker reports it.
     pub(super) level: Option<i16>,
+    /// All partitions. Those of hidden topics have the placeholder for a name.
     pub(super) partitions: Vec<PartitionState>,
+    pub(super) hidden: Hidden,
     pub(super) balancer: Option<BalancerStatus>,
     /// What the responding brokers find wrong, if there is a quorum.
     pub(super) problems: Vec<ReportedProblem>,
@@ -59,8 +62,9 @@ pub(super) struct PartitionState {
     pub(super) isr_size: usize,
     /// The number of replicas, without those that a reassignment is adding.
     pub(super) replication_factor: usize,
-    /// The topic's `min.insync.replicas`; only looked up for under-replicated partitions.
-    pub(super) min_isr: usize,
+    /// The topic's `min.insync.replicas`; only looked up for under-replicated partitions, and
+    /// `None` if the caller may not read it.
+    pub(super) min_isr: Option<usize>,
 }
 
 /// One broker's view of the cluster.
@@ -107,6 +111,9 @@ pub(super) async fn survey(config: ClientConfig, is_thorough: bool) -> Result<Su
         _ => None,
     });
     let problems = problems::collect(&prober, Vec::from_iter(asked), is_thorough).await;
+    let mut partitions = partitions(&admin, route.clone()).await?;
+    let hidden = Hidden::fetch(&admin, route.clone()).await.unwrap_or_else(Hidden::unknown);
+    partitions.extend(hidden_partitions(&hidden));
     Ok(Survey {
         problems,
         cluster_id: cluster.cluster_id.to_string(),
@@ -118,8 +125,9 @@ pub(super) async fn survey(config: ClientConfig, is_thorough: bool) -> Result<Su
             .map(|it| it.voters_without_role.clone())
             .unwrap_or_default(),
         level: views.iter().filter_map(|view| view.level).max(),
-        balancer: balancer::fetch(&prober, route.clone()).await,
-        partitions: partitions(&admin, route).await?,
+        balancer: balancer::fetch(&prober, route).await,
+        partitions,
+        hidden,
         brokers: cluster.brokers,
     })
 }
@@ -177,13 +185,26 @@ async fn partitions(admin: &Admin, route: Route) -> Result<Vec<PartitionState>, 
                 replicas: it.replica_nodes.iter().map(|id| id.0).collect(),
                 isr_size: it.isr_nodes.len(),
                 replication_factor: it.replica_nodes.len().saturating_sub(adding),
-                min_isr: 1,
+                min_isr: None,
             });
         }
     }
     partitions.sort_by(|a, b| a.name.cmp(&b.name));
     look_up_min_isr(admin, &mut partitions).await?;
     Ok(partitions)
+}
+
+fn hidden_partitions(hidden: &Hidden) -> impl Iterator<Item = PartitionState> {
+    hidden.topics().flat_map(|topic| {
+        topic.partitions.iter().zip(0..).map(|(it, index)| PartitionState {
+            name: TopicPartition::new(PLACEHOLDER, index),
+            leader: it.leader,
+            replicas: it.replicas.clone(),
+            isr_size: it.isr.len(),
+            replication_factor: it.replication_factor(),
+            min_isr: Some(topic.min_isr),
+        })
+    })
 }
 
 /// Sets `min_isr` for the under-replicated ones of `partitions`, which are sorted.
@@ -202,7 +223,7 @@ async fn look_up_min_isr(
     });
     let values: BTreeMap<&str, usize> = values.collect();
     for partition in partitions {
-        partition.min_isr = values.get(&*partition.name.topic).copied().unwrap_or(1);
+        partition.min_isr = values.get(&*partition.name.topic).copied();
     }
     Ok(())
 }

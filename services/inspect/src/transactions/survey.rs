@@ -13,11 +13,12 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::admin::{
     OffsetSpec, ProducerDescription, TransactionDescription, TransactionFilter,
 };
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, Route};
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::Error;
+use crate::hidden::Hidden;
 use crate::lag::{offsets, stable_offsets};
 use crate::probe::is_quorum_lost;
 
@@ -306,7 +307,19 @@ async fn coordinators(admin: &Admin) -> Result<BTreeSet<Coordinator>, ClientErro
         broker: it.leader_id.0,
         epoch: it.leader_epoch,
     });
-    Ok(leaders.collect())
+    let mut all: BTreeSet<_> = leaders.collect();
+    if all.is_empty() {
+        // An offline coordinator must raise a doubt also if its topic is hidden.
+        let hidden = Hidden::reported(admin, Route::Any).await.ok().flatten().unwrap_or_default();
+        let topic = hidden.topics().filter(|it| it.name == TRANSACTION_STATE);
+        let partitions = topic.flat_map(|it| &it.partitions).zip(0..);
+        all.extend(partitions.map(|(it, partition)| Coordinator {
+            partition,
+            broker: it.leader,
+            epoch: it.leader_epoch,
+        }));
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

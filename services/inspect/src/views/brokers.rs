@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use super::{OPTIONAL_TIMEOUT, Viewer};
 use crate::Error;
 use crate::bucket::BucketStatus;
+use crate::hidden::Hidden;
 use crate::probe::reach_broker;
 
 /// A log directory.
@@ -52,7 +53,11 @@ impl Viewer {
 
     /// Describes the backup and the tiered storage, as the brokers that respond see them.
     pub async fn bucket(&self) -> Result<BucketStatus, Error> {
-        BucketStatus::of(&self.admin, self.live_brokers().await?).await
+        let mut status = BucketStatus::of(&self.admin, self.live_brokers().await?).await?;
+        if let Some(error) = &mut status.error {
+            Hidden::of(&self.admin).await.mask([error]);
+        }
+        Ok(status)
     }
 
     /// Lists the log directories of a broker.
@@ -71,7 +76,15 @@ impl Viewer {
 
     /// Reports a broker's actors, and lists those whose names contain `filter`.
     pub async fn actors(&self, id: i32, filter: String) -> Result<ActorReport, Error> {
-        self.report(id, "actors", ActorReport::TAG, filter).await
+        let mut report: ActorReport = self.report(id, "actors", ActorReport::TAG, filter).await?;
+        let hidden = Hidden::of(&self.admin).await;
+        for actor in report.kinds.iter_mut().flat_map(|kind| &mut kind.actors) {
+            hidden.mask([&mut actor.name]);
+        }
+        for exit in &mut report.failures {
+            hidden.mask([&mut exit.name, &mut exit.reason]);
+        }
+        Ok(report)
     }
 
     /// Lists the clients that are connected to any broker.

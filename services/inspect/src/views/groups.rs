@@ -80,7 +80,7 @@ impl Viewer {
         let mut listed = self.admin.list_groups().await?;
         listed.retain(|it| (self.may)(Operation::Describe, Resource::group(it.group_id.as_str())));
         listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        let mut groups = groups::describe_listed(&self.admin, &listed).await?;
+        let mut groups = groups::describe_listed(&self.admin, &listed).await?.groups;
         groups.retain(|group| !groups::is_of_connect_workers(group));
         Ok(self.measure_groups(groups).await?.into_iter().map(|it| it.summary).collect())
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Viewer, all_accepted};
+use crate::hidden::Hidden;
 use crate::state::{ClusterState, Partition};
 use crate::{Error, counted};
 
@@ -63,10 +64,11 @@ impl Viewer {
             return Ok(Vec::new());
         }
         let sizes = self.sizes(&self.live_brokers().await?).await;
+        let hidden = Hidden::of(&self.admin).await;
         let each = running.into_iter().map(|it| RunningMove {
             bytes: it.replicas.iter().filter_map(|id| sizes.of(*id, &it.partition)).max(),
             copied_bytes: it.adding.iter().map(|id| sizes.of(*id, &it.partition)).min().flatten(),
-            topic: it.partition.topic.to_string(),
+            topic: hidden.topic_name(&it.partition.topic).to_owned(),
             partition: it.partition.partition,
             replicas: it.replicas,
             adding: it.adding,

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{Admin, Route};
+use ottla_inspect::hidden::Hidden;
 use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_tools::kit::{block_on, remember_cluster};
 use ottla_wire::base::BrokerId;
@@ -68,7 +69,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             started.extend(report.ok().filter(|_| !arguments.no_wait).map(|it| (id, it)));
         }
         for (id, before) in started {
-            let after = result(&admin, id, &before).await;
+            let mut after = result(&admin, id, &before).await;
+            if let Some(after) = after.as_mut().ok().filter(|it| !it.damage.is_empty()) {
+                let hidden = Hidden::of(&admin).await;
+                for ReportedDamage { partition, cause, waits_for, .. } in &mut after.damage {
+                    hidden.mask([partition, cause, waits_for]);
+                }
+            }
             is_whole &= after.as_ref().is_ok_and(|it| it.damaged_logs == 0);
             results.insert(id, document(id, &before, &after));
             print(&match after {

@@ -183,7 +183,7 @@ impl Node for Access {
         sessions.retain(|_, it| it.began.elapsed() < SESSION);
         let session = Session { password: password.clone(), rights, began: Instant::now() };
         sessions.insert(user.clone(), session);
-        Some(Verified { user: user.clone(), lifetime_ms: u64::MAX, ticket: None })
+        Some(Verified::new(user.clone(), u64::MAX))
     }
 
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {

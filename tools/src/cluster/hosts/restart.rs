@@ -84,7 +84,7 @@ fn warn_of_downtime(state: &ClusterState, hosts: &[Host]) {
         eprintln!("WARN with {voters}, the cluster has no quorum while a voter restarts");
     }
     let is_exposed = |it: &Partition| hosts.iter().any(|host| it.replicas == [host.id]);
-    if let Some(exposed) = state.describe(is_exposed) {
+    if let Some(exposed) = state.describe_any(is_exposed) {
         eprintln!("WARN {exposed} will be offline briefly, for lack of a second replica");
     }
 }
@@ -131,13 +131,13 @@ fn check_health(state: &ClusterState, hosts: &[Host]) -> Result<(), String> {
             "node {id} is down (start it, or remove it with `ottla cluster decommission {id}`)"
         ));
     }
-    if let Some(moving) = state.describe(Partition::is_moving) {
+    if let Some(moving) = state.describe_any(Partition::is_moving) {
         return Err(format!("a reassignment is in progress for {moving}"));
     }
     let lags = |it: &Partition| it.leader.is_none() || it.isr.len() < it.replicas.len();
-    match state.describe(lags) {
+    match state.describe_any(lags) {
         Some(lagging) => Err(format!("replicas are out of sync in {lagging}")),
-        None => Ok(()),
+        None => state.hidden.doubt.clone().map_or(Ok(()), Err),
     }
 }
 
@@ -161,6 +161,9 @@ mod tests {
         let lagging =
             check(|state| state.partitions.values_mut().for_each(|it| it.isr.truncate(2)));
         assert!(lagging.contains("out of sync"), "{lagging}");
+        assert_eq!(check(|state| state.hide(&[1, 2], &[1, 2])), "");
+        assert!(check(|state| state.hide(&[1, 2], &[1])).contains("out of sync in 1 partition of"));
+        assert_eq!(check(|state| state.hidden.doubt = Some("unknown".to_owned())), "unknown");
     }
 
     #[test]

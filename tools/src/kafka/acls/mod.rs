@@ -129,6 +129,12 @@ async fn add(
     if let Some(Acl { host, .. }) = wanted.iter().find(|acl| !acl.has_usable_host()) {
         eprintln!("WARN {host} is not an IP address, so its ACLs will match no client");
     }
+    if wanted.iter().any(|acl| acl.principal.starts_with("Group:")) {
+        eprintln!(
+            "NOTE ACLs for a group match only single sign-on with ottla.http.oidc.groups.claim, \
+             and no Kafka client"
+        );
+    }
     let filters: Vec<_> = selections.iter().map(|it| it.target.filter()).collect();
     let existing = acls::describe(admin, &filters).await?;
     let (old, new): (Vec<&Acl>, Vec<&Acl>) = wanted.iter().partition(|acl| existing.contains(acl));

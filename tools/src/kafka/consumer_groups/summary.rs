@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::Admin;
-use ottla_inspect::groups::{GroupType, describe_listed, is_of_connect_workers, type_named};
+use ottla_inspect::groups::{
+    Described, GroupType, describe_listed, is_of_connect_workers, type_named,
+};
+use ottla_inspect::hidden::NOT_DESCRIBABLE;
 use ottla_inspect::lag::{GroupSample, LagQuery};
 use ottla_inspect::queues::{self, Queue};
 use serde_json::{Value, json};
@@ -89,9 +92,12 @@ async fn measure(
         matches!(it.protocol_type.as_str(), "" | "consumer")
             || type_named(&it.group_type) != GroupType::Classic
     });
-    let mut groups = describe_listed(admin, &listed).await?;
-    if groups.len() < listed.len() {
-        eprintln!("WARN {} could not be described", counted(listed.len() - groups.len(), "group"));
+    let Described { mut groups, hidden } = describe_listed(admin, &listed).await?;
+    if !hidden.is_empty() {
+        eprintln!("WARN this leaves out {} {NOT_DESCRIBABLE}", counted(hidden.len(), "group"));
+    }
+    if let failed @ 1.. = listed.len() - groups.len() - hidden.len() {
+        eprintln!("WARN {} could not be described", counted(failed, "group"));
         out.fail();
     }
     groups.retain(|group| !is_of_connect_workers(group));
@@ -102,7 +108,7 @@ async fn measure(
     if let Some(error) = sample.groups.values().find_map(|group| group.error.as_ref()) {
         return Err(ActionError::of(error));
     }
-    warn_of_hidden_groups(&topics, out);
+    warn_of_offline_groups(&topics, out);
     warn_if_held_back(admin, &sample.ends, &sample.stable_ends).await;
     let mut queues = queues::measure(admin, &sample.groups, &topics, &|_, _| true).await;
     let rows = sample.groups.into_iter();
@@ -117,7 +123,7 @@ async fn measure(
 }
 
 /// Warns if the list is incomplete: no broker lists the groups of an offline offsets partition.
-fn warn_of_hidden_groups(topics: &[MetadataResponseTopic], out: &mut Out) {
+fn warn_of_offline_groups(topics: &[MetadataResponseTopic], out: &mut Out) {
     const TOPIC: &str = "__consumer_offsets";
     let offsets =
         topics.iter().filter(|it| it.name.as_ref().is_some_and(|it| it.as_str() == TOPIC));

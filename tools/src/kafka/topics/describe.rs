@@ -74,6 +74,10 @@ pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -
         reassignments => reassignments?,
     };
     let wanted = Filters::new(given);
+    // Scripts take an empty list of problems for a healthy cluster.
+    if !wanted.everything() && !given.has("topic") && !given.has("topic-id") {
+        crate::kit::warn_of_hidden_topics(admin).await;
+    }
     let mut all = Vec::with_capacity(topics.len());
     for (description, configs) in topics.into_iter().zip(configs) {
         let own = reassignments.iter().filter(|one| *one.partition.topic == *description.name);

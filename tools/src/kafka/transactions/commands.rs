@@ -82,6 +82,9 @@ impl Call<'_> {
         let scope = self.scope()?;
         let minutes = self.options.number::<i64>("max-transaction-timeout")?.unwrap_or(0);
         let topics = self.admin.list_topics().await?;
+        if !self.options.has("topic") {
+            crate::kit::warn_of_hidden_topics(self.admin).await;
+        }
         let mut partitions = scope.select(&topics)?;
         partitions.retain(|it| broker.is_none_or(|id| it.replicas.contains(&id)));
         let partitions: Vec<_> = partitions.into_iter().map(|it| it.partition).collect();

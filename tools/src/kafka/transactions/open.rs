@@ -34,6 +34,9 @@ impl Call<'_> {
             eprintln!("WARN {partitions} could not be searched, including {first}");
             out.fail();
         }
+        if !self.options.has("topic") {
+            crate::kit::warn_of_hidden_topics(self.admin).await;
+        }
         match self.options.has("abort") {
             true => self.abort_all(survey.open, producer.is_some() || name.is_some(), out).await,
             false => self.show(&survey, out).await,

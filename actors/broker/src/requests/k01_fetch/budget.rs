@@ -3,6 +3,8 @@
 use ottla_log::storage::LogSlice;
 use ottla_wire::record::BatchHeader;
 
+use super::rounds::Room;
+
 /// The byte limit of a partition for which a mirror wants only the header of the first batch.
 pub(super) const HEADER_ONLY: i32 = i32::MIN;
 
@@ -17,6 +19,11 @@ pub(super) struct Budget {
 impl Budget {
     pub(super) fn new(max_bytes: u32) -> Self {
         Self { left: max_bytes, empty: true }
+    }
+
+    /// The room for further reads, in a response that should get `min_bytes`.
+    pub(super) fn room(&self, min_bytes: u64) -> Room {
+        Room::new(self.left, min_bytes, self.empty)
     }
 
     /// Returns as much of a log range as fits the response's and the partition's byte limits: all,

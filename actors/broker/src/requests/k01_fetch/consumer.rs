@@ -28,6 +28,8 @@ const LEADERS: i16 = 16;
 const STORAGE_ERROR: i16 = 6;
 /// The fetch of an idle consumer ends up to a fiftieth early.
 const IDLE_WAIT_STEPS: u64 = 50;
+/// The first pause after a fetch that had no memory to wait with.
+const MIN_BACKOFF_MS: u64 = 8;
 
 /// Serves one fetch.
 pub(super) async fn serve(
@@ -36,9 +38,6 @@ pub(super) async fn serve(
     mut limits: Limits,
     rack: String,
 ) {
-    if request.reply.is_rationed() {
-        limits.max_wait_ms = limits.max_wait_ms.min(LOW_MEMORY_WAIT_MS);
-    }
     if let due_ms @ 1.. = request.session.next_fetch_ms.swap(0, Ordering::Relaxed)
         && let pause_ms @ 1.. = due_ms.saturating_sub(monotonic_ms()).min(limits.max_wait_ms)
         && limits.min_bytes > 0
@@ -76,7 +75,10 @@ pub(super) async fn serve(
     if let Some(thread) = reading.thread() {
         request.reply.served_by(thread);
     }
-    if reading.wait(request.reply.hung_up()).await.is_none() {
+    let backs_off = !request.reply.may_idle() && reading.missing().is_some();
+    if backs_off {
+        back_off(&request, limits.max_wait_ms);
+    } else if reading.wait(request.reply.hung_up()).await.is_none() {
         return;
     }
     if limits.is_repair() {
@@ -135,7 +137,20 @@ pub(super) async fn serve(
         .collect();
     let is_empty = responses.iter().all(|it| it.records.is_none());
     request.session.was_fetch_empty.store(is_empty, Ordering::Relaxed);
+    if !is_empty && !backs_off {
+        request.session.fetch_backoff_ms.store(0, Ordering::Relaxed);
+    }
     conclude(request, &image, &context, responses);
+}
+
+/// Replaces the wait of a fetch whose memory others may need. The fetch is answered at once, and
+/// its connection pauses before the next request, which takes no memory. The pause doubles while
+/// the consumer finds too little, so a busy one is hardly delayed and an idle one does not spin.
+fn back_off(request: &Request, max_wait_ms: u64) {
+    let last_ms = &request.session.fetch_backoff_ms;
+    let pause_ms = (2 * last_ms.load(Ordering::Relaxed)).clamp(MIN_BACKOFF_MS, LOW_MEMORY_WAIT_MS);
+    last_ms.store(pause_ms, Ordering::Relaxed);
+    request.session.throttle(pause_ms.min(max_wait_ms) as u32);
 }
 
 /// Whether the client is a replica that reads from another follower. This grants no rights.

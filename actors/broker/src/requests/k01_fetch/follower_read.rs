@@ -148,7 +148,10 @@ impl FollowerReads<'_> {
         }
         let (numbers, requested): (Vec<u32>, Vec<_>) = due.into_iter().unzip();
         let targets = follower_targets(&image, &requested, replica);
-        let mut reading = FetchRead::begin(node, &requested, targets, limits).await?;
+        let unreported = numbers.iter().map(|number| !open.session.is_reported(*number)).collect();
+        let mut reading =
+            FetchRead::for_follower(node, &requested, targets, limits, &self.budget, unreported)
+                .await?;
         let found = std::mem::take(&mut reading.found);
         let now_ms = monotonic_ms();
         for (((number, requested), target), found) in

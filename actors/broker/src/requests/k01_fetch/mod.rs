@@ -16,9 +16,10 @@
 //! | 15, 17, 18 | fields for replicas |
 //! | 16 | leader and endpoints on NOT_LEADER_OR_FOLLOWER (KIP-951) |
 //!
-//! All partitions are read concurrently, and each returns a range of a log file. If that is less
-//! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
-//! changed ones again. At the end of a log, neither step needs a message (`partition/tail.rs`).
+//! As many partitions as fit into the response are read concurrently (`rounds.rs`), and each
+//! returns a range of a log file. If that is less than `min_bytes`, the fetch asks each partition
+//! to notify it of changes, and reads only the changed ones again. At the end of a log, neither
+//! step needs a message (`partition/tail.rs`).
 //! Followers (`follower.rs`), versions 0 to 3 (`old_consumer.rs`) and fetches of pending
 //! batches (`salvage.rs`) are served separately.
 
@@ -34,6 +35,7 @@ mod old_consumer;
 mod pacing;
 mod read;
 mod replica_selector;
+mod rounds;
 mod salvage;
 
 pub(super) use deadline::aligned_deadline_ms;
@@ -66,8 +68,8 @@ pub(super) const MAX_WAIT_MS: u64 = 10 * 60 * 1_000;
 /// The memory that a fetch needs per partition to read it, wait for its new records and build its
 /// response, excluding the records.
 pub(super) const PARTITION_BYTES: usize = 512;
-/// The maximum wait for records of a fetch that holds memory for many partitions while memory is
-/// low, because other requests may be queued for that memory.
+/// The longest time between the reads of a fetch of many partitions while memory is low, because
+/// other requests may be queued for its memory.
 pub(super) const LOW_MEMORY_WAIT_MS: u64 = 500;
 
 /// The parameters of a fetch other than its partitions.

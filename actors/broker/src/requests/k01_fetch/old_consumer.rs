@@ -130,7 +130,9 @@ impl Filler<'_> {
             Ok((Converted { mut messages, .. }, first_batch)) => {
                 // A consumer that sizes its fetches by `max.message.bytes` must not get stuck on a
                 // message that only the conversion has made too large.
-                let is_exempt = self.used == 0 && self.version >= SOFT_LIMITS;
+                // Nor must it get stuck on one that exceeds only a limit of the broker's.
+                let is_exempt = self.used == 0
+                    && (self.version >= SOFT_LIMITS || messages.len() <= partition_max);
                 if messages.len() > max_bytes && first_batch > max_bytes && !is_exempt {
                     // A partial message tells the oldest consumers that their limit is too low.
                     let is_cut = self.version < SOFT_LIMITS && max_bytes == partition_max;

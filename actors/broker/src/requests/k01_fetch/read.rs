@@ -11,17 +11,19 @@ use ottla_runtime::{ReplyPort, monotonic_ms, timeout, watch};
 use ottla_wire::base::BrokerId;
 
 use super::super::targets::{self, Target};
-use super::{Limits, Request};
+use super::budget::{Budget, HEADER_ONLY};
+use super::rounds::{Found, Room, Rounds, Turn, Unread};
+use super::{Limits, Request, empty_batches};
 use crate::node::Node;
 use crate::partition::messages::{Read, TryRead, Unwatch, Watch};
-use crate::partition::{FetchWait, FetchWatcher, FollowerRead, Tail, TailRead};
+use crate::partition::{Backlog, FetchWait, FetchWatcher, FollowerRead, Tail, TailRead};
 use crate::storage::replies::{ReadOutcome, ReadReply};
 use crate::tier;
 
 /// The maximum number of times that one fetch waits for data. A fetch waits again if it is woken
 /// with less than `min_bytes`. That can happen because an append between reading a partition and
 /// registering for its changes wakes the fetch regardless of size.
-const ROUNDS: usize = 16;
+const MAX_WAITS: usize = 16;
 
 /// The partitions of one fetch and their read results.
 pub(super) struct FetchRead<'a> {
@@ -29,24 +31,55 @@ pub(super) struct FetchRead<'a> {
     requested: &'a [FetchRequestPartition],
     limits: Limits,
     targets: Vec<Result<Target, PartitionError>>,
+    room: Room,
+    /// For a follower's fetch, whether each partition has yet to learn the fetch offset.
+    unreported: Vec<bool>,
     pub(super) found: Vec<ReadReply>,
 }
 
 impl<'a> FetchRead<'a> {
-    /// Reads every partition once.
+    /// Reads the partitions once. Those that the response has no room for get only their offsets,
+    /// and `more`.
     pub(super) async fn begin(
         node: &'a Node,
         requested: &'a [FetchRequestPartition],
         targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
     ) -> Option<Self> {
-        let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
-        let mut reading = Self { node, requested, limits, targets, found };
+        let mut reading = Self::new(node, requested, targets, limits);
         reading.read(0..requested.len()).await?;
         if node.bucket.is_some() && reading.found.iter().any(|it| download(it).is_some()) {
             Box::pin(reading.await_downloads()).await?;
         }
         Some(reading)
+    }
+
+    /// Like [`Self::begin`] for a follower, whose response has `budget` left. The `unreported`
+    /// partitions learn its fetch offset even if there is no room for their records, because their
+    /// high watermarks wait for that.
+    pub(super) async fn for_follower(
+        node: &'a Node,
+        requested: &'a [FetchRequestPartition],
+        targets: Vec<Result<Target, PartitionError>>,
+        limits: Limits,
+        budget: &Budget,
+        unreported: Vec<bool>,
+    ) -> Option<Self> {
+        let room = budget.room(limits.min_bytes);
+        let mut reading = Self { room, unreported, ..Self::new(node, requested, targets, limits) };
+        reading.read(0..requested.len()).await?;
+        Some(reading)
+    }
+
+    fn new(
+        node: &'a Node,
+        requested: &'a [FetchRequestPartition],
+        targets: Vec<Result<Target, PartitionError>>,
+        limits: Limits,
+    ) -> Self {
+        let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
+        let room = Budget::new(limits.max_bytes).room(limits.min_bytes);
+        Self { node, requested, limits, targets, room, unreported: Vec::new(), found }
     }
 
     /// Waits for downloads from tiered storage until any partition has records. The others go on
@@ -103,7 +136,7 @@ impl<'a> FetchRead<'a> {
     pub(super) async fn wait(&mut self, hung_up: impl Future<Output = ()>) -> Option<()> {
         let mut hung_up = pin!(hung_up);
         let deadline_ms = monotonic_ms().saturating_add(self.limits.max_wait_ms);
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_WAITS {
             let Some(missing) = self.missing() else { break };
             let left_ms = deadline_ms.saturating_sub(monotonic_ms());
             if left_ms == 0 {
@@ -170,7 +203,7 @@ impl<'a> FetchRead<'a> {
     }
 
     /// The bytes still needed for `min_bytes`, or `None` if the response must not wait.
-    fn missing(&self) -> Option<u64> {
+    pub(super) fn missing(&self) -> Option<u64> {
         if self.limits.max_wait_ms == 0 || self.requested.is_empty() {
             return None;
         }
@@ -185,25 +218,83 @@ impl<'a> FetchRead<'a> {
         self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
     }
 
-    /// Reads the partitions at these indexes into `found`. Returns `None` if the broker is
-    /// stopping.
+    /// Reads the partitions at these ascending indexes into `found`. Returns `None` if the broker
+    /// is stopping.
     async fn read(&mut self, indexes: impl Iterator<Item = usize>) -> Option<()> {
-        let (now_ms, mut for_actors) = (monotonic_ms(), Vec::new());
+        let (now_ms, mut for_actors, mut most_bytes) = (monotonic_ms(), Vec::new(), 0);
         for index in indexes {
-            match self.read_tail(index, now_ms) {
-                Some(outcome) => self.found[index] = Ok(outcome),
-                None => for_actors.push(index),
+            if let Some(outcome) = self.read_tail(index, now_ms) {
+                most_bytes += outcome.records.as_ref().map_or(0, |it| u64::from(it.length));
+                self.found[index] = Ok(outcome);
+            } else {
+                let (_, max_bytes) = read_request(&self.requested[index], &self.limits);
+                most_bytes += u64::from(max_bytes.max(1));
+                for_actors.push(Turn { index, max_bytes: Some(max_bytes) });
             }
         }
         if for_actors.is_empty() {
             return Some(());
         }
-        let (ports, replies) = targets::gather(for_actors.len());
-        for (index, reply) in for_actors.iter().zip(ports) {
-            self.ask_actor(*index, reply);
+        // A repair needs the expired tombstones of every partition, which only a read reports.
+        if most_bytes <= u64::from(self.room.left()) || self.limits.is_repair() {
+            return self.ask_actors(for_actors).await;
         }
-        for (index, reply) in for_actors.into_iter().zip(replies.await.ok()?) {
-            self.found[index] = reply;
+        Box::pin(self.read_in_rounds(for_actors)).await
+    }
+
+    /// Reads those of the `wanted` partitions that the response has room for.
+    async fn read_in_rounds(&mut self, wanted: Vec<Turn>) -> Option<()> {
+        let unread = wanted.into_iter().map(|turn| self.survey(turn.index)).collect();
+        let mut rounds = Rounds::new(self.room, unread);
+        while let Some(mut turns) = rounds.next(|index| self.size_found(index)) {
+            turns.retain(|it| {
+                it.max_bytes.is_some() || self.unreported.get(it.index) == Some(&true)
+            });
+            if !turns.is_empty() {
+                self.ask_actors(turns).await?;
+            }
+        }
+        Some(())
+    }
+
+    /// Estimates what a partition has to read, and gives it the result that stands if it is not
+    /// read. Errors, tiered offsets and headers are always left to the actor.
+    fn survey(&mut self, index: usize) -> Unread {
+        let requested = &self.requested[index];
+        let (request, _) = read_request(requested, &self.limits);
+        let allows_follower = self.limits.allows_follower && self.limits.replica.is_none();
+        let target =
+            self.targets[index].as_ref().ok().filter(|_| requested.max_bytes != HEADER_ONLY);
+        let backlog = target.and_then(|target| {
+            let backlog = |tail: &Tail| tail.backlog(&request, allows_follower);
+            self.node.partitions.with_tail(target.topic_id, &target.partition, backlog)?
+        });
+        let backlog = backlog.map_or(0, |Backlog { plan, bytes }| {
+            self.found[index] = Ok(ReadOutcome { more: true, ..ReadOutcome::of(&plan) });
+            bytes.unwrap_or(u64::MAX)
+        });
+        Unread { index, max_bytes: u32::try_from(requested.max_bytes).unwrap_or(0), backlog }
+    }
+
+    fn size_found(&self, index: usize) -> Found {
+        let max_bytes = self.requested[index].max_bytes;
+        let records = self.found[index].as_ref().ok().and_then(|it| it.records.as_ref());
+        // Neither a header nor an empty batch keeps another partition from the first batch.
+        let records = records.filter(|it| max_bytes != HEADER_ONLY && !empty_batches::is_one(it));
+        let bytes = records.map_or(0, |slice| slice.length);
+        Found { bytes, max_bytes: u32::try_from(max_bytes).unwrap_or(0) }
+    }
+
+    async fn ask_actors(&mut self, turns: Vec<Turn>) -> Option<()> {
+        let (ports, replies) = targets::gather(turns.len());
+        for (turn, reply) in turns.iter().zip(ports) {
+            self.ask_actor(*turn, reply);
+        }
+        for (turn, reply) in turns.into_iter().zip(replies.await.ok()?) {
+            let is_accepted = reply.as_ref().is_ok_and(|it| it.diverging.is_none());
+            if turn.max_bytes.is_some() || !is_accepted {
+                self.found[turn.index] = reply;
+            }
         }
         Some(())
     }
@@ -219,20 +310,17 @@ impl<'a> FetchRead<'a> {
             .with_tail(target.topic_id, &target.partition, |tail| tail.read(&read))?
     }
 
-    fn ask_actor(&self, index: usize, reply: ReplyPort<ReadReply>) {
+    fn ask_actor(&self, Turn { index, max_bytes }: Turn, reply: ReplyPort<ReadReply>) {
         let target = &self.targets[index];
-        let (request, max_bytes) = read_request(&self.requested[index], &self.limits);
+        let (request, _) = read_request(&self.requested[index], &self.limits);
         let Limits { replica, broker_epoch, allows_follower, .. } = self.limits;
         if let Some(replica) = replica {
             let log_start = self.requested[index].log_start;
             let read = FollowerRead { replica, broker_epoch, log_start, request, max_bytes, reply };
             targets::deliver(self.node, target, read);
         } else {
-            targets::deliver(
-                self.node,
-                target,
-                TryRead(Read { request, max_bytes, allows_follower, reply }),
-            );
+            let read = Read { request, max_bytes: max_bytes.unwrap_or(0), allows_follower, reply };
+            targets::deliver(self.node, target, TryRead(read));
         }
     }
 }

@@ -49,10 +49,11 @@ impl Local {
         &self,
         request: AdoptRequest,
     ) -> Result<MirrorResponse, ApiError> {
-        let AdoptRequest { name, options, client_settings, action } = request;
+        let AdoptRequest { name, options, client_settings, acl_choice, action } = request;
         let plan = match action {
             AdoptAction::Create { dry_run } => {
-                let plan = self.create(name, options, client_settings, dry_run, true).await?;
+                let plan =
+                    self.create(name, options, client_settings, acl_choice, dry_run, true).await?;
                 return Ok(MirrorResponse::Plan(plan));
             }
             AdoptAction::Compare { from } => {

@@ -55,16 +55,6 @@ impl Log {
         }
     }
 
-    /// Like [`Self::visit`], but reads only headers and verifies only markers. What the visitor
-    /// derives from the others must be neither stored nor used to decide about records.
-    pub(crate) fn visit_unverified(
-        &mut self,
-        from: Offset,
-        visitor: &mut dyn BatchVisitor,
-    ) -> Result<(), StorageError> {
-        self.visit_slices(from, self.next_offset, visitor, Self::visit_slice_headers)
-    }
-
     fn visit_slices(
         &mut self,
         from: Offset,
@@ -141,12 +131,13 @@ impl Log {
                 visitor.marker(&batch.header, marker);
             }
             *next = batch.header.next_offset();
+            self.env.health.record_progress(batch.header.size_in_bytes());
         }
         Ok(())
     }
 
-    /// Visits the headers of a slice that contains `next`. A corrupt header may only show in the
-    /// one after it, so `next` advances only if the whole slice passes.
+    /// Visits the unverified headers of a slice that contains `next`, for a planted bug. A corrupt
+    /// header may only show in the one after it, so `next` advances only if the whole slice passes.
     fn visit_slice_headers(
         &self,
         slice: &LogSlice,

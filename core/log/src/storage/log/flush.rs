@@ -26,6 +26,8 @@ pub(super) struct FlushState {
     recovery_point: Offset,
     /// The offset (exclusive) up to which the records are durable; at least the recovery point.
     flushed: Offset,
+    /// The offset that a checkpoint wants the recovery point to reach.
+    requested_point: Offset,
     /// The number of records appended since the last flush request.
     pending: u64,
     /// The time of the last flush request.
@@ -52,6 +54,7 @@ impl FlushState {
         Self {
             recovery_point,
             flushed: recovery_point,
+            requested_point: Offset::ZERO,
             pending: 0,
             last_ms: now.monotonic_ms,
             indexes_ms: now.monotonic_ms,
@@ -82,6 +85,7 @@ impl FlushState {
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
         self.flushed = self.flushed.min(end);
+        self.requested_point = self.requested_point.min(end);
     }
 
     /// Records that an auxiliary file in the partition directory was replaced without a sync.
@@ -93,8 +97,8 @@ impl FlushState {
         self.new_files = true;
     }
 
-    /// Records that an empty file was created in the partition directory.
-    pub(super) fn created(&mut self) {
+    /// Records that a file was deleted from the partition directory, or an empty one was created.
+    pub(super) fn entries_changed(&mut self) {
         self.new_files = true;
     }
 
@@ -112,6 +116,10 @@ impl FlushState {
     /// Whether flushed records have index entries that may not be durable.
     fn has_lagging_indexes(&self) -> bool {
         self.recovery_point < self.flushed
+    }
+
+    fn has_unfinished_checkpoint(&self) -> bool {
+        self.recovery_point < self.requested_point
     }
 
     fn is_index_flush_due(&self, now: Tick) -> bool {
@@ -200,8 +208,13 @@ impl Log {
         self.flush.pending
     }
 
-    /// Whether `flush.messages` or `flush.ms` require a flush now, or the indexes of flushed
-    /// records do.
+    /// Makes a flush due until the recovery point has reached the current log end offset.
+    pub(crate) fn request_recovery_point(&mut self) {
+        self.flush.requested_point = self.next_offset;
+    }
+
+    /// Whether `flush.messages` or `flush.ms` require a flush now, or a checkpoint or the indexes
+    /// of flushed records do.
     #[must_use]
     pub fn flush_due(&self, now: Tick) -> bool {
         let since_flush_ms = now.monotonic_ms.saturating_sub(self.flush.last_ms);
@@ -210,6 +223,7 @@ impl Log {
                 || since_flush_ms >= self.config.flush_ms);
         // While the records are flushed more often, one of those flushes covers the indexes.
         are_records_due
+            || self.flush.has_unfinished_checkpoint()
             || self.flush.has_lagging_indexes() && since_flush_ms >= INDEX_FLUSH_INTERVAL_MS
     }
 
@@ -217,7 +231,9 @@ impl Log {
     #[must_use]
     pub fn awaits_timed_flush(&self) -> bool {
         const NEVER: u64 = i64::MAX as u64;
-        self.flush.pending > 0 && self.config.flush_ms < NEVER || self.flush.has_lagging_indexes()
+        self.flush.pending > 0 && self.config.flush_ms < NEVER
+            || self.flush.has_lagging_indexes()
+            || self.flush.has_unfinished_checkpoint()
     }
 
     /// Returns the job that makes all records durable; `None` if they already are. Unlike
@@ -226,7 +242,8 @@ impl Log {
         let state = &self.flush;
         let has_only_appended = !(state.sealed || state.new_files || state.new_dir)
             && state.recovery_point >= self.active.base_offset();
-        if !has_only_appended || state.is_index_flush_due(now) {
+        if !has_only_appended || state.has_unfinished_checkpoint() || state.is_index_flush_due(now)
+        {
             return self.take_flush_job(now, self.next_offset);
         }
         if state.flushed == self.next_offset {
@@ -266,10 +283,12 @@ impl Log {
         self.poison(prepared)?;
         let mut files = Vec::new();
         let last = self.active.base_offset();
+        // No reply waits for a checkpoint, and like a roll it may find very much to write.
+        let is_checkpoint = self.flush.has_unfinished_checkpoint();
         let (location, segments) = self.segments_before(upto);
         for segment in segments {
-            let is_closed = segment.base_offset() < last;
-            segment.take_unsynced(location, is_closed, &mut files);
+            let is_paced = is_checkpoint || segment.base_offset() < last;
+            segment.take_unsynced(location, is_paced, &mut files);
         }
         // Auxiliary files (producer snapshots, leader epochs) are reopened by path for the sync.
         // Missing a write-back error that way is harmless: a torn or missing one is detected on

@@ -31,7 +31,7 @@ impl Log {
             // Pending batches were written under the former setting. After a failure the log counts
             // as one without fsyncs, which is safe.
             self.has_fsync_mark = disk.open(&path, OpenMode::Create).is_ok();
-            self.flush.created();
+            self.flush.entries_changed();
         }
         Ok(())
     }

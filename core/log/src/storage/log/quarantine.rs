@@ -277,6 +277,7 @@ fn copy(env: &LogEnv, source: &Source<'_>, to: &Path) -> Result<(), StorageError
         let written = target.write_at(&[IoSlice::new(&buffer)], position - source.bytes.start);
         written.map_err(|error| StorageError::io("write", to, error))?;
         env.health.record_written(buffer.len());
+        env.health.record_progress(buffer.len());
         position += buffer.len() as u64;
     }
     target.sync_data().map_err(|error| env.health.fail(StorageError::io("sync", to, error)))

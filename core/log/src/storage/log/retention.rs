@@ -11,6 +11,9 @@ use super::{Log, SegmentInfo};
 use crate::storage::segment::Segment;
 use crate::storage::{DirHealth, Disk, StorageError};
 
+/// The most segments with records that one step of retention verifies and renames.
+const SEGMENTS_PER_STEP: usize = 64;
+
 /// Renamed files that wait for `file.delete.delay.ms`, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Deletions {
@@ -134,6 +137,43 @@ impl Log {
         Ok(retired)
     }
 
+    /// The offset at which a step of retention that begins at `from` ends; `None` if one step
+    /// covers the rest of the log. Empty segments do not count: they go only with a later one.
+    #[must_use]
+    pub fn retention_step_end(&self, from: Offset) -> Option<Offset> {
+        let mut rest = self.segments().filter(|it| it.size > 0 && it.end_offset > from);
+        rest.nth(SEGMENTS_PER_STEP - 1).map(|it| it.end_offset)
+    }
+
+    /// Whether retention up to `limit` may have to read or rename files. It touches none itself, so
+    /// the answer is only a hint for the choice of a thread.
+    #[must_use]
+    pub fn may_retire(&self, now: Tick, limit: Offset) -> bool {
+        let Some(first) = self.first_with_records(limit) else { return false };
+        let start = self.config.tiered.map_or(self.log_start, |it| it.start.max(self.log_start));
+        let is_over_size = u64::try_from(self.config.retention_bytes)
+            .is_ok_and(|bytes| self.size_in_bytes() - u64::from(first.size) >= bytes);
+        first.end_offset <= start
+            || self.config.delete
+                && (is_over_size || self.may_be_too_old(now, self.config.retention_ms, limit))
+    }
+
+    /// Whether the first segment may be older than `retention_ms`, as far as memory shows.
+    #[must_use]
+    pub fn may_be_too_old(&self, now: Tick, retention_ms: i64, limit: Offset) -> bool {
+        let first = self.first_with_records(limit).filter(|_| retention_ms >= 0);
+        first.is_some_and(|first| {
+            let segment = self.closed.get(self.segment_for(first.base_offset));
+            let largest = segment.unwrap_or(&self.active).loaded_largest();
+            largest.is_none_or(|it| it.timestamp < now.wall_ms.saturating_sub(retention_ms))
+        })
+    }
+
+    /// The first segment with records, if it ends at or before `limit`.
+    fn first_with_records(&self, limit: Offset) -> Option<SegmentInfo> {
+        self.segments().find(|it| it.size > 0).filter(|it| it.end_offset <= limit)
+    }
+
     /// Whether a whole segment lies below the log start offset.
     #[must_use]
     pub fn has_segment_below_start(&self) -> bool {
@@ -227,9 +267,12 @@ impl Log {
         let cutoff_ms = now.wall_ms.saturating_sub(retention);
         let future_ms = if ignores_future { now.wall_ms } else { i64::MAX };
         let limit = high_watermark.min(self.first_of_unknown_age());
-        let ends: Vec<Offset> = self.spans().map(|(_, end, _)| end).collect();
         let mut count = 0;
-        for (at, end) in ends.into_iter().enumerate().take_while(|(_, end)| *end <= limit) {
+        for at in 0..self.segment_count() {
+            let end = self.end_of(at);
+            if end > limit {
+                break;
+            }
             // A segment that compaction has emptied has no age. It goes with the next expired one.
             if self.closed.get(at).unwrap_or(&self.active).size() == 0 {
                 continue;

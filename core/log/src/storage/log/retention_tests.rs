@@ -192,3 +192,19 @@ fn a_sync_is_due_by_record_count_or_time() {
     assert_eq!(log.recovery_point(), Offset(3));
     assert_eq!(log.unflushed_records(), 1);
 }
+
+#[test]
+fn a_step_of_retention_counts_segments_from_an_offset() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = LogConfig { retention_ms: 1_000, ..LogConfig::default() };
+    let (mut log, now) = (log(dir.path(), config), Tick::at(1_000_000));
+    for offset in 0..70 {
+        log.roll(now).unwrap();
+        append_at(&mut log, now, Offset(offset), now.wall_ms);
+    }
+    let ends = [0, 6, 7].map(|from| log.retention_step_end(Offset(from)));
+    assert_eq!(ends, [Some(Offset(64)), Some(Offset(70)), None]);
+    assert!(!log.may_retire(now, Offset(70)));
+    assert!(!log.may_retire(now.plus_ms(MINUTE), Offset::ZERO));
+    assert!(log.may_retire(now.plus_ms(MINUTE), Offset(70)));
+}

@@ -72,6 +72,12 @@ impl Log {
         self.flush.sealed();
     }
 
+    /// Makes the next flush sync the deletion of a snapshot whose records were truncated. If a
+    /// power loss brought it back, it could pass for a snapshot of the records that replace them.
+    pub(crate) fn snapshot_deletion_unsynced(&mut self) {
+        self.flush.entries_changed();
+    }
+
     /// Replaces the partition's leader epoch checkpoint. The next [`FlushJob`] makes it durable; if
     /// it is lost before that, recovery rebuilds it from the scanned batches.
     ///

@@ -11,6 +11,9 @@ use crate::storage::index::LogLocation;
 use crate::storage::segment::{Segment, Step};
 use crate::storage::{StorageError, names};
 
+/// The most time indexes that [`Log::load_timestamps`] reads in one call.
+const LOADS_PER_STEP: usize = 32;
+
 /// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimestampHit {
@@ -23,6 +26,28 @@ pub(crate) struct TimestampHit {
 }
 
 impl Log {
+    /// Loads some of the segments' largest timestamps that a lookup of `timestamp` compares, or
+    /// without one, a lookup of the largest. Returns whether all of those are now in memory.
+    pub(crate) fn load_timestamps(&mut self, timestamp: Option<i64>) -> Result<bool, StorageError> {
+        let start = self.log_start;
+        let first = if timestamp.is_some() { self.segment_for(start) } else { 0 };
+        let mut loads = 0;
+        for at in first..self.segment_count() {
+            let largest = match self.closed.get(at).unwrap_or(&self.active).loaded_largest() {
+                Some(largest) => largest,
+                None if loads == LOADS_PER_STEP => return Ok(false),
+                None => {
+                    loads += 1;
+                    self.with_segment(at, |location, segment| segment.largest(location))?
+                }
+            };
+            if timestamp.is_some_and(|it| largest.timestamp >= it) && largest.offset >= start {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
     /// The first record at or after the log start offset whose timestamp is at least `timestamp`
     /// (`UnifiedLog.fetchOffsetByTimestamp`).
     pub(crate) fn offset_for_timestamp(
@@ -30,7 +55,7 @@ impl Log {
         timestamp: i64,
     ) -> Result<Option<TimestampHit>, StorageError> {
         let start = self.log_start;
-        for at in 0..self.segment_count() {
+        for at in self.segment_for(start)..self.segment_count() {
             let hit = self.with_segment(at, |location, segment| {
                 if segment.largest(location)?.timestamp < timestamp {
                     return Ok(None);

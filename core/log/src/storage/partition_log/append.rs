@@ -335,6 +335,7 @@ impl PartitionLog {
             |log: &mut Self| log.write_batches(now, &parts, &[meta], epoch, meta.base_offset);
         let written = self.with_journal(&abort, write);
         let written = written.inspect_err(|_| self.producers.on_rejected(&producer))?;
+        self.history.record(&self.producers, &producer, meta.size);
         let transactions = if let Some(marker) = marker {
             let mut aborted = Vec::new();
             let change = self.apply_marker(&producer, &marker, &mut aborted);

@@ -12,7 +12,7 @@ use ottla_wire::record::{
 
 use super::gather::{NextBatch, PendingWrite};
 use super::{AppendInfo, BatchMeta, PartitionLog, StorageError, abort_markers};
-use crate::partition::ProducerBatch;
+use crate::partition::{ProducerBatch, ProducerHistory};
 use crate::storage::{LogConfig, LogDir, Truncation};
 
 /// The result of a follower append.
@@ -151,7 +151,8 @@ impl PartitionLog {
         let written = self.with_journal(&aborts, write)?;
         if !Bug::FollowerSkipsProducerState.is_planted() {
             let mut aborted = Vec::new();
-            for (batch, marker) in &producers {
+            for ((batch, marker), meta) in producers.iter().zip(&metas) {
+                self.history.record(&self.producers, batch, meta.size);
                 match marker {
                     Some(marker) => _ = self.apply_marker(batch, marker, &mut aborted),
                     None => {
@@ -363,6 +364,7 @@ impl PartitionLog {
         cause: impl Into<Truncation>,
     ) -> Result<(), StorageError> {
         dir.truncate_fully(&mut self.log, now, offset, cause.into())?;
+        self.history = ProducerHistory::default();
         self.epochs.truncate_from_end(Offset::ZERO);
         self.truncate_unchecked_epochs(Offset::ZERO);
         for snapshot in std::mem::take(&mut self.snapshots) {

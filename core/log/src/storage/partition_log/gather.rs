@@ -11,7 +11,7 @@ use ottla_wire::record::{BatchHeader, Records, Validated};
 
 use super::append::assign_offsets;
 use super::{AppendContext, AppendError, AppendInfo, BatchMeta, PartitionLog, StorageError};
-use crate::partition::{ProducerBatch, ProducerUndo};
+use crate::partition::{ProducerBatch, ProducerHistory, ProducerUndo};
 
 /// The maximum size of a coalesced write, unless a single batch is larger.
 const MAX_WRITE_BYTES: usize = 1 << 20;
@@ -163,6 +163,7 @@ impl PartitionLog {
         let log_append_time = checked.log_append_time;
         staged.push(checked, meta);
         // Update the producer state before the write, so that later batches are checked against it.
+        self.history.record(&self.producers, &producer, meta.size);
         self.producers.apply_pending(&producer, &mut staged.before);
         self.producers.note_write_time(&producer, now.wall_ms);
         AppendInfo {
@@ -188,6 +189,7 @@ impl PartitionLog {
             let rejected: Vec<_> = headers.map(|header| ProducerBatch::from(&header)).collect();
             let producers = rejected.iter().map(|batch| batch.producer_id);
             self.producers.roll_back(before, producers, first.base_offset);
+            self.history = ProducerHistory::default();
             rejected.iter().for_each(|batch| self.producers.on_rejected(batch));
         }
         // Fail every append since the first staged one. Appends that were already rejected keep

@@ -9,6 +9,7 @@
 //! returned as one of the job types of [`Log`], to run on another thread.
 
 mod append;
+mod checkpoint;
 mod epochs;
 mod expired;
 mod follow;
@@ -45,7 +46,7 @@ use super::{
     Recovery, Retired, ScanDecision, ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{
-    LeaderEpochCache, LogBounds, ProducerStates, UnstableOffsets, encode_snapshot,
+    LeaderEpochCache, LogBounds, ProducerHistory, ProducerStates, UnstableOffsets, encode_snapshot,
 };
 
 /// The settings that apply to a partition's log.
@@ -63,6 +64,8 @@ pub struct PartitionLog {
     log: Log,
     rules: PartitionLogRules,
     producers: ProducerStates,
+    /// Undoes the changes to `producers` that may be above the high watermark.
+    history: ProducerHistory,
     /// The completed transactions whose markers may be above the high watermark. Its oldest open
     /// transaction is only updated by markers; `producers` has the current one.
     unstable: UnstableOffsets,
@@ -83,6 +86,7 @@ pub struct PartitionLog {
     /// The offsets of the newest producer snapshot that is durable, and of the newest one that the
     /// in-flight flush covers.
     synced: Synced,
+    backlog: Option<checkpoint::Backlog>,
     /// Whether the log has changed since the last clean shutdown, so that closing it has work to
     /// do.
     changed: bool,
@@ -362,7 +366,11 @@ impl PartitionLog {
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
             self.log.delete_snapshot(last)?;
             self.snapshots.remove(&last);
+            self.log.snapshot_deletion_unsynced();
+            self.on_checkpoint_lost(now);
         }
+        let (Synced { reached, in_flight }, newest) = (self.synced, self.newest_snapshot());
+        self.synced = Synced { reached: reached.min(newest), in_flight: in_flight.min(newest) };
         self.truncate_unchecked_epochs(end);
         if self.epochs.truncate_from_end(end) {
             self.write_epochs()?;
@@ -412,6 +420,8 @@ impl PartitionLog {
             self.log.write_snapshot(offset, &encode_snapshot(&self.producers))?;
             self.log.snapshot_unsynced(offset);
             self.snapshots.insert(offset);
+            self.history.mark_next();
+            self.backlog = None;
         }
         Ok(())
     }
@@ -456,6 +466,7 @@ impl PartitionLog {
         // A transient failure to write the producer snapshot is ignored: an older snapshot plus a
         // longer replay gives the same state.
         snapshot.or_else(StorageError::ignore_if_transient)?;
+        self.add_to_backlog(now, metas.iter().map(|meta| u64::from(meta.size)).sum());
         Ok(written)
     }
 

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use ottla_wire::base::{Bug, Offset};
 use ottla_wire::record::{BatchHeader, Marker};
 
+use super::checkpoint::KEPT_SNAPSHOTS;
 use super::epochs::UncheckedEpochs;
 use super::replay::Replay;
 use super::transactions::IndexCheck;
 use super::{PartitionLog, PartitionLogRules, Recovery, StorageError, Synced};
 use crate::partition::{
-    LeaderEpochCache, ProducerBatch, ProducerStates, UnstableOffsets, decode_snapshot,
+    LeaderEpochCache, ProducerBatch, ProducerHistory, ProducerStates, UnstableOffsets,
+    decode_snapshot,
 };
 use crate::storage::names::{self, FileKind};
 use crate::storage::{
@@ -48,6 +50,7 @@ impl PartitionLog {
         Ok(Self {
             log: Log::create(open.env.clone(), open.dir, partition, config, open.now)?,
             producers: ProducerStates::new(rules.producer_expiration_ms),
+            history: ProducerHistory::default(),
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
@@ -59,6 +62,7 @@ impl PartitionLog {
             unchecked_epochs: UncheckedEpochs::default(),
             snapshots: BTreeSet::new(),
             synced: Synced::default(),
+            backlog: None,
             changed: false,
             epochs_dirty: false,
             has_old_epochs: false,
@@ -127,6 +131,7 @@ impl PartitionLog {
         let mut this = Self {
             log,
             producers: ProducerStates::new(rules.producer_expiration_ms),
+            history: ProducerHistory::default(),
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
@@ -138,6 +143,7 @@ impl PartitionLog {
             unchecked_epochs: UncheckedEpochs::default(),
             snapshots,
             synced: Synced::default(),
+            backlog: None,
             changed,
             epochs_dirty: false,
             has_old_epochs: false,
@@ -185,6 +191,9 @@ impl PartitionLog {
             && let Some(job) = this.take_flush_job(open.now)?
         {
             this.flushed(job.run()?);
+        }
+        if this.log.recovery_point() < this.log.log_end_offset() {
+            this.set_recovered_backlog(open.now, recovery.bytes);
         }
         this.find_late_writes(open.now);
         if let Err(error) = this.remove_stray_bytes(open.now) {
@@ -243,15 +252,16 @@ impl PartitionLog {
         self.adopt(replay)
     }
 
-    /// Deletes snapshots beyond the log end offset and, except for the newest, those that match no
-    /// segment (`ProducerStateManager.removeStraySnapshots`). After a recovery scan, those above
-    /// `trusted_upto` may describe lost records and are deleted too (`truncateAndReload`).
+    /// Deletes snapshots beyond the log end offset and, except for the newest ones, those that
+    /// match no segment (`ProducerStateManager.removeStraySnapshots`). After a recovery scan, those
+    /// above `trusted_upto` may describe lost records and are deleted too (`truncateAndReload`).
     fn drop_stray_snapshots(&mut self, trusted_upto: Option<Offset>) -> Result<(), StorageError> {
         let bases: BTreeSet<Offset> = self.log.base_offsets().collect();
         let end = trusted_upto.unwrap_or(self.log.log_end_offset());
-        let newest = self.snapshots.iter().copied().rfind(|offset| *offset <= end);
-        let is_stray =
-            |offset: &Offset| *offset > end || !bases.contains(offset) && Some(*offset) != newest;
+        let oldest_kept = self.snapshots.range(..=end).rev().take(KEPT_SNAPSHOTS).last();
+        let is_stray = |offset: &Offset| {
+            *offset > end || !bases.contains(offset) && Some(offset) < oldest_kept
+        };
         let strays: Vec<Offset> = self.snapshots.iter().copied().filter(is_stray).collect();
         for stray in strays {
             self.log.delete_snapshot(stray)?;

@@ -208,6 +208,19 @@ impl PartitionLog {
         Some((epoch, self.log.gap_end(end).unwrap_or(end)))
     }
 
+    /// Reads a few of the time indexes that `query` needs, and returns whether none is left. After
+    /// a start, [`Self::find_offset`] alone would read one for each segment that it passes.
+    ///
+    /// # Errors
+    /// Fails if a time index cannot be read.
+    pub fn prepare_query(&mut self, query: OffsetQuery) -> Result<bool, StorageError> {
+        match query {
+            OffsetQuery::Earliest => Ok(true),
+            OffsetQuery::Timestamp(at) => self.log.load_timestamps(Some(at)),
+            OffsetQuery::MaxTimestamp => self.log.load_timestamps(None),
+        }
+    }
+
     /// Runs a ListOffsets query; `None` if no record matches.
     ///
     /// # Errors

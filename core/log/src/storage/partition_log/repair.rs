@@ -11,7 +11,7 @@ use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::replay::Replay;
 use super::{PartitionLog, StorageError};
-use crate::partition::{ProducerState, ProducerStates, encode_snapshot};
+use crate::partition::{ProducerHistory, ProducerState, ProducerStates, encode_snapshot};
 use crate::storage::{
     CleanerState, Damage, DirEntry, Expired, Log, LogDir, LogSlice, RepairPlan, ReplaceError,
     Rewritten, ScrubFinding, ScrubJob, names,
@@ -227,6 +227,7 @@ impl PartitionLog {
         now: Tick,
         marked: &BTreeSet<Offset>,
     ) -> Result<bool, StorageError> {
+        self.history = ProducerHistory::default();
         let bases: Vec<Offset> = self.log.base_offsets().collect();
         let ends = bases.iter().copied().skip(1).chain([self.log.log_end_offset()]);
         let (mut carried, mut is_replaced) = (None::<Replay>, false);

@@ -58,6 +58,8 @@ impl PartitionLog {
     pub fn complete_replace(&mut self, now: Tick, mut done: Replaced) -> Result<(), ReplaceError> {
         let merged = std::mem::take(&mut done.producer_snapshots);
         let replaced = self.log.replacing().cloned().unwrap_or_default();
+        // A replay of compacted batches would not give the state that the original ones have left.
+        self.history.forget_below(replaced.end);
         self.log.complete_replace(now, done)?;
         self.is_expired_stored = true;
         self.snapshots.retain(|offset| merged.binary_search(offset).is_err());

@@ -8,7 +8,8 @@ use ottla_wire::record::{BatchHeader, Marker};
 use super::transactions::end_transaction;
 use super::{PartitionLog, StorageError};
 use crate::partition::{
-    AbortedTxn, ProducerBatch, ProducerStates, TransactionChange, UnstableOffsets, decode_snapshot,
+    AbortedTxn, ProducerBatch, ProducerHistory, ProducerStates, TransactionChange, UnstableOffsets,
+    decode_snapshot,
 };
 use crate::storage::BatchVisitor;
 
@@ -70,13 +71,30 @@ impl BatchVisitor for Replay {
 impl PartitionLog {
     /// Derives the producer state and the newest aborted transactions again, after a truncation.
     pub(super) fn reload_producers(&mut self, now: Tick) -> Result<(), StorageError> {
-        let reload = |log: &mut Self| log.replay_from_snapshot(now).and_then(|it| log.adopt(it));
+        let reload = |log: &mut Self| log.replay_after_truncation(now).and_then(|it| log.adopt(it));
         if let Err(error) = reload(self) {
+            self.history = ProducerHistory::default();
             let Some(base) = error.corrupt_txn_index() else { return Err(error) };
             self.derive_again(now, &BTreeSet::from([base]))?;
             reload(self)?;
         }
         self.log.save_txn_checksums()
+    }
+
+    /// Replays a truncated log from the last mark of the history, unless a snapshot is later.
+    fn replay_after_truncation(&mut self, now: Tick) -> Result<Replay, StorageError> {
+        let earliest = self.log.first_base_offset().max(self.newest_snapshot());
+        match self.history.rewind(&self.producers, self.log.log_end_offset(), now.wall_ms) {
+            Some((mark, producers)) if mark >= earliest => {
+                let mut replay = Replay::new(now, mark, producers);
+                self.log.visit(mark, &mut replay)?;
+                Ok(replay)
+            }
+            Some(_) | None => {
+                self.history = ProducerHistory::default();
+                self.replay_from_snapshot(now)
+            }
+        }
     }
 
     /// Loads the newest valid snapshot, deleting invalid ones, and replays the log after it.

@@ -41,7 +41,7 @@ pub(super) fn try_open(disk: Arc<dyn Disk>, state: LogState) -> Result<Partition
     try_open_with(disk, state, config())
 }
 
-fn try_open_with(
+pub(super) fn try_open_with(
     disk: Arc<dyn Disk>,
     state: LogState,
     config: Arc<LogConfig>,

@@ -16,7 +16,8 @@ pub struct LocalTier {
     pub high_watermark: Offset,
     /// The segments in offset order, the active one last.
     pub segments: Vec<SegmentInfo>,
-    /// How many of the first segments are older than the total retention.
+    /// How many of the first segments are older than the total retention. The count ends one step
+    /// of retention after the start of the tiered range.
     pub expired_segments: usize,
     /// The leader epochs.
     pub epochs: LeaderEpochCache,
@@ -67,8 +68,10 @@ impl PartitionLog {
         retention_ms: i64,
         high_watermark: Offset,
     ) -> Result<LocalTier, StorageError> {
-        let (expired_segments, checked) =
-            self.log.count_too_old(now, retention_ms, high_watermark, false);
+        let checked_end = self.log.config().tiered.map_or(Offset::ZERO, |range| range.start);
+        let step_end = self.log.retention_step_end(checked_end);
+        let limit = step_end.map_or(high_watermark, |end| end.min(high_watermark));
+        let (expired_segments, checked) = self.log.count_too_old(now, retention_ms, limit, false);
         checked?;
         Ok(LocalTier {
             start: self.log.log_start_offset(),

@@ -68,9 +68,11 @@ impl PartitionLog {
         self.unstable.clone()
     }
 
-    /// Frees what is kept about transactions whose markers are below the high watermark.
+    /// Frees what is kept in case the batches and markers below the high watermark are truncated.
     pub fn forget_replicated(&mut self, high_watermark: Option<Offset>) {
-        self.unstable.forget_replicated(high_watermark.unwrap_or(Offset::NONE));
+        let Some(high_watermark) = high_watermark else { return };
+        self.unstable.forget_replicated(high_watermark);
+        self.history.forget_replicated(high_watermark, self.log.log_end_offset());
     }
 
     /// Finds the markers at or above `high_watermark` that opening the log has not seen, because
@@ -85,8 +87,7 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         if high_watermark < self.replayed_from && self.producers.has_markers() {
             let mut replay = self.start_replay(now, high_watermark)?;
-            // This can only hold back the last stable offset until the markers are replicated.
-            self.log.visit_unverified(replay.from, &mut replay)?;
+            self.log.visit(replay.from, &mut replay)?;
             self.unstable.replace_from(replay.from, replay.unstable);
             self.unstable.apply(self.open_transactions());
         }
@@ -229,4 +230,4 @@ impl PartitionLog {
 
 #[cfg(test)]
 #[path = "transactions_tests.rs"]
-mod tests;
+pub(super) mod tests;

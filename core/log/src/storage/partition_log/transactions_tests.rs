@@ -22,11 +22,15 @@ use crate::storage::{
 const DIR: &str = "/logs/t-0";
 const NOW: Tick = Tick { monotonic_ms: 1000, wall_ms: 1000 };
 
-fn verified() -> AppendContext {
+pub(in crate::storage::partition_log) fn verified() -> AppendContext {
     AppendContext { is_verified: true, ..AppendContext::new(LeaderEpoch(0), AppendOrigin::Client) }
 }
 
-fn transactional(id: i64, epoch: i16, sequence: i32) -> Bytes {
+pub(in crate::storage::partition_log) fn transactional(
+    id: i64,
+    epoch: i16,
+    sequence: i32,
+) -> Bytes {
     let builder = BatchBuilder::new().producer(ProducerId(id), ProducerEpoch(epoch), sequence);
     let mut builder = builder.transactional();
     builder.push(1000, None, Some(b"some value"), &[]);
@@ -34,7 +38,7 @@ fn transactional(id: i64, epoch: i16, sequence: i32) -> Bytes {
 }
 
 /// Appends the producer's next batch in epoch 0.
-fn write(log: &mut PartitionLog, id: i64) -> AppendOutcome {
+pub(in crate::storage::partition_log) fn write(log: &mut PartitionLog, id: i64) -> AppendOutcome {
     let sequence = log.producers().get(ProducerId(id)).map_or(0, |it| it.last_sequence() + 1);
     log.append_as_leader(NOW, transactional(id, 0, sequence), verified())
 }
@@ -49,7 +53,11 @@ fn mark(log: &mut PartitionLog, marker: Marker, bumps_epoch: bool) -> AppendOutc
     log.append_as_leader(NOW, marker.to_batch(1000), AppendContext { bumps_epoch, ..context })
 }
 
-fn end(log: &mut PartitionLog, id: i64, commit: bool) -> AppendOutcome {
+pub(in crate::storage::partition_log) fn end(
+    log: &mut PartitionLog,
+    id: i64,
+    commit: bool,
+) -> AppendOutcome {
     mark(log, marker(id, 0, commit), false)
 }
 
@@ -120,7 +128,7 @@ fn assert_matches(log: &mut PartitionLog, transactions: &[Txn]) {
 }
 
 #[track_caller]
-fn assert_matches_records(log: &mut PartitionLog) {
+pub(in crate::storage::partition_log) fn assert_matches_records(log: &mut PartitionLog) {
     let transactions = transactions_in(&records(log, Offset::ZERO));
     assert_matches(log, &transactions);
 }

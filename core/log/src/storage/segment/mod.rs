@@ -402,16 +402,16 @@ impl Segment {
             .map_err(|e| StorageError::io("sync", &location.path(self.base_offset, names::LOG), e))
     }
 
-    /// Adds the files that need a sync to `files` and marks them clean. `is_closed` means that the
-    /// segment takes no more appends.
+    /// Adds the files that need a sync to `files` and marks them clean. With `is_paced`, the
+    /// records are written back in chunks first.
     pub(crate) fn take_unsynced(
         &mut self,
         location: LogLocation<'_>,
-        is_closed: bool,
+        is_paced: bool,
         files: &mut Vec<Unsynced>,
     ) {
         let base = self.base_offset;
-        files.extend(self.take_unsynced_records(location, is_closed));
+        files.extend(self.take_unsynced_records(location, is_paced));
         files.extend(self.offset_index.take_unsynced(location, base));
         files.extend(self.time_index.take_unsynced(location, base));
         files.extend(self.txn_index.take_unsynced(location, base));
@@ -421,10 +421,10 @@ impl Segment {
     pub(crate) fn take_unsynced_records(
         &mut self,
         location: LogLocation<'_>,
-        is_closed: bool,
+        is_paced: bool,
     ) -> Option<Unsynced> {
         std::mem::take(&mut self.dirty).then(|| match self.file.clone() {
-            Some(file) if is_closed => Unsynced::Full(file, self.size),
+            Some(file) if is_paced => Unsynced::Paced(file, self.size),
             Some(file) => Unsynced::Open(file),
             None => Unsynced::Closed(location.path(self.base_offset, names::LOG)),
         })

@@ -2,11 +2,16 @@
 
 use ottla_wire::base::Offset;
 
-use super::{Segment, Step};
+use super::{Segment, Step, TimestampOffset};
 use crate::storage::index::LogLocation;
 use crate::storage::{Problem, StorageError, names};
 
 impl Segment {
+    /// The largest timestamp, unless the time index has to be read for it.
+    pub(crate) fn loaded_largest(&self) -> Option<TimestampOffset> {
+        self.largest
+    }
+
     /// The largest timestamp of the first batch; -1 if there is none.
     pub(crate) fn first_timestamp(
         &mut self,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::mirror::{ClientSettings, MirrorOptions, SkippedTopic};
+use crate::mirror::{AclChoice, ClientSettings, MirrorOptions, SkippedTopic};
 
 /// One of the requests that create a mirror with the local topics that its source has too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,9 @@ pub struct AdoptRequest {
     pub options: MirrorOptions,
     /// How to connect.
     pub client_settings: ClientSettings,
+    /// What to do with ACLs that cover local topics.
+    #[serde(default)]
+    pub acl_choice: AclChoice,
     /// What to do.
     pub action: AdoptAction,
 }

@@ -1,6 +1,8 @@
 //! Walks every declared action against a broker that requires a login.
 
 #[cfg(test)]
+mod hidden;
+#[cfg(test)]
 mod recognition;
 
 use std::process::Output;
@@ -35,6 +37,19 @@ struct Invocation {
     expected: Option<&'static str>,
     is_setup: bool,
     action: Action,
+}
+
+impl Invocation {
+    /// The option that lets the action run without a question.
+    fn confirmation(&self) -> &'static str {
+        if self.action.effect >= Effect::Interrupts { " --yes" } else { "" }
+    }
+
+    /// Whether `output` is the result that the table expects.
+    fn accepts(&self, output: &Output) -> bool {
+        let said = text(&output.stdout) + &text(&output.stderr);
+        self.expected.map_or(output.status.success(), |it| said.contains(it))
+    }
 }
 
 /// Reads the invocations, and fails if a declared action has none.
@@ -124,25 +139,26 @@ impl Site {
         assert!(output.status.success(), "{line}: {output:?}");
     }
 
-    /// Runs a line with `options`, and with nothing but the user's file to find the cluster.
     fn invoke(&self, line: &str, options: &str) -> Output {
+        self.invoke_as("ops", line, options)
+    }
+
+    /// Runs a line with `options`, and with nothing but the user's file to find the cluster.
+    fn invoke_as(&self, user: &str, line: &str, options: &str) -> Output {
         self.run(&match line.strip_prefix("zookeeper-shell") {
             Some(rest) => format!("zookeeper-shell{options}{rest}"),
             None if ["ZOOKEEPER", "--hosts", "--help"].iter().any(|it| line.contains(it)) => {
                 format!("{line}{options}")
             }
-            None => format!("{line}{options} --command-config ops.properties"),
+            None => format!("{line}{options} --command-config {user}.properties"),
         })
     }
 
     /// Runs an invocation for real, and describes an unexpected result.
     fn perform(&self, invocation: &Invocation) -> Option<String> {
-        let Invocation { line, expected, action, .. } = invocation;
-        let output =
-            self.invoke(line, if action.effect >= Effect::Interrupts { " --yes" } else { "" });
+        let output = self.invoke(invocation.line, invocation.confirmation());
         let said = text(&output.stdout) + &text(&output.stderr);
-        let is_right = expected.map_or(output.status.success(), |it| said.contains(it));
-        (!is_right).then(|| format!("{line}: {said}"))
+        (!invocation.accepts(&output)).then(|| format!("{}: {said}", invocation.line))
     }
 
     fn state(&self) -> [String; STATE.len()] {

@@ -465,6 +465,10 @@ export interface CreatedQueue {
    * The topic of the jobs.
    */
   topic: string;
+  /**
+   * What the creator should know about access to the dead letters.
+   */
+  warnings: string[];
 }
 /**
  * What is left of a deleted user.

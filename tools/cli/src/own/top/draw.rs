@@ -37,7 +37,11 @@ impl Title<'_> {
         };
         let health = match self.error {
             Some(_) => "cluster state unknown; the tables are outdated".to_owned(),
-            None => view.health.summary().unwrap_or_else(|| "all replicas in sync".to_owned()),
+            None => {
+                let state =
+                    view.health.summary().unwrap_or_else(|| "all replicas in sync".to_owned());
+                [&[state], view.health.omissions.as_slice()].concat().join(" · ")
+            }
         };
         [first, health, second]
     }

@@ -195,13 +195,14 @@ impl View {
 
     /// Formats the first `rows` rows of each table as text.
     pub(super) fn text(&self, rows: usize) -> String {
+        let notices = self.health.summary().into_iter().chain(self.health.omissions.clone());
         let mut text = format!(
             "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n{}\n",
             format_rate(self.produced),
             format_consumed(self.consumed, self.groups.iter().any(|it| it.awaits_commit)),
             self.seconds,
-            self.health.offline.len(),
-            self.health.summary().map(|line| line + "\n").unwrap_or_default()
+            self.health.offline_count(),
+            String::from_iter(notices.map(|line| line + "\n")),
         );
         text.push_str(&format!(
             "{:<40} {:>10} {:>12} {:>12}\n",
@@ -292,12 +293,13 @@ impl View {
             "seconds": self.seconds,
             "producedPerSecond": self.produced,
             "consumedPerSecond": self.consumed,
-            "offlinePartitions": self.health.offline.len(),
+            "offlinePartitions": self.health.offline_count(),
             "underReplicatedPartitions": self.health.under_replicated,
             "brokersDown": self.health.down,
             "heldBack": self.health.held_back.as_ref().map_or(0, |held| held.offsets),
             "quorumLost": self.health.quorum_lost,
             "problems": self.health.problems,
+            "omissions": self.health.omissions,
             "topics": topics.collect::<Vec<_>>(),
             "groups": groups.collect::<Vec<_>>(),
             "partitions": partitions.collect::<Vec<_>>(),
