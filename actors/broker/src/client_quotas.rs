@@ -148,10 +148,14 @@ impl ClientQuotas {
     pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> u32 {
         let Some(Limit { rate, share }) = &self.0[kind as usize] else { return 0 };
         let now_ms = monotonic_ms();
-        share.with(|bucket, member| bucket.on_use(now_ms, *rate, member, amount))
+        share.with(|bucket, member| {
+            let pause_ms = bucket.on_use(now_ms, *rate, member, amount);
+            // Only a fetch can always be refused if it comes before its turn.
+            if kind == QuotaKind::Fetch { bucket.retry_ms(pause_ms) } else { pause_ms }
+        })
     }
 
-    /// Whether it is the connection's turn. If not, [`Self::charge`] returns the time until it is.
+    /// Whether it is the connection's turn. If not, [`Self::charge`] says when to ask again.
     pub(crate) fn admit(&self, kind: QuotaKind) -> bool {
         let Some(Limit { rate, share }) = &self.0[kind as usize] else { return true };
         let now_ms = monotonic_ms();

@@ -45,6 +45,13 @@ fn produce(client: &mut RawClient) -> i32 {
     response.throttle_time_ms
 }
 
+/// Produces, and asserts a pause of five minutes. The response has what is left of it.
+fn assert_longest_pause(client: &mut RawClient) {
+    let started = Instant::now();
+    let passed_ms = u128::try_from(300_000 - produce(client)).unwrap();
+    assert!(passed_ms <= started.elapsed().as_millis() + 1, "{passed_ms} ms are missing");
+}
+
 #[test]
 fn a_producer_that_ignores_its_throttle_time_is_paused_until_the_quota_is_removed() {
     let (mut broker, _) = start("--client raw", "producer_byte_rate=25000");
@@ -62,7 +69,7 @@ fn a_producer_that_ignores_its_throttle_time_is_paused_until_the_quota_is_remove
     let lower = "configs --alter --client raw --add-config producer_byte_rate=1";
     command_output(lower, &broker.bootstrap());
     let mut debtor = RawClient::connect(broker.port()).unwrap();
-    assert_eq!(produce(&mut debtor), 300_000);
+    assert_longest_pause(&mut debtor);
 
     // Another connection pays for its own 9 bytes, at less than half of the rate.
     let mut other = RawClient::connect(broker.port()).unwrap();
@@ -101,7 +108,7 @@ fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
     let t = one_partition("t");
     let old = [body![i32(-1), i32(0), i32(0)], t.clone(), body![i64(0), i32(99_999)]].concat();
     let response = call(&mut client, ApiKey::Fetch, 1, &old);
-    assert_eq!(response, [body![i32(300_000)], t, body![i16(0), i64(1), i32(0)]].concat());
+    assert_eq!(response, [body![i32(10_000)], t, body![i16(0), i64(1), i32(0)]].concat());
 }
 
 #[test]
@@ -136,7 +143,7 @@ fn a_consumer_that_waits_out_its_throttle_times_is_served_beside_one_that_does_n
 #[test]
 fn a_producer_that_hangs_up_leaves_its_share_to_the_others() {
     let (broker, mut client) = start("--client raw", "producer_byte_rate=100");
-    assert_eq!(produce(&mut client), 300_000);
+    assert_longest_pause(&mut client);
     drop(client);
     // Alone, 9 bytes cost 90 ms, and at most twice that while a debt remains.
     wait_for("the whole rate", Duration::from_secs(30), || {
@@ -155,7 +162,7 @@ fn a_brokers_client_id_does_not_lift_a_quota() {
     let port = cluster.bootstrap().rsplit_once(':').unwrap().1.parse().unwrap();
     assert_eq!(RawClient::connect(port).unwrap().create_topic("t", 1).unwrap(), 0);
     for id in ["engine", "ottla-broker", "ottla-replica-0-1"] {
-        assert_eq!(produce(&mut RawClient::connect(port).unwrap().with_client_id(id)), 300_000);
+        assert_longest_pause(&mut RawClient::connect(port).unwrap().with_client_id(id));
     }
     let set = "configs --alter --client ottla-broker --add-config request_percentage=0.05";
     assert!(command_output(set, &cluster.bootstrap()).contains("Completed"));

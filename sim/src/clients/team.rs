@@ -4,6 +4,7 @@
 //! - A broker decides by the ACLs that it has at that moment.
 //! - A reader that waits out its throttle times is served, however fast the other one is.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The most responses in a row that may withhold a connection's records. A newcomer waits once.
 const MAX_REFUSALS: u32 = 2;
+/// A larger batch can cause a pause so long that the broker spreads it over several responses.
+const LARGE_BATCH_BYTES: u32 = 2_000;
+/// Where a batch has its length.
+const BATCH_LENGTH_AT: usize = 8;
 /// The timestamp that asks ListOffsets for the log start offset.
 const EARLIEST: i64 = -2;
 /// The quotas, each with the values that it may get.
@@ -67,10 +72,11 @@ impl Clients {
     pub(crate) async fn run_team(self) -> Result<(), String> {
         let mut rng = Rng::with_seed(self.env.seed ^ 0x7269_6768_7473);
         let distant = Reader::Distant(Duration::from_millis(rng.u64(5..40)));
+        let has_large_batch = Cell::new(false);
         let all = try_join4(
             self.administer_team(rng),
-            self.keep_reading(Reader::Eager),
-            self.keep_reading(distant),
+            self.keep_reading(Reader::Eager, &has_large_batch),
+            self.keep_reading(distant, &has_large_batch),
             self.keep_describing(),
         );
         let mut all = Box::pin(all);
@@ -108,17 +114,26 @@ impl Clients {
         }
     }
 
-    async fn keep_reading(&self, reader: Reader) -> Result<(), String> {
+    async fn keep_reading(
+        &self,
+        reader: Reader,
+        has_large_batch: &Cell<bool>,
+    ) -> Result<(), String> {
         loop {
             if let Some(session) = self.log_in_at_leader(TOPIC, 0).await {
-                self.read_over(&session, reader).await?;
+                self.read_over(&session, reader, has_large_batch).await?;
             }
             sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Reads the start of a partition again and again, until the connection or the leader fails.
-    async fn read_over(&self, session: &Session, reader: Reader) -> Result<(), String> {
+    async fn read_over(
+        &self,
+        session: &Session,
+        reader: Reader,
+        has_large_batch: &Cell<bool>,
+    ) -> Result<(), String> {
         // Ottla's connection pauses for a throttle time only from version 8 on.
         let version = if matches!(reader, Reader::Eager) { 7 } else { 11 };
         let (broker, mut offset, mut refusals) = (session.broker, 0, 0);
@@ -142,9 +157,10 @@ impl Clients {
                 }
                 Some(_) => return Ok(()),
             }
-            if data.records.is_some_and(|it| !it.is_empty()) {
+            if let Some(bytes) = data.records.as_deref().and_then(first_batch_bytes) {
+                has_large_batch.set(has_large_batch.get() || bytes > LARGE_BATCH_BYTES);
                 refusals = 0;
-            } else if data.high_watermark > offset && !pause.is_zero() {
+            } else if data.high_watermark > offset && !pause.is_zero() && !has_large_batch.get() {
                 refusals += 1;
             }
             if refusals > MAX_REFUSALS && !self.env.config.damages_files {
@@ -280,6 +296,10 @@ async fn delete(admin: &Admin, acl: &Acl) {
         .with_operation(acl.operation.code())
         .with_permission_type(acl.permission.code());
     drop(admin.ask(Route::Any, DeleteAclsRequest::default().with_filters(vec![filter])).await);
+}
+
+fn first_batch_bytes(records: &[u8]) -> Option<u32> {
+    records.get(BATCH_LENGTH_AT..)?.first_chunk().copied().map(u32::from_be_bytes)
 }
 
 fn fetch_request(offset: i64) -> FetchRequest {

@@ -11,6 +11,10 @@ use ottla_wire::base::Bug;
 
 /// The longest pause. What a request costs beyond it is forgiven.
 const MAX_PAUSE_MS: f64 = 300_000.0;
+/// The longest time until a consumer fetches again, well within the request timeouts of clients.
+const MAX_RETRY_MS: u32 = 10_000;
+/// Consumers that return when a debt ends do so in the order of their turns, this much closer.
+const RETRY_COMPRESSION: u32 = 50;
 
 /// How fast a bucket fills, and how much it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -84,8 +88,10 @@ impl Bucket {
             self.uncut_amount = if amount > member.portion { amount } else { 0.0 };
             let sharers = (self.others(member) + 1) as f64;
             let share_ms = rate.time_ms(amount).min(debt_ms) * sharers;
-            // Equal shares would only keep a debt constant, so a larger one makes them smaller.
-            let excess = (debt_ms - share_ms) / (rate.max_debt_seconds * 1_000.0);
+            // Equal shares would only keep a debt constant, so one that no pause pays for makes
+            // them smaller.
+            let unpaid_ms = debt_ms - share_ms.max(rate.time_ms(self.owed));
+            let excess = unpaid_ms / (rate.max_debt_seconds * 1_000.0);
             let start_ms = member.until_ms.max(self.at_ms as f64);
             self.pause(member, start_ms + share_ms * (1.0 + excess.clamp(0.0, 1.0)), amount);
         } else if debt_ms == 0.0 && amount != 0.0 {
@@ -101,6 +107,10 @@ impl Bucket {
         self.advance(now_ms, rate);
         let debt_ms = self.debt_ms();
         if debt_ms < 1.0 {
+            if member.pause_ms(self.at_ms) > 0 {
+                // Those before it have not used their turns.
+                self.on_leave(member);
+            }
             return true;
         }
         if !member.has_waited {
@@ -110,6 +120,16 @@ impl Bucket {
             self.pause(member, self.at_ms as f64 + pause_ms, 0.0);
         }
         member.pause_ms(self.at_ms) == 0 && !Bug::QuotaGoesToFastest.is_planted()
+    }
+
+    /// When a member with this pause should [ask](Self::on_ask) again. A long pause is not waited
+    /// out at once, because the others may not need their turns, and the rate may be raised.
+    #[must_use]
+    pub fn retry_ms(&self, pause_ms: u32) -> u32 {
+        if pause_ms <= MAX_RETRY_MS {
+            return pause_ms;
+        }
+        (self.debt_ms() as u32).saturating_add(pause_ms / RETRY_COMPRESSION).min(MAX_RETRY_MS)
     }
 
     /// Ends the member's pause. The others pay what it owes, up to the limit of the debt.
@@ -169,7 +189,11 @@ impl Bucket {
 
     /// Lets the member's pause last until `until_ms`, and pay for `amount` more.
     fn pause(&mut self, member: &mut Member, until_ms: f64, amount: f64) {
-        let earlier = member.key.and_then(|key| self.pauses.remove(&key)).unwrap_or(0.0);
+        let mut earlier = member.key.and_then(|key| self.pauses.remove(&key)).unwrap_or(0.0);
+        if member.pause_ms(self.at_ms) == 0 {
+            // Only a fraction of a millisecond is left, so the earlier requests are paid for.
+            self.owed -= std::mem::take(&mut earlier);
+        }
         member.until_ms = until_ms.min(self.at_ms as f64 + MAX_PAUSE_MS);
         member.has_waited |= member.pause_ms(self.at_ms) > 0;
         let key = PauseKey { end_ms: member.until_ms.ceil() as u64, serial: self.next_serial };

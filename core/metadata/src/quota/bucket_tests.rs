@@ -23,8 +23,8 @@ fn producer(batch: f64, delay_ms: u64) -> Client {
     Client { batch, max_fetch: None, delay_ms }
 }
 
-/// Asserts that each client gets half of an equal share, and that all together get the rate.
-fn assert_shared(clients: &[Client], seconds: u64) {
+/// The units that each client gets.
+fn totals(clients: &[Client], seconds: u64) -> Vec<f64> {
     let mut bucket = Bucket::default();
     let mut members: Vec<_> = clients.iter().map(|_| Member::default()).collect();
     let (mut due_ms, mut totals) = (vec![0; clients.len()], vec![0.0; clients.len()]);
@@ -32,7 +32,7 @@ fn assert_shared(clients: &[Client], seconds: u64) {
         let at = (0..clients.len()).min_by_key(|at| due_ms[*at]).unwrap();
         let (now_ms, client, member) = (due_ms[at], clients[at], &mut members[at]);
         if now_ms >= seconds * 1_000 {
-            break;
+            return totals;
         }
         let amount = match client.max_fetch {
             None => client.batch,
@@ -43,9 +43,15 @@ fn assert_shared(clients: &[Client], seconds: u64) {
             }
         };
         totals[at] += amount;
-        due_ms[at] += u64::from(bucket.on_use(now_ms, RATE, member, amount)) + client.delay_ms;
+        let pause_ms = bucket.on_use(now_ms, RATE, member, amount);
+        let wait_ms = client.max_fetch.map_or(pause_ms, |_| bucket.retry_ms(pause_ms));
+        due_ms[at] += u64::from(wait_ms) + client.delay_ms;
     }
-    let quota = RATE.per_second * seconds as f64;
+}
+
+/// Asserts that each client gets half of an equal share, and that all together get the rate.
+fn assert_shared(clients: &[Client], seconds: u64) {
+    let (totals, quota) = (totals(clients, seconds), RATE.per_second * seconds as f64);
     let (total, equal) = (totals.iter().sum::<f64>(), quota / clients.len() as f64);
     assert!((0.85..1.15).contains(&(total / quota)), "{total} of {quota}: {:?}", clients[0]);
     assert!(totals.iter().all(|it| *it >= equal / 2.0), "{totals:?}: {:?}", clients[0]);
@@ -60,6 +66,15 @@ fn consumers_share_a_quota_whatever_their_distance_and_the_size_of_their_fetches
     assert_shared(&[consumer(100.0, 1e6, 5); 200], 60);
     // Each is ahead by the batch that it is paying for, which here makes 25 seconds' worth.
     assert_shared(&[consumer(5e4, 1e6, 5); 50], 300);
+}
+
+#[test]
+fn many_consumers_of_a_few_records_and_one_of_large_batches_do_not_stall_each_other() {
+    let mut clients = [consumer(1.0, 1.0, 500); 51];
+    clients[0] = consumer(2e5, 1e6, 0);
+    let totals = totals(&clients, 60);
+    assert!(totals[0] >= 0.85 * 60.0 * RATE.per_second, "{totals:?}");
+    assert!(totals.iter().all(|it| *it >= 90.0), "{totals:?}");
 }
 
 #[test]
