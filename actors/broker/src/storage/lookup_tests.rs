@@ -22,10 +22,10 @@ use crate::storage::StorageOptions;
 const SEGMENTS: i64 = 70;
 
 /// Counts how often the time index of a closed segment is opened or renamed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct CountingDisk {
-    on_cores: AtomicUsize,
-    on_workers: AtomicUsize,
+    on_cores: Arc<AtomicUsize>,
+    on_workers: Arc<AtomicUsize>,
 }
 
 impl DiskLayer for CountingDisk {

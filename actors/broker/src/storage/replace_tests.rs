@@ -61,7 +61,7 @@ impl Handler<TrimFirstSegment> for StorageActor {
         }
         let slot = self.slots.get_mut(id).expect("open");
         slot.log.advance_log_start(Offset(1)).expect("in range");
-        let retained = slot.retain(now());
+        let retained = slot.retain(now()).map(drop);
         let is_delayed = slot.log.log().is_retention_delayed();
         self.retained(id, retained);
         is_delayed
