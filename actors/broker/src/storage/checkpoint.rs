@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use ottla_log::storage::StorageError;
+use ottla_log::storage::{LogDir, StorageError};
 use ottla_runtime::now;
 use ottla_wire::base::Tick;
 
@@ -47,6 +47,15 @@ impl Checkpoints {
             slot.checkpoint = CheckpointStage::Listed;
             self.waiting.push(id);
         }
+    }
+}
+
+impl Slot {
+    /// Writes the snapshot of a checkpoint. Keeps those that a truncation to the high watermark
+    /// would need, or a crash before the directory has stored the new recovery point.
+    pub(super) fn begin_checkpoint(&mut self, dir: &LogDir) -> Result<(), StorageError> {
+        let recovery_point = dir.stored_recovery_point(self.log.log().partition());
+        self.log.begin_checkpoint(&[recovery_point, self.high_watermark.get().unwrap_or_default()])
     }
 }
 
@@ -114,9 +123,11 @@ impl StorageActor {
 
     /// Gives the next checkpoint its turn, if the fsync that has just ended was that of one.
     pub(super) fn checkpoint_synced(&mut self, id: LogId) {
-        if let Place::Here(Slot { checkpoint: CheckpointStage::Syncing, .. }) =
-            self.slots.locate(id)
+        if let Place::Here(slot) = self.slots.locate(id)
+            && slot.checkpoint == CheckpointStage::Syncing
         {
+            // The housekeeping would take up to an interval more, and misses an offloaded log.
+            slot.update_checkpoint_entries(self.dir.log_dir());
             self.end_checkpoint(id);
         }
     }
@@ -170,5 +181,29 @@ mod tests {
             }
             assert!(rig.close().await);
         });
+    }
+
+    #[actix::test]
+    async fn the_snapshot_at_the_stored_recovery_point_outlasts_later_checkpoints() {
+        let dir = tempfile::tempdir().unwrap();
+        let defaults = StorageOptions::default();
+        let options =
+            StorageOptions { checkpoint_ms: u64::MAX, recovery_checkpoint_ms: 1, ..defaults };
+        let rig = Rig::with(Arc::new(SlowDisk::default()), dir.path(), options);
+        let spec = spec("heavy", 0);
+        rig.open(spec.clone()).await;
+        let log_dir = Arc::clone(rig.storage.dirs()[0].log_dir());
+        for end in 1..=4 {
+            rig.append(&spec.partition, 1, batch(1)).await.unwrap();
+            let point = || log_dir.checkpoint(Checkpoint::RecoveryPoint, &spec.partition);
+            until(async || point() == Some(Offset(end))).await;
+            if end == 1 {
+                log_dir.write_checkpoints().unwrap();
+            }
+        }
+        let has_snapshot =
+            |at: &i64| dir.path().join(format!("heavy-0/{at:020}.snapshot")).exists();
+        assert_eq!((1..=4).filter(has_snapshot).collect::<Vec<_>>(), [1, 3, 4]);
+        assert!(rig.close().await);
     }
 }

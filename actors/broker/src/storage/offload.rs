@@ -186,8 +186,7 @@ impl OffloadJob {
             }
             OffloadTask::Roll => OffloadResult::Rolled(self.slot.roll_for_compaction(begun)),
             OffloadTask::Checkpoint => {
-                let high_watermark = self.slot.high_watermark.get();
-                OffloadResult::CheckpointBegun(self.slot.log.begin_checkpoint(high_watermark))
+                OffloadResult::CheckpointBegun(self.slot.begin_checkpoint(self.claim.dir.log_dir()))
             }
             OffloadTask::Follow(message) => {
                 let followed = self.slot.follow(self.claim.dir.log_dir(), begun, *message);

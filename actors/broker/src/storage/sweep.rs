@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Context;
-use ottla_log::storage::{Checkpoint, StorageError};
+use ottla_log::storage::{Checkpoint, LogDir, StorageError};
 use ottla_runtime::now;
 use ottla_wire::base::{Offset, Tick};
 
@@ -284,14 +284,10 @@ impl StorageActor {
             };
             let high = slot.high_watermark.get();
             slot.log.forget_replicated(high);
-            let log = slot.log.log();
-            log_dir.update_log_checkpoints(log);
-            if high.is_some() {
-                log_dir.update_checkpoint(Checkpoint::HighWatermark, log.partition(), high);
-            }
+            slot.update_checkpoint_entries(log_dir);
             // If the high watermark is unknown or below the log end offset, it will still advance,
             // so keep the log listed for the next checkpoint.
-            slot.touched = high.is_none_or(|high| high < log.log_end_offset());
+            slot.touched = high.is_none_or(|high| high < slot.log.log().log_end_offset());
             if slot.touched {
                 self.sweep.touched.push(id);
             }
@@ -300,6 +296,15 @@ impl StorageActor {
 }
 
 impl Slot {
+    /// Gives the log's current offsets to the next write of the directory's checkpoint files.
+    pub(super) fn update_checkpoint_entries(&self, dir: &LogDir) {
+        let (log, high) = (self.log.log(), self.high_watermark.get());
+        dir.update_log_checkpoints(log);
+        if high.is_some() {
+            dir.update_checkpoint(Checkpoint::HighWatermark, log.partition(), high);
+        }
+    }
+
     /// Whether deleted records fill a segment, which still takes its space.
     pub(super) fn has_obsolete_segment(&self) -> bool {
         self.log.log().has_segment_below_start() && self.log.log().size_in_bytes() > 0

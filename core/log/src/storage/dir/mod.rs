@@ -106,6 +106,8 @@ pub struct LogDir {
 struct Checkpoints {
     entries: [BTreeMap<TopicPartition, Offset>; Checkpoint::COUNT],
     changed: [bool; Checkpoint::COUNT],
+    /// The recovery points as their file has them.
+    stored_recovery_points: BTreeMap<TopicPartition, Offset>,
     /// Deleted logs that still appear in the files on disk.
     deleted: HashSet<TopicPartition>,
 }
@@ -122,6 +124,9 @@ impl Checkpoints {
         let slots = this.entries.iter_mut().zip(&mut this.changed);
         for (which, (entries, changed)) in Checkpoint::ALL.into_iter().zip(slots) {
             *entries = checkpoint::read_or_warn(disk, dir, which)?;
+            if which == Checkpoint::RecoveryPoint {
+                this.stored_recovery_points.clone_from(entries);
+            }
             if which == Checkpoint::LogStart {
                 let is_copy_current = trust.last_writer == LastWriter::CurrentRelease;
                 *changed = checkpoint::reconcile_log_starts(disk, dir, entries, is_copy_current);
@@ -375,6 +380,13 @@ impl LogDir {
         checkpoints.entries.get(which.index()).and_then(|map| map.get(partition)).copied()
     }
 
+    /// The offset from which a log would be recovered after a crash now. It lags behind
+    /// [`Self::checkpoint`] until the files are next written.
+    #[must_use]
+    pub fn stored_recovery_point(&self, partition: &TopicPartition) -> Offset {
+        self.checkpoints.lock().stored_recovery_points.get(partition).copied().unwrap_or_default()
+    }
+
     /// Updates a checkpoint entry in memory; [`LogDir::write_checkpoints`] persists it. `None`
     /// removes the partition.
     pub fn update_checkpoint(
@@ -420,7 +432,7 @@ impl LogDir {
 
     /// Writes one checkpoint file if it has changed. The caller must hold `writing`.
     fn write_if_changed(&self, which: Checkpoint) -> Result<(), StorageError> {
-        let entries = {
+        let mut entries = {
             let mut checkpoints = self.checkpoints.lock();
             let flag = checkpoints.changed.get_mut(which.index());
             if !flag.is_some_and(std::mem::take) {
@@ -434,7 +446,12 @@ impl LogDir {
                 *flag = true;
             }
             self.env.health.handle_error(error)
-        })
+        })?;
+        if which == Checkpoint::RecoveryPoint {
+            // The swap frees the former entries outside the lock, which the cores take too.
+            std::mem::swap(&mut self.checkpoints.lock().stored_recovery_points, &mut entries);
+        }
+        Ok(())
     }
 
     /// Makes the recorded log start offsets durable, so that no crash brings deleted records back.

@@ -18,7 +18,7 @@ const LARGE_DIVISOR: u64 = 6;
 /// The intervals after which a checkpoint is due for any backlog.
 const MAX_INTERVALS: u64 = 10;
 /// How many of the newest snapshots are kept although no segment starts there. The newest one may
-/// be above the recovery point that is on disk, or go with a truncation.
+/// not be synced yet, or go with a truncation.
 pub(super) const KEPT_SNAPSHOTS: usize = 2;
 
 /// The batches that neither a checkpoint nor a roll covers yet.
@@ -70,20 +70,21 @@ impl PartitionLog {
     }
 
     /// Writes a producer snapshot at the log end offset, and makes a flush due that completes the
-    /// checkpoint. Deletes the snapshots of earlier checkpoints that are no longer needed.
+    /// checkpoint. Deletes the snapshots of earlier checkpoints, except those from which a replay
+    /// would reach one of `needed_offsets`.
     ///
     /// # Errors
     /// Fails on a log directory error.
-    pub fn begin_checkpoint(&mut self, high_watermark: Option<Offset>) -> Result<(), StorageError> {
+    pub fn begin_checkpoint(&mut self, needed_offsets: &[Offset]) -> Result<(), StorageError> {
         self.changed = true;
         self.take_snapshot()?;
         self.log.request_recovery_point();
         self.backlog = None;
-        // A truncation may go back as far as the high watermark.
-        let replicated = self.snapshots.range(..=high_watermark.unwrap_or_default()).next_back();
+        let snapshot_for = |offset: &Offset| self.snapshots.range(..=*offset).next_back().copied();
+        let needed: Vec<Offset> = needed_offsets.iter().filter_map(snapshot_for).collect();
         let older = self.snapshots.iter().rev().skip(KEPT_SNAPSHOTS);
         let obsolete =
-            older.filter(|it| Some(*it) != replicated && self.log.segment_base(**it) != **it);
+            older.filter(|it| !needed.contains(it) && self.log.segment_base(**it) != **it);
         for offset in obsolete.copied().collect::<Vec<_>>() {
             self.log.delete_snapshot(offset)?;
             self.snapshots.remove(&offset);

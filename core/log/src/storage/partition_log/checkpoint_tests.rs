@@ -47,7 +47,7 @@ fn flush_if_due(log: &mut PartitionLog) -> Result<(), StorageError> {
 }
 
 fn checkpoint(log: &mut PartitionLog) -> Result<(), StorageError> {
-    log.begin_checkpoint(Some(log.log().log_end_offset()))?;
+    log.begin_checkpoint(&[log.log().log_end_offset()])?;
     flush_if_due(log)
 }
 
@@ -189,7 +189,7 @@ fn only_the_newest_snapshots_and_one_below_the_high_watermark_stay() {
     let (_, mut log) = new_log(one_segment());
     for _ in 0..9 {
         write(&mut log, 1).unwrap();
-        log.begin_checkpoint(Some(log.log().log_end_offset().min(Offset(3)))).unwrap();
+        log.begin_checkpoint(&[log.log().log_end_offset().min(Offset(3))]).unwrap();
     }
     assert!(log.snapshots.iter().map(|it| it.0).eq([3, 8, 9]));
 }
@@ -198,7 +198,7 @@ fn only_the_newest_snapshots_and_one_below_the_high_watermark_stay() {
 fn a_checkpoint_that_a_truncation_overtakes_is_repeated() {
     let (_, mut log) = new_log(one_segment());
     append_large(&mut log, 3);
-    log.begin_checkpoint(None).unwrap();
+    log.begin_checkpoint(&[]).unwrap();
     let job = log.take_records_flush_job(NOW).unwrap().unwrap();
     log.truncate_to(NOW, Offset(2_000)).unwrap();
     append_large(&mut log, 2);
@@ -232,7 +232,7 @@ fn run_with_checkpoints(log: &mut PartitionLog, point: &mut Offset) -> Result<()
         write(log, 1)?;
         write(log, 2)?;
         end(log, 1, round % 2 == 0)?;
-        log.begin_checkpoint(Some(Offset(5)))?;
+        log.begin_checkpoint(&[Offset(5)])?;
         end(log, 2, round == 1)?;
         flush_if_due(log)?;
         *point = log.log().recovery_point();
@@ -283,7 +283,7 @@ fn a_failed_fsync_leaves_the_recovery_point() {
     for failing in 0.. {
         let (disk, mut log) = new_log(one_segment());
         write(&mut log, 1).unwrap();
-        log.begin_checkpoint(None).unwrap();
+        log.begin_checkpoint(&[]).unwrap();
         let job = log.take_records_flush_job(NOW).unwrap().unwrap();
         disk.fault_at(disk.calls() + failing, Fault::Error);
         if job.run().is_ok() {
@@ -348,7 +348,7 @@ fn take_step(log: &mut PartitionLog, step: Step) {
         }
         Step::End(id, commit) => _ = end(log, id, commit).unwrap(),
         Step::Replicate(lag) => log.forget_replicated(Some(below_end(lag))),
-        Step::BeginCheckpoint => log.begin_checkpoint(Some(below_end(4))).unwrap(),
+        Step::BeginCheckpoint => log.begin_checkpoint(&[below_end(4)]).unwrap(),
         Step::Flush => flush_if_due(log).unwrap(),
         Step::Crash(_) => unreachable!("a crash replaces the log"),
         Step::Truncate(count) => {
