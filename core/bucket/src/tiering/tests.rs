@@ -182,8 +182,9 @@ fn read_slowly(readers: usize, pause_ms: u64) -> (usize, u64) {
 
 #[test]
 fn the_cache_grows_with_slow_readers_so_that_they_download_nothing_twice() {
-    for pause_ms in [300, 1_000, 5_000] {
-        assert_eq!(read_slowly(1, pause_ms), (20, 6), "{pause_ms}");
+    // The slowest reader never fills the cache, because the extents behind it expire first.
+    for (pause_ms, alone_mebibytes) in [(300, 6), (1_000, 6), (5_000, 4)] {
+        assert_eq!(read_slowly(1, pause_ms), (20, alone_mebibytes), "{pause_ms}");
         let (downloads, mebibytes) = read_slowly(32, pause_ms);
         assert_eq!(downloads, 20 * 32, "{pause_ms}");
         assert!(mebibytes <= 3 * 32, "{mebibytes}");
