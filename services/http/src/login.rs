@@ -118,7 +118,10 @@ impl Logins {
 
 fn login_needed(node: &dyn Node) -> ApiError {
     let advice = match node.login_methods()[..] {
-        ["oidc"] => ": for a program, create one with `ottla users add`",
+        ["oidc"] => {
+            ": for a program, create one with `ottla configs --alter --user NAME \
+             --add-config 'SCRAM-SHA-512=[password=SECRET]'`"
+        }
         _ => "",
     };
     ApiError::new(40101, format!("this request needs a login{advice}"))

@@ -112,7 +112,8 @@ impl Gateway {
         if self.login_methods() == ["oidc"] {
             tracing::warn!(
                 "with single sign-on, the schema registry and the HTTP API need a login, and \
-                 programs have none: create one with `ottla users add`, or set {AUDIENCE}"
+                 programs have none: set {AUDIENCE}, or run `ottla configs --alter --user NAME \
+                 --add-config 'SCRAM-SHA-512=[password=SECRET]'`"
             );
         }
     }

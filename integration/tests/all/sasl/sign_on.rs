@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::http::secured_nodes;
 use super::provider::{Provider, token_with};
 use super::{AUTHORIZER, LIMIT, SECRET};
+use crate::cluster_faults::command_output;
 
 /// Has characters that an `Authorization` header must encode.
 const CLIENT_SECRET: &str = "a+b/c:d%e";
@@ -39,8 +40,12 @@ fn add_acl(admin: &Http, permission: &str, principal: &str, prefix: &str) {
     admin.post("/api/acls", &json!({"acls": [acl]})).ok();
 }
 
+/// Only the first names are long, because this provider's token is also the code in a request.
 fn group(number: usize) -> String {
-    format!("department-{number}-of-a-company-with-long-names")
+    match number {
+        ..200 => format!("department-{number}-of-a-company-with-long-names"),
+        _ => number.to_string(),
+    }
 }
 
 /// Creates topics whose partitions each have one replica and one record. A member of the first 200
@@ -108,6 +113,17 @@ fn without_sasl_programs_use_passwords_and_without_a_claim_groups_do_not_count()
 }
 
 #[test]
+fn a_program_without_a_login_is_told_a_command_that_creates_one() {
+    let provider = Provider::start(None);
+    let broker = with_issuer(OttlaOptions::default().with_http(), &provider.url("openid")).start();
+    let refusal = broker.http().get("/subjects").body;
+    let advice = refusal.split_once("`ottla ").unwrap().1.split_once('`').unwrap().0;
+    command_output(&advice.replace('\'', ""), &broker.bootstrap());
+    broker.http().login("NAME", "SECRET").get("/subjects").ok();
+    wait_for("the same advice in the log", LIMIT, || broker.log().contains(advice).then_some(()));
+}
+
+#[test]
 fn groups_count_up_to_their_limit_for_people_and_for_access_tokens() {
     let provider = Provider::start(None);
     let options = plain_broker(&provider).set("ottla.http.oidc.groups.claim", "groups");
@@ -116,6 +132,13 @@ fn groups_count_up_to_their_limit_for_people_and_for_access_tokens() {
     add_teams(&http.login("admin", SECRET));
     let bearer = format!("Bearer {}", token_with(1, &claims(&provider, "api", 200)));
     assert_eq!(topics(&http.header("Authorization", &bearer)), ["sales", "support"]);
+
+    // A consumer instance reads with its creator's groups, so it is not for a login with others.
+    command_output("acls --add --allow-principal User:* --group g", &broker.bootstrap());
+    let member_of = |groups| http.header("Cookie", &sign_in(&http, &provider, groups).cookies());
+    member_of(200).post("/consumers/g", &json!({"name": "c"})).ok();
+    let status = |groups| member_of(groups).get("/consumers/g/instances/c/subscription").status;
+    assert_eq!([200, 1].map(status), [200, 404]);
 
     let refused = sign_in(&http, &provider, 501);
     assert!(refused.status == 401 && refused.body.contains("the limit is 500"), "{refused:?}");
@@ -129,6 +152,22 @@ fn groups_count_up_to_their_limit_for_people_and_for_access_tokens() {
     assert_eq!(topics(&person), ["sales", "support"]);
     add_acl(&broker.http().login("admin", SECRET), "Deny", &format!("Group:{}", group(499)), "su");
     wait_for("the denial", LIMIT, || (topics(&person) == ["sales"]).then_some(()));
+}
+
+#[test]
+fn a_mistyped_groups_claim_is_reported_by_the_log_and_by_doctor() {
+    let provider = Provider::start(None);
+    let options = ["groups", "group"]
+        .map(|claim| plain_broker(&provider).set("ottla.http.oidc.groups.claim", claim));
+    let mut cluster = OttlaCluster::start_each(&options);
+    let http = cluster.node(2).http();
+    sign_in(&http, &provider, 1).ok();
+    let is_logged = || cluster.node(2).log().contains("has sent no groups").then_some(());
+    wait_for("the warning", LIMIT, is_logged);
+    wait_for("the finding", LIMIT, || {
+        let report = http.login("admin", SECRET).get("/api/doctor").body;
+        report.contains("ottla.http.oidc.groups.claim is").then_some(())
+    });
 }
 
 #[test]

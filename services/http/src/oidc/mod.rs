@@ -148,7 +148,18 @@ async fn start_session(
     let tokens = provider.redeem(&sign_in, &code, &body.redirect_uri).await?;
     let ValidToken { login, claims } =
         provider.validate(tokens.id.expose(), IdTokenUse::SignIn, &sign_in).await?;
-    let login = Verified { groups: provider.groups(&claims, &tokens).await?, ..login };
+    let groups = provider.groups(&claims, &tokens).await?;
+    // Most providers omit the claim for a person without groups, so its absence is no refusal.
+    if groups.is_none() {
+        let sent = Vec::from_iter(claims.as_object().into_iter().flat_map(|it| it.keys()));
+        tracing::warn!(
+            principal = login.principal().as_str(),
+            claims = ?sent,
+            "the provider has sent no groups, so no Allow or Deny for a group applies: if this \
+             person has groups, check ottla.http.oidc.groups.claim and ottla.http.oidc.scope"
+        );
+    }
+    let login = Verified { groups: groups.unwrap_or_default(), ..login };
     let value = new_session(node, provider, &sign_in, &tokens.id, &login).await?;
     let mut response = HttpResponse::Ok();
     for cookie in sign_in_cookies(node, request, &value, login.lifetime_ms / 1000)? {

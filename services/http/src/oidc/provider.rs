@@ -172,14 +172,18 @@ impl Provider {
     }
 
     /// The groups in the `claims` of an ID token, or else in the user info, where Okta has them.
-    pub(super) async fn groups(&self, claims: &Value, tokens: &Tokens) -> ApiResult<UserGroups> {
+    /// `None` if neither has the claim.
+    pub(super) async fn groups(
+        &self,
+        claims: &Value,
+        tokens: &Tokens,
+    ) -> ApiResult<Option<UserGroups>> {
         if let Some(groups) = self.rules().groups(claims).map_err(refusal)? {
-            return Ok(groups);
+            return Ok(Some(groups));
         }
         let _turn = self.exchanges.take(1)?;
         let discovered = self.discover().await?;
-        // Most providers omit the claim for a person without groups.
-        let Some(url) = &discovered.metadata.userinfo_endpoint else { return Ok(UserGroups::NONE) };
+        let Some(url) = &discovered.metadata.userinfo_endpoint else { return Ok(None) };
         if !self.is_secure(url) {
             return Err(unusable(url, "it does not use HTTPS"));
         }
@@ -196,7 +200,7 @@ impl Provider {
                 format!("no user info in JSON for this person, status {}", response.status);
             return Err(unusable(url, reason));
         }
-        Ok(self.rules().groups(&info).map_err(refusal)?.unwrap_or_default())
+        self.rules().groups(&info).map_err(refusal)
     }
 
     /// Validates an ID token.

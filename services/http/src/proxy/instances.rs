@@ -49,8 +49,9 @@ impl Default for Instances {
     }
 }
 
+/// An instance reads with its creator's groups, so it is not for a later login with other groups.
 fn key(caller: &Caller, group: &str, name: &str) -> Key {
-    [caller.principal().as_str(), group, name].map(str::to_owned)
+    [caller.principal().encode(), group.to_owned(), name.to_owned()]
 }
 
 fn not_found() -> ApiError {

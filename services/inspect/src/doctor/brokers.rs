@@ -19,6 +19,7 @@ use ottla_wire::base::{BrokerId, host_and_port};
 
 use super::offline::start_or_replace;
 use super::report::{Report, Section};
+use super::sign_on::SignOnSettings;
 use crate::hidden::Hidden;
 use crate::nodes::{self, NO_CONTROLLER_ROLE, voters_without_controller_role};
 use crate::probe::{UNRESPONSIVE_MS, is_quorum_lost, reach_broker};
@@ -129,6 +130,7 @@ async fn run_checks(
     let has_quorum = quorum(admin, &directory, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
+    let mut sign_on = SignOnSettings::default();
     let mut responsive = Vec::new();
     for broker in found.brokers.iter().filter(|it| !shared.contains(&it.broker_id.0)) {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
@@ -139,6 +141,7 @@ async fn run_checks(
         let Some(settings) = settings_of(admin, broker, &place, &mut section).await else {
             continue;
         };
+        sign_on.add(broker.broker_id.0, &settings);
         super::overridden::check(&place, &settings, &mut section);
         match admin.describe_log_dirs(broker.broker_id.0).await {
             Ok(found) => log_dirs(&place, &found, free_space_rules(&settings), &mut dirs),
@@ -157,6 +160,7 @@ async fn run_checks(
         }
         first_settings.get_or_insert(settings);
     }
+    sign_on.check(&mut section);
     let is_misdirected = |advice: &str| [ADVERTISED, OWN_ADDRESS].contains(&advice);
     let is_reached = !section.findings.iter().any(|line| is_misdirected(&line.advice));
     let have_all_responded = responsive.len() + shared.len() == found.brokers.len();

@@ -21,6 +21,7 @@ mod replay;
 mod replicas;
 mod report;
 mod schemas;
+mod sign_on;
 mod stored_settings;
 mod topics;
 mod transactions;

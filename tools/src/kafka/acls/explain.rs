@@ -9,7 +9,7 @@ use ottla_metadata::acl::{
     Verdict,
 };
 use ottla_metadata::{SCHEMAS, is_own_registry};
-use ottla_wire::base::Principal;
+use ottla_wire::base::{GroupDigest, Principal};
 use serde_json::{Value, json};
 
 use super::options::{self, Target};
@@ -65,6 +65,13 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let acls = acls::describe(&admin, &filters).await?;
         if host.is_none() && acls.iter().any(|acl| acl.host != "*") {
             eprintln!("WARN some ACLs apply only to certain hosts: pass --host to include them");
+        }
+        let is_group = |name: &str| name.starts_with(GroupDigest::PRINCIPAL_PREFIX);
+        if !is_group(principal.as_str()) && acls.iter().any(|acl| is_group(&acl.principal)) {
+            eprintln!(
+                "WARN some ACLs are for groups of single sign-on, which are left out: explain \
+                 Group:NAME for each group of this user"
+            );
         }
         let authorizer = authorizer(&admin).await?.unwrap_or_else(|| {
             eprintln!(
