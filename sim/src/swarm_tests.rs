@@ -115,16 +115,32 @@ fn a_team_finds_a_starved_reader_and_a_missing_right() {
         backup: false,
         is_swarm: true,
     };
-    let has_team = |seed: &u64| Variation::draw(*seed, &options).has_team;
+    assert_team_finds_bugs(|_| options.clone(), 5);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "full"]
+fn the_first_drawn_teams_find_a_starved_reader_and_a_missing_right() {
+    assert_team_finds_bugs(Options::swarm, 20);
+}
+
+/// Asserts that one of the first `runs` seeds with a team finds each bug, and holds without it.
+#[cfg(debug_assertions)]
+fn assert_team_finds_bugs(options_of: impl Fn(u64) -> Options, runs: usize) {
+    let has_team = |seed: &u64| Variation::draw(*seed, &options_of(*seed)).has_team;
     for (bug, symptom) in
         [(Bug::QuotaGoesToFastest, "starves a reader"), (Bug::RowLacksRight, "the table lists")]
     {
         let finds = |seed: &u64| {
-            let outcome = run_after(move || ottla_wire::base::plant(Some(bug)), *seed, &options);
+            let outcome =
+                run_after(move || ottla_wire::base::plant(Some(bug)), *seed, &options_of(*seed));
             outcome.violations.iter().any(|it| it.contains(symptom))
         };
-        let seed = (0..).filter(has_team).take(5).find(finds);
-        let outcome = run(seed.unwrap_or_else(|| panic!("{bug:?} is not found")), &options);
+        let seed = (0..).filter(has_team).take(runs).find(finds);
+        let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
+        println!("{bug:?}: seed {seed}");
+        let outcome = run(seed, &options_of(seed));
         assert!(outcome.violations.is_empty(), "{outcome:#?}");
     }
 }
@@ -137,8 +153,8 @@ fn the_first_seeds_hold() {
     }
 }
 
-/// A fault that narrows the search for `bug`, and the seed that last found it. The swarm has yet to
-/// find the others.
+/// A fault that narrows the search for `bug`, and the seed that last found it. The team's bugs have
+/// tests of their own, and the swarm has yet to find the others.
 #[cfg(debug_assertions)]
 fn lead(bug: Bug) -> Option<(Fault, u64)> {
     Some(match bug {

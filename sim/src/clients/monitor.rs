@@ -18,7 +18,6 @@ use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_runtime::random;
 
 use super::{Clients, groups, members, one_of, pause, queue, text};
-use crate::swarm::Dimension;
 use crate::topics::{OFFSETS_PARTITIONS, TOPIC, partitions};
 
 /// The name of a client, a group and a topic that nobody uses.
@@ -93,11 +92,9 @@ impl Clients {
         let id = GroupId(StrBytes::from(group));
         let route = Route::Coordinator(group.to_owned());
         drop(admin.describe_consumer_groups(&[group.to_owned()]).await);
-        if !self.env.config.variation.has_authorizer || Dimension::OldGroupDescriptions.is_on() {
-            let request = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
-            let build = move |_| request.clone();
-            drop(admin.request_with(route.clone(), OLD_DESCRIBE_GROUPS, build, |_| 0).await);
-        }
+        let request = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
+        let build = move |_| request.clone();
+        drop(admin.request_with(route.clone(), OLD_DESCRIBE_GROUPS, build, |_| 0).await);
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
         drop(admin.ask(route.clone(), request).await);
         let offsets =

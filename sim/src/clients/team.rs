@@ -17,10 +17,9 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeGroupsRequest, FetchRequest, ListOffsetsRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{Admin, ClientConfig, Connection, Route};
+use ottla_client::{Admin, ClientConfig, ClientError, Connection, Route, Security};
 use ottla_coordinator::runtime::partition_for;
 use ottla_metadata::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceKind};
 use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
@@ -33,6 +32,12 @@ use crate::net::HostId;
 use crate::topics::{OFFSETS_PARTITIONS, TOPIC};
 use crate::topology::{TEAM_PASSWORD, TEAM_PORT, TEAM_USER};
 
+const LOGIN: [(&str, &str); 4] = [
+    ("security.protocol", "SASL_PLAINTEXT"),
+    ("sasl.mechanism", "PLAIN"),
+    ("sasl.username", TEAM_USER),
+    ("sasl.password", TEAM_PASSWORD),
+];
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The most responses in a row that may withhold a connection's records. A newcomer waits once.
@@ -199,19 +204,18 @@ impl Clients {
     }
 
     async fn log_in_at_leader(&self, topic: &str, partition: i32) -> Option<Session> {
+        self.env.observer.borrow_mut().refresh();
         let leader = self.env.observer.borrow().image.partition(topic, partition)?.leader;
         let broker = machine_of(leader)?;
         let host = address(broker);
-        let connecting = Connection::connect(&self.net, &host, TEAM_PORT, "team", CALL_TIMEOUT);
-        let connection = timeout(CALL_TIMEOUT, connecting).await.ok()?.ok()?;
-        let handshake = SaslHandshakeRequest::default().with_mechanism("PLAIN".into());
-        connection.call(1, &handshake, CALL_TIMEOUT).await.ok()?;
-        let proof = format!("\0{TEAM_USER}\0{TEAM_PASSWORD}");
-        let login = SaslAuthenticateRequest::default().with_auth_bytes(proof.into());
-        if let code @ 1.. = connection.call(1, &login, CALL_TIMEOUT).await.ok()?.error_code {
-            self.env.add_violation(format!("broker {broker} refuses a login with error {code}"));
-            return None;
+        let security = Security::from_properties(LOGIN).expect("the settings are valid");
+        let net = security.over(Arc::new(self.net.clone()));
+        let connecting = Connection::connect(&*net, &host, TEAM_PORT, "team", CALL_TIMEOUT);
+        let connected = timeout(CALL_TIMEOUT, connecting).await.ok()?;
+        if let Err(ClientError::Refused(error)) = &connected {
+            self.env.add_violation(format!("broker {broker} refuses a login with {error:?}"));
         }
+        let connection = connected.ok()?;
         Some(Session { broker, connection })
     }
 

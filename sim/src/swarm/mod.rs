@@ -23,22 +23,6 @@ use crate::fault::{self, Fault, Scope};
 use crate::topology::MAX_BROKERS;
 use crate::workload::Workload;
 
-/// A part of the swarm that can be switched off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dimension {
-    /// A group of the consumer protocol is described with an old request, under an authorizer.
-    OldGroupDescriptions,
-}
-
-/// The dimensions that find a known fault, and wait for its fix. A release has none.
-const SWITCHED_OFF: &[Dimension] = &[];
-
-impl Dimension {
-    pub(crate) fn is_on(self) -> bool {
-        !SWITCHED_OFF.contains(&self)
-    }
-}
-
 /// The numbers of brokers, each with its share of the runs in percent.
 const SIZES: [(u8, usize); 6] = [(1, 16), (2, 4), (3, 64), (4, 8), (5, 7), (12, 1)];
 
