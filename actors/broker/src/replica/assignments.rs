@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::claims::{Change, Siblings};
 use super::fetcher::{AssignPartitions, FetcherHandles, FetcherId, ReplicaFetcher};
-use super::layout::{FETCHERS_PER_CORE, Layout};
+use super::layout::{FETCHERS_PER_CORE, Layout, Pace};
 use super::plan::Plan;
 use super::{ReplicaHandles, ReplicaManager};
 use crate::partition::PartitionSpec;
@@ -84,6 +84,7 @@ impl Updates {
 struct Assigned {
     fetcher: FetcherId,
     id: PartitionId,
+    pace: Pace,
     assignment: Assignment,
 }
 
@@ -138,11 +139,12 @@ impl Assignments {
     /// Moves the partitions that a new layout gives to other fetchers.
     fn rearrange(&mut self, handles: &ReplicaHandles, updates: &mut Updates) {
         let moved = self.assigned.iter().filter_map(|(partition, old)| {
-            let (leader, in_sync) = (old.fetcher.leader, old.assignment.in_sync);
-            let fetcher = choose_fetcher(handles, &self.layout, leader, old.id, partition, in_sync);
+            let (leader, pace) = (old.fetcher.leader, old.pace);
+            let fetcher = choose_fetcher(handles, &self.layout, leader, old.id, partition, pace);
             (fetcher != old.fetcher).then(|| Assigned {
                 fetcher,
                 id: old.id,
+                pace,
                 assignment: old.assignment.clone(),
             })
         });
@@ -190,13 +192,19 @@ fn assign(
     let leader = Some(leadership.leader).filter(|leader| leader.0 >= 0 && *leader != me)?;
     let id = PartitionId { topic_id: spec.topic_id, index: spec.partition.partition };
     let in_sync = leadership.isr.contains(&me);
-    let fetcher = choose_fetcher(handles, layout, leader, id, &spec.partition, in_sync);
     let throttled = !in_sync && Side::Follower.covers(image, me, &spec.partition);
     let rate_limited =
         ReassignmentRate::covers(&handles.dynamic.load(), image, &spec.partition, me);
-    // A throttle is checked between fetches, so larger ones would exceed it in longer bursts.
+    let pace = if in_sync {
+        Pace::InSync
+    } else if throttled || rate_limited || Side::Leader.covers(image, leader, &spec.partition) {
+        Pace::Throttled
+    } else {
+        Pace::Lagging
+    };
+    let fetcher = choose_fetcher(handles, layout, leader, id, &spec.partition, pace);
     let large_fetches = fetcher.is_catch_up
-        && !(throttled || rate_limited || Side::Leader.covers(image, leader, &spec.partition))
+        && pace == Pace::Lagging
         && handles.settings.layer("replica.fetch.max.bytes") == Layer::Default;
     let others = leadership.isr.iter().copied().filter(|id| ![me, leader].contains(id));
     let assignment = Assignment {
@@ -208,7 +216,7 @@ fn assign(
         large_fetches,
         other_followers: others.collect(),
     };
-    Some(Assigned { fetcher, id, assignment })
+    Some(Assigned { fetcher, id, pace, assignment })
 }
 
 /// The number of fetchers per leader, if the user has chosen one.
@@ -226,10 +234,10 @@ fn choose_fetcher(
     leader: BrokerId,
     id: PartitionId,
     partition: &TopicPartition,
-    in_sync: bool,
+    pace: Pace,
 ) -> FetcherId {
     let Some(count) = configured_count(handles) else {
-        return layout.fetcher(leader, handles.supervisor.cores().core_of(partition), in_sync);
+        return layout.fetcher(leader, handles.supervisor.cores().core_of(partition), pace);
     };
     // Leaders are assigned round-robin, so the index modulo the count could give all partitions of
     // a leader to one fetcher.

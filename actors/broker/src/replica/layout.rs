@@ -16,6 +16,18 @@ pub(super) const MAX_THREADS_WITHOUT_SPREAD: usize = 2;
 /// For how many checks in a row fewer threads must be active before fetchers are taken away.
 const CHECKS_BEFORE_SHRINK: u32 = 30;
 
+/// How a replica follows its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// It is in the ISR.
+    InSync,
+    /// It catches up as fast as it can.
+    Lagging,
+    /// It catches up under a throttle or the reassignment rate. Those are checked between fetches,
+    /// so larger or concurrent fetches would exceed them in longer bursts.
+    Throttled,
+}
+
 /// The inputs of the choice of a partition's fetcher.
 #[derive(Debug)]
 pub(super) struct Layout {
@@ -57,7 +69,8 @@ impl Layout {
     }
 
     /// The fetcher of a partition on `core`. The fetcher's index is the core that it runs on.
-    pub(super) fn fetcher(&self, leader: BrokerId, core: usize, in_sync: bool) -> FetcherId {
+    pub(super) fn fetcher(&self, leader: BrokerId, core: usize, pace: Pace) -> FetcherId {
+        let core = if pace == Pace::Throttled { 0 } else { core };
         let rank = self.leaders.partition_point(|id| *id < leader);
         let index = if self.threads == 1 {
             // The first core is always active, so a small cluster's replication stays on the thread
@@ -69,7 +82,7 @@ impl Layout {
             let per_leader = self.threads.div_ceil(self.leaders.len().max(1));
             (rank * per_leader + core % per_leader) % self.threads
         };
-        FetcherId { leader, index, is_catch_up: !in_sync }
+        FetcherId { leader, index, is_catch_up: pace != Pace::InSync }
     }
 }
 
@@ -88,7 +101,8 @@ mod tests {
         let mut layout = Layout::new(32, active);
         layout.set_leaders((1..=leaders).map(|id| BrokerId(100 * id)).collect());
         let pairs = layout.leaders.iter().flat_map(|id| (0..32).map(|core| (*id, core)));
-        let all: BTreeSet<_> = pairs.map(|(id, core)| layout.fetcher(id, core, true)).collect();
+        let all: BTreeSet<_> =
+            pairs.map(|(id, core)| layout.fetcher(id, core, Pace::InSync)).collect();
         (all.len(), all.iter().map(|it| it.index).collect::<BTreeSet<_>>().len())
     }
 
@@ -105,7 +119,19 @@ mod tests {
     #[test]
     fn a_lagging_replica_shares_no_fetcher_with_one_in_the_isr() {
         let layout = Layout::new(1, 1);
-        assert_ne!(layout.fetcher(BrokerId(1), 0, true), layout.fetcher(BrokerId(1), 0, false));
+        let fetcher = |pace| layout.fetcher(BrokerId(1), 0, pace);
+        assert_ne!(fetcher(Pace::InSync), fetcher(Pace::Lagging));
+        assert_ne!(fetcher(Pace::InSync), fetcher(Pace::Throttled));
+    }
+
+    #[test]
+    fn the_throttled_replicas_of_a_leader_share_one_fetcher() {
+        let layout = Layout::new(16, 16);
+        let counts = [Pace::Lagging, Pace::Throttled].map(|pace| {
+            let fetchers = (0..16).map(|core| layout.fetcher(BrokerId(1), core, pace));
+            fetchers.collect::<BTreeSet<_>>().len()
+        });
+        assert_eq!(counts, [16, 1]);
     }
 
     #[test]
