@@ -16,6 +16,9 @@ const SLACK_DIVISOR: u32 = 8;
 /// The most by which one round lowers the expected size of a read. A round therefore has at most so
 /// many times the partitions of the one before.
 const MAX_DECLINE: u32 = 4;
+/// The expected size falls only after so many short reads in a row. Reads are short on some cores
+/// and long on others, so the few of a small round say little about the next ones.
+const MIN_SAMPLE: usize = 8;
 
 /// The part of a response that reads may still fill.
 #[derive(Clone, Copy, Debug)]
@@ -96,12 +99,15 @@ pub(super) struct Rounds {
     ceiling: u32,
     /// The last round's reads that were expected to return all they may, with those bytes.
     at_limit: Vec<(usize, u32)>,
+    /// What the latest such reads returned, in any round.
+    latest_bytes: [u32; MIN_SAMPLE],
 }
 
 impl Rounds {
     /// Plans the reads of `unread`, which is in the order of the fetch.
     pub(super) fn new(room: Room, unread: VecDeque<Unread>) -> Self {
-        Self { room, unread, counted: 0, ceiling: u32::MAX, at_limit: Vec::new() }
+        let latest_bytes = [0; MIN_SAMPLE];
+        Self { room, unread, counted: 0, ceiling: u32::MAX, at_limit: Vec::new(), latest_bytes }
     }
 
     /// The next round, or `None` after the last. `found` gives the result at an index of the fetch,
@@ -110,9 +116,7 @@ impl Rounds {
         let first = self.unread.front()?.index;
         (self.counted..first).for_each(|index| self.room.count(found(index)));
         self.counted = first;
-        let sizes = self.at_limit.drain(..);
-        let sizes = sizes.map(|(index, expected)| found(index).bytes.max(expected / MAX_DECLINE));
-        self.ceiling = sizes.max().unwrap_or(self.ceiling).max(1);
+        self.adapt_ceiling(found);
         let (mut turns, mut unclaimed) = (Vec::new(), self.room.left);
         while let Some(&Unread { index, max_bytes, backlog }) = self.unread.front() {
             let most = max_bytes.min(self.ceiling);
@@ -133,6 +137,20 @@ impl Rounds {
             self.unread.pop_front();
         }
         Some(turns)
+    }
+
+    fn adapt_ceiling(&mut self, found: impl Fn(usize) -> Found) {
+        if self.at_limit.is_empty() {
+            return;
+        }
+        let mut ceiling = 1;
+        for (index, expected) in self.at_limit.drain(..) {
+            let bytes = found(index).bytes;
+            ceiling = bytes.max(expected / MAX_DECLINE).max(ceiling);
+            self.latest_bytes.rotate_right(1);
+            self.latest_bytes[0] = bytes;
+        }
+        self.ceiling = self.latest_bytes.into_iter().fold(ceiling, u32::max);
     }
 }
 

@@ -61,11 +61,22 @@ fn short_reads_are_made_up_for_in_one_more_round() {
 }
 
 #[test]
+fn short_reads_among_long_ones_waste_nothing() {
+    let short = Log { step: 240 * KIB, ..LONG };
+    for cores in [&[LONG, short][..], &[short, LONG], &[short, short, short, LONG]] {
+        for max_bytes in (4..=50).map(|count| count * MIB) {
+            let (read, _) = totals(max_bytes, &cores.repeat(200));
+            assert!(read <= max_bytes, "{read} bytes for {max_bytes}");
+        }
+    }
+}
+
+#[test]
 fn many_small_reads_take_one_round_or_a_few_without_estimates() {
     assert_eq!(totals(512 * KIB, &[SHORT; 1_000]), (100_000, 1));
     let unknown = [Log { has_estimate: false, ..SHORT }; 1_000];
     assert_eq!(totals(50 * MIB, &unknown), (100_000, 3));
-    assert_eq!(totals(512 * KIB, &unknown), (100_000, 7));
+    assert_eq!(totals(512 * KIB, &unknown), (100_000, 6));
 }
 
 #[test]

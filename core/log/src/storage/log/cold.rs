@@ -10,7 +10,7 @@ use ottla_wire::record::BatchIter;
 use super::Log;
 use super::generation::Stamp;
 use crate::storage::direct::{BufferedFile, POOL};
-use crate::storage::segment::Segment;
+use crate::storage::segment::{Segment, Walk};
 use crate::storage::{DiskFile, LogSlice, StorageError};
 
 /// The maximum distance in bytes between the positions at which a file range is probed for being in
@@ -40,6 +40,8 @@ const IDLE_MS: u64 = 1_000;
 /// The distance at which sequential direct reads check whether they have reached cached data. A
 /// probe that misses makes the kernel read that page, which is too costly for every step.
 const PROBE_INTERVAL: u64 = 8 << 20;
+/// A range that exceeds its read by more than this is worth the read of a header to narrow it.
+const MAX_EXCESS: u64 = 96 * 1024;
 
 /// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
 #[derive(Debug)]
@@ -55,6 +57,18 @@ pub struct ColdRange {
     direct: bool,
     stamp: Stamp,
     buffer: Option<Arc<BufferedFile>>,
+    /// The read, if the range is much longer.
+    wanted: Option<Wanted>,
+}
+
+/// A read of large batches. The index locates it only to within a batch at either end, and direct
+/// I/O would load those batches again for the neighbouring reads.
+#[derive(Clone, Copy, Debug)]
+struct Wanted {
+    start: Offset,
+    max_bytes: u32,
+    /// An upper bound on the end position of the first batch.
+    first_batch_end: u64,
 }
 
 /// Tracks recent appends to any of the logs on one thread.
@@ -104,7 +118,7 @@ impl NextRead {
         let range = &mut self.range;
         let is_probed = range.position / PROBE_INTERVAL != range.end / PROBE_INTERVAL;
         if !POOL.is_half_full() && (!is_probed || range.is_cold()) {
-            range.buffer = BufferedFile::read(&range.file, range.position, range.end).map(Arc::new);
+            range.buffer = range.read_direct().map(Arc::new);
         }
     }
 
@@ -158,7 +172,7 @@ impl ColdRange {
     /// Fails if the file cannot be read.
     pub fn warm(&mut self) -> io::Result<()> {
         if self.direct
-            && let Some(held) = BufferedFile::read(&self.file, self.position, self.end)
+            && let Some(held) = self.read_direct()
         {
             self.buffer = Some(Arc::new(held));
             return Ok(());
@@ -182,6 +196,29 @@ impl ColdRange {
         Ok(())
     }
 
+    fn read_direct(&self) -> Option<BufferedFile> {
+        let Range { start, end } = self.narrowed().unwrap_or(self.position..self.end);
+        BufferedFile::read(&self.file, start, end)
+    }
+
+    /// The part of the range that holds the wanted records, if its first header tells. That header
+    /// goes through the page cache, where the search for the records finds it again.
+    fn narrowed(&self) -> Option<Range<u64>> {
+        let Wanted { start, max_bytes, first_batch_end } = self.wanted?;
+        let (position, end) = (u32::try_from(self.position).ok()?, u32::try_from(self.end).ok()?);
+        self.file.no_read_ahead();
+        let step = Walk::new(&*self.file, position, end).next().ok()??;
+        let first_batch = if step.last_offset >= start {
+            self.position..u64::from(step.end())
+        } else if step.last_offset.plus(1) == start {
+            u64::from(step.end())..first_batch_end
+        } else {
+            return None;
+        };
+        let end = first_batch.end.max(first_batch.start + u64::from(max_bytes)) + SLACK;
+        Some(first_batch.start..end.min(self.end))
+    }
+
     /// Checks whether the records that a read returned (`found`) were all in this range's direct
     /// I/O buffer. If not, returns a range that covers them, to load through the page cache.
     #[must_use]
@@ -202,6 +239,7 @@ impl ColdRange {
             is_index: false,
             direct: false,
             buffer: None,
+            wanted: None,
         })
     }
 
@@ -316,6 +354,7 @@ impl Log {
                 direct: false,
                 stamp: stamp.clone(),
                 buffer: None,
+                wanted: None,
             };
             if let Some(file) = segment.cold_index(location)? {
                 return Ok(ColdRange { is_index: true, ..range(file, 0, u64::MAX) });
@@ -323,7 +362,12 @@ impl Log {
             let position = u64::from(segment.position_before(location, start)?);
             let end = segment.read_end_bound(location, start, max_bytes)? + SLACK;
             let end = end.min(u64::from(segment.size()));
-            Ok(range(segment.file(location)?, position, end))
+            let mut range = range(segment.file(location)?, position, end);
+            if end > position + u64::from(max_bytes) + MAX_EXCESS {
+                let first_batch_end = segment.read_end_bound(location, start, 0)?;
+                range.wanted = Some(Wanted { start, max_bytes, first_batch_end });
+            }
+            Ok(range)
         })
     }
 

@@ -63,7 +63,17 @@ impl DiskFile for Slow {
 fn range(file: Arc<dyn DiskFile>, position: u64, end: u64) -> ColdRange {
     let base = Offset::ZERO;
     let stamp = super::super::generation::Generation::default().stamp();
-    ColdRange { file, position, end, base, is_index: false, direct: false, stamp, buffer: None }
+    ColdRange {
+        file,
+        position,
+        end,
+        base,
+        is_index: false,
+        direct: false,
+        stamp,
+        buffer: None,
+        wanted: None,
+    }
 }
 
 #[test]
@@ -218,6 +228,22 @@ fn a_read_of_large_batches_finds_them_all_in_memory() {
             assert!(slice.held().is_some(), "{max_bytes} bytes from {start}");
             assert!(range.missed(&slice).is_none());
         }
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_direct_read_leaves_out_the_large_batches_around_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = empty(dir.path(), 3_000_000);
+    append(&mut log, 5, &vec![7; 100_000]);
+    let end = log.log_end_offset();
+    for start in (0..end.0).step_by(3).map(Offset) {
+        let buffer = brought(&mut log, start, STEP).buffer.unwrap();
+        let LogSlice { position, length, .. } = log.read(start, STEP, end, true).unwrap();
+        assert!(buffer.held(position, length as usize).is_some(), "from {start}");
+        assert!(buffer.held(position + u64::from(length) + SLACK, 1).is_none(), "from {start}");
+        assert!(position == 0 || buffer.held(position - SLACK, 1).is_none(), "from {start}");
     }
 }
 
