@@ -92,6 +92,18 @@ impl<'a> Scope<'a> {
         obstacles.filter(|it| it.topic_count > 0).collect()
     }
 
+    /// The ACLs here that apply `acl` to single local topics. A topic becomes local when another
+    /// mirror promotes it, and must then keep the ACLs that this mirror has given it.
+    fn narrowed_earlier(&self, acl: &Acl) -> impl Iterator<Item = &'a Acl> {
+        self.present.iter().copied().filter(move |it| {
+            (it.pattern, it.operation, it.permission)
+                == (PatternType::Literal, acl.operation, acl.permission)
+                && (&it.principal, &it.host) == (&acl.principal, &acl.host)
+                && self.local.contains(it.name.as_str())
+                && covered(acl, &BTreeSet::from([it.name.as_str()])).count() == 1
+        })
+    }
+
     /// Narrows the [obstacles](Self::obstacles) among the ACLs of `source`.
     pub(crate) fn select(&self, source: BTreeSet<Acl>) -> Result<Selection, ApiError> {
         let (mut selection, mut count) = (Selection::default(), 0);
@@ -116,6 +128,7 @@ impl<'a> Scope<'a> {
                     pattern: PatternType::Literal,
                     ..acl.clone()
                 }));
+                selection.acls.extend(self.narrowed_earlier(&acl).cloned());
                 selection.narrowed.push(acl.to_string());
             }
         }
@@ -209,6 +222,15 @@ mod tests {
         let selection = stored.select(source.clone()).unwrap();
         assert_eq!(selection.acls, source);
         assert!(selection.differences("old")[0].what.contains("also apply to local topics"));
+    }
+
+    #[test]
+    fn a_topic_that_has_become_local_keeps_its_narrowed_acl() {
+        let of_bob = Acl { principal: "User:bob".to_owned(), ..acl("payroll") };
+        let here = [acl("payroll"), acl("events"), of_bob];
+        let scope = Scope { present: here.iter().collect(), ..scope() };
+        let selection = scope.select([acl("pay*")].into()).unwrap();
+        assert_eq!(selection.acls, [acl("pay"), acl("payroll")].into());
     }
 
     #[test]
