@@ -48,7 +48,7 @@ pub(crate) struct Session {
 }
 
 /// Returns false if the commit has failed in a rebalance or an outage.
-async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
+async fn commit(task: &Task, consumer: &Consumer, offsets: Commits) -> Result<bool> {
     if offsets.is_empty() {
         return Ok(true);
     }
@@ -58,7 +58,8 @@ async fn commit(consumer: &Consumer, offsets: Commits) -> Result<bool> {
             let owned = consumer.assignment();
             let mut topics = Vec::from_iter(owned.iter().map(|it| it.topic.to_string()));
             topics.dedup();
-            Err(Error::fatal(format!("{error}, in a commit for the topics {}", topics.join(", "))))
+            let text = format!("{error}, in a commit for the topics {}", topics.join(", "));
+            Err(Error::fatal(text).within(format!("group {}", task.group())))
         }
         result => Ok(result.is_ok()),
     }
@@ -103,7 +104,7 @@ impl Session {
             let Some(records) = records.filter(|_| !must_open) else {
                 let commits = self.positions.open(task, consumer, &mut delivery).await?;
                 // After a rebalance, another task may have committed later offsets.
-                if reassigned.load(Ordering::SeqCst) || !commit(consumer, commits).await? {
+                if reassigned.load(Ordering::SeqCst) || !commit(task, consumer, commits).await? {
                     reassigned.store(true, Ordering::SeqCst);
                     sleep(REOPEN_BACKOFF).await;
                     continue;
@@ -120,7 +121,7 @@ impl Session {
                     task.monitor.enter(State::Running);
                 }
                 if idle_polls % 30 == 2 {
-                    commit(consumer, self.positions.refresh(consumer)).await?;
+                    commit(task, consumer, self.positions.refresh(consumer)).await?;
                 }
                 continue;
             }
@@ -130,7 +131,7 @@ impl Session {
             let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
             let commits = self.positions.advance(done, is_drained.then_some(consumer));
             // A failure of this commit only means that records may be read again.
-            commit(consumer, commits).await?;
+            commit(task, consumer, commits).await?;
             self.is_resumable = result.is_err();
             result?;
             task.monitor.enter(State::Running);

@@ -21,6 +21,10 @@ pub(crate) const TIMEOUT: &str = "producer.override.transaction.timeout.ms";
 /// Offsets by the JSON text of their partitions.
 pub(crate) type SourceOffsets = BTreeMap<String, Json>;
 
+pub(super) fn transactional_id(storage: &Storage, connector: &str) -> String {
+    format!("{}-{connector}-0", storage.group)
+}
+
 /// Takes over a connector's transactional id. Without a timeout it asks for Kafka's default
 /// maximum, and for less where that is lowered.
 pub(crate) async fn fence(
@@ -29,7 +33,7 @@ pub(crate) async fn fence(
     connector: &str,
     timeout_ms: Option<u64>,
 ) -> Result<TransactionalProducer> {
-    let mut config = TransactionConfig::new(format!("{}-{connector}-0", storage.group));
+    let mut config = TransactionConfig::new(transactional_id(storage, connector));
     config.timeout = Duration::from_millis(timeout_ms.unwrap_or(900_000));
     let too_long =
         TransactionCause::from(ClientError::Refused(ResponseError::InvalidTransactionTimeout));

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use kafka_protocol::error::ResponseError;
 use ottla_client::{
-    Delivery, ProduceError, TopicPartition, TransactionError, TransactionalProducer,
+    ClientError, Delivery, ProduceError, TopicPartition, TransactionCause, TransactionError,
+    TransactionalProducer,
 };
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::unconstrained;
@@ -17,6 +18,8 @@ use super::offsets;
 use super::output::{Chunk, Commit, Output};
 use crate::task::Task;
 use crate::{Error, Result, Text};
+
+const ID_DENIED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 
 /// The source's end of the writer.
 pub(super) struct Outlet {
@@ -72,9 +75,21 @@ impl<'a> Writer<'a> {
         while let Some(chunk) = self.next().await {
             let written = self.write(chunk).await;
             self.check_deliveries()?;
-            written.map_err(Error::of_client)?;
+            written.map_err(|error| match error.cause() {
+                Some(
+                    TransactionCause::Record(ProduceError::Refused(ID_DENIED))
+                    | TransactionCause::Request(ClientError::Refused(ID_DENIED)),
+                ) => self.id_denied(),
+                _ => Error::of_client(error),
+            })?;
         }
         Ok(())
+    }
+
+    /// Names the transactional id, which appears in none of the connector's settings.
+    fn id_denied(&self) -> Error {
+        let id = offsets::transactional_id(&self.task.storage, self.task.config.name());
+        Error::fatal(format!("transactional id {id}: {}", ClientError::Refused(ID_DENIED)))
     }
 
     async fn next(&mut self) -> Option<Chunk> {
@@ -142,6 +157,9 @@ impl<'a> Writer<'a> {
         let aborted = ProduceError::Refused(ResponseError::TransactionAbortable);
         let first = causes.into_iter().min_by_key(|(_, cause)| *cause == aborted);
         let Some((topic, cause)) = first else { return Ok(()) };
+        if cause == ProduceError::Refused(ID_DENIED) {
+            return Err(self.id_denied());
+        }
         let is_invalid = cause == ProduceError::Refused(ResponseError::InvalidRecord);
         let error = ottla_client::Error::send(topic, cause);
         if is_invalid {
