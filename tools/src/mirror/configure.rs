@@ -89,6 +89,10 @@ impl Command<'_> {
             None if self.given.has("narrow-acls") || self.given.has("ignore") => {
                 Err(Stop::error("upgrade the cluster to use --narrow-acls or --ignore here"))
             }
+            None if self.given.has("acls") => {
+                eprintln!("WARN the cluster is too old to keep copied ACLs from local topics");
+                Ok(false)
+            }
             obstacles => Ok(obstacles.as_ref().is_some_and(|it| !it.is_empty())),
         }
     }

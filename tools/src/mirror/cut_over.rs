@@ -48,8 +48,15 @@ impl Command<'_> {
     }
 
     async fn dry_run(&self, request: MirrorRequest) -> Result<Report, Stop> {
-        let promotion: Promotion =
+        let mut promotion: Promotion =
             mirrors::request(&self.admin, &request).await.map_err(explained)?;
+        let status = mirrors::describe(&self.admin, self.name).await.unwrap_or_default();
+        let hidden = mirrors::hidden_in(&self.admin, &[status]).await;
+        mirrors::mask(&hidden, &mut promotion.differences);
+        let names = promotion.topics.iter_mut().map(|it| &mut it.name);
+        for text in names.chain(&mut promotion.waiting_for).chain(&mut promotion.warnings) {
+            hidden.mask([text]);
+        }
         let mut lines =
             Vec::from_iter(promotion.warnings.iter().map(|it| format!("Warning: {it}")));
         lines.extend(describe_obstacles(&promotion, "Obstacle"));

@@ -1,7 +1,7 @@
 //! Shows mirrors and their lag.
 
 use ottla_inspect::mirrors::{self, Mirror};
-use ottla_metadata::mirror::{Difference, MirrorState};
+use ottla_metadata::mirror::MirrorState;
 use serde_json::json;
 
 use super::{Command, Report, explained};
@@ -36,9 +36,7 @@ impl Command<'_> {
         let is_promoted = status.state == MirrorState::Promoted;
         let hidden = mirrors::hidden_in(&self.admin, std::slice::from_ref(&status)).await;
         let mut differences = status.all_differences();
-        for Difference { place, what, advice, topics, .. } in &mut differences {
-            hidden.mask([place, what, advice].into_iter().chain(topics));
-        }
+        mirrors::mask(&hidden, &mut differences);
         let mirror = Mirror::from(status).masked(&hidden);
         let Mirror { name, from, state, .. } = &mirror;
         let rate = mirror.throttle.and_then(|rate| i64::try_from(rate).ok()).map(format_bytes);

@@ -12,6 +12,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_transactions_response::TransactionState as Listed;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::admin::TransactionFilter;
 use ottla_coordinator::transaction::{ListFilter, Listing, TransactionState};
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::ProducerId;
@@ -100,11 +101,12 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
         }
     }
     // A tool that looks up a producer would take its hidden transaction for a hanging one too, and
-    // tear it with an abort marker.
+    // tear it with an abort marker. Clients that cannot write one get the error only if they ask.
+    let asks = body.unknown_tagged_fields.contains_key(&TransactionFilter::FAILS_IF_HIDDEN_TAG);
     let writes_markers = [Operation::Alter, Operation::ClusterAction];
     if has_hidden
         && filter.producer_ids.is_some()
-        && writes_markers.into_iter().any(|it| request.may(it, Resource::CLUSTER))
+        && (asks || writes_markers.into_iter().any(|it| request.may(it, Resource::CLUSTER)))
     {
         return reject(request, ResponseError::TransactionalIdAuthorizationFailed);
     }

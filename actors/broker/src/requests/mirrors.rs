@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_metadata::ApiError;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::mirror::{AdoptAction, MirrorRequest};
+use ottla_metadata::mirror::{AclObstacle, AdoptAction, MirrorRequest};
 use ottla_mirror::MirrorResponse;
 
 use super::{Request, operations};
@@ -48,8 +48,15 @@ async fn execute(request: &Request, body: MirrorRequest) -> Result<MirrorRespons
     }
     let mut response = node.mirror_control.call(body.clone()).await?;
     if let MirrorResponse::Plan(plan) = &mut response {
-        for obstacle in plan.acl_obstacles.iter_mut().flatten() {
-            obstacle.topics.retain(|it| request.may(Operation::Describe, Resource::topic(it)));
+        for AclObstacle { acl, topics, .. } in plan.acl_obstacles.iter_mut().flatten() {
+            let is_hidden =
+                |it: &mut String| !request.may(Operation::Describe, Resource::topic(it));
+            for hidden in topics.extract_if(.., is_hidden) {
+                // An ACL on this very topic ends with its name.
+                if let Some(rest) = acl.strip_suffix(&format!(" {hidden}")) {
+                    *acl = format!("{rest} (hidden)");
+                }
+            }
         }
     }
     if !matches!(&response, MirrorResponse::Promotion(it) if !it.waiting_for.is_empty()) {

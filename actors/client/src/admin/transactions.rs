@@ -47,9 +47,16 @@ pub struct TransactionFilter {
     pub longer_than: Option<Duration>,
     /// Lists only ids that match this regular expression (KIP-1152).
     pub pattern: Option<String>,
+    /// Has Ottla fail the request, instead of omitting the hidden id of one of `producer_ids`.
+    #[doc(hidden)]
+    pub fails_if_hidden: bool,
 }
 
 impl TransactionFilter {
+    /// The tagged field of ListTransactions for [`Self::fails_if_hidden`].
+    #[doc(hidden)]
+    pub const FAILS_IF_HIDDEN_TAG: i32 = 1_001;
+
     /// The request versions that support this filter.
     fn versions(&self) -> RangeInclusive<i16> {
         match (&self.pattern, self.longer_than) {
@@ -61,7 +68,9 @@ impl TransactionFilter {
 
     fn request(&self) -> ListTransactionsRequest {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        let tag = self.fails_if_hidden.then(|| (Self::FAILS_IF_HIDDEN_TAG, bytes::Bytes::new()));
         ListTransactionsRequest::default()
+            .with_unknown_tagged_fields(tag.into_iter().collect())
             .with_state_filters(self.states.iter().map(|state| text(state)).collect())
             .with_producer_id_filters(self.producer_ids.iter().map(|id| (*id).into()).collect())
             .with_duration_filter(self.longer_than.map_or(-1, millis))

@@ -6,6 +6,7 @@ mod group_cases;
 mod nodes;
 mod on_behalf;
 mod on_kafka;
+mod verdicts;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

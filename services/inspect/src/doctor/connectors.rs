@@ -7,15 +7,20 @@ use ottla_client::Admin;
 use ottla_log::storage::check::Severity;
 use serde_json::Value;
 
-use super::replay::replay;
+use super::replay::{Denied, not_checked, replay};
 use super::report::Section;
 
 const TOPIC: &str = "__connect-status";
+const TITLE: &str = "connector tasks";
 
-/// `None` if there are no connectors, or their reports cannot be read.
+/// `None` if there are no connectors, or their reports are unavailable.
 pub(super) async fn check(admin: &Admin) -> Option<Section> {
-    let reports = latest_reports(admin).await.filter(|it| !it.is_empty())?;
-    let mut section = Section::new("connector tasks");
+    let reports = match latest_reports(admin).await? {
+        Err(Denied) => return Some(not_checked(TITLE, TOPIC)),
+        Ok(reports) if reports.is_empty() => return None,
+        Ok(reports) => reports,
+    };
+    let mut section = Section::new(TITLE);
     section.summary = reports.len().to_string();
     for (key, report) in reports {
         let report: Value = serde_json::from_slice(&report).unwrap_or_default();
@@ -34,12 +39,12 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
     Some(section)
 }
 
-async fn latest_reports(admin: &Admin) -> Option<BTreeMap<Bytes, Bytes>> {
+async fn latest_reports(admin: &Admin) -> Option<Result<BTreeMap<Bytes, Bytes>, Denied>> {
     let mut reports = BTreeMap::new();
     let apply = |_, key: Bytes, value: Option<Bytes>| {
         reports.remove(&key);
         reports.extend(value.map(|value| (key, value)));
     };
-    replay(admin, TOPIC, apply).await?;
-    Some(reports)
+    let replayed = replay(admin, TOPIC, apply).await?;
+    Some(replayed.map(|_| reports))
 }

@@ -6,22 +6,25 @@ use ottla_client::admin::{ConfigEntry, ResourceKind};
 use ottla_log::storage::check::Severity;
 use ottla_registry::{Audit, Skipped};
 
-use super::replay::replay;
+use super::replay::{not_checked, replay};
 use super::report::Section;
 use super::topics::value_of;
 use crate::counted;
 
 const TOPIC: &str = "_schemas";
+const TITLE: &str = "schemas";
 const MAX_LISTED: usize = 10;
 
-/// `None` if the topic does not exist or cannot be read.
+/// `None` if the topic does not exist or is unavailable.
 pub(super) async fn check(admin: &Admin) -> Option<Section> {
     let mut audit = Audit::default();
     let apply = |offset, key: Bytes, value: Option<Bytes>| {
         audit.add(offset, &key, &value.unwrap_or_default())
     };
-    let topic = replay(admin, TOPIC, apply).await?;
-    let mut section = Section::new("schemas");
+    let Ok(topic) = replay(admin, TOPIC, apply).await? else {
+        return Some(not_checked(TITLE, TOPIC));
+    };
+    let mut section = Section::new(TITLE);
     section.summary =
         format!("{}, {} skipped", counted(audit.versions(), "version"), audit.skipped().count());
     audit.skipped().take(MAX_LISTED).for_each(|skipped| report(skipped, &mut section));

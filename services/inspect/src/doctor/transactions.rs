@@ -34,8 +34,8 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
         );
         section.add(Severity::Warning, RESOLUTION, what, advice);
     }
-    let open = match Survey::take(admin, &Scope::default()).await {
-        Ok(survey) => survey.open,
+    let survey = match Survey::take(admin, &Scope::default()).await {
+        Ok(survey) => survey,
         Err(error) => {
             section.summary = "cannot be searched".to_owned();
             section.add(Severity::Warning, "cluster", error.to_string(), "");
@@ -43,10 +43,17 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
         }
     };
     let now_ms = now_ms();
-    section.summary = format!("{} open", open.len());
-    for open in &open {
+    let count = survey.open.len() + survey.unreadable.len();
+    section.summary = format!("{count} open");
+    if let Some(what) = survey.omission() {
+        section.add(Severity::Note, "cluster", what, "");
+    }
+    for open in &survey.open {
+        let idle_ms = now_ms.saturating_sub(open.producer.last_timestamp);
         let severity = if open.is_stuck(now_ms) {
             Severity::Error
+        } else if open.standing.is_hidden() && idle_ms <= LONG_RUNNING_MS {
+            Severity::Note
         } else if matches!(open.standing, Standing::Unknown(_))
             || open.start_time_ms().is_some_and(|at| now_ms - at > LONG_RUNNING_MS)
         {
@@ -57,5 +64,5 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
         let what = format!("read_committed consumers wait for the {}", open.summary(now_ms));
         section.add(severity, open.partition.to_string(), what, open.advice());
     }
-    (choice.is_some() || !open.is_empty()).then_some(section)
+    (choice.is_some() || count > 0).then_some(section)
 }

@@ -1,18 +1,19 @@
 //! Finds the hidden topics of Kafka and of earlier releases, which do not report them.
 //!
 //! DescribeLogDirs lists all logs of a running broker. It tells nothing of leaders and ISRs, nor of
-//! a broker that is down.
+//! a broker that is down. So during an upgrade, the report of any upgraded broker is preferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_client::{Admin, ClientError, Route};
 use ottla_metadata::acl::{AclFilter, ResourceKind};
 use ottla_metadata::reports::{HiddenPartition, HiddenTopic};
+use ottla_wire::base::BrokerId;
 use ottla_wire::codec::text;
 use tokio::time::timeout;
 
@@ -33,10 +34,15 @@ pub(super) async fn search(admin: &Admin) -> Result<Hidden, Error> {
     let brokers = admin.describe_cluster_with(true).await?.brokers;
     let mut is_complete = brokers.iter().all(|it| !it.is_fenced);
     let running = brokers.iter().filter(|it| !it.is_fenced).map(|it| it.broker_id.0);
-    let listings =
-        running.map(async |id| (id, timeout(LIST_TIMEOUT, admin.describe_log_dirs(id)).await));
+    let responses = running.map(async |id| {
+        let report = timeout(LIST_TIMEOUT, Hidden::reported(admin, Route::Broker(BrokerId(id))));
+        (id, join(report, timeout(LIST_TIMEOUT, admin.describe_log_dirs(id))).await)
+    });
     let mut logs = Logs::new();
-    for (id, listing) in join_all(listings).await {
+    for (id, (report, listing)) in join_all(responses).await {
+        if let Ok(Ok(Some(report))) = report {
+            return Ok(report);
+        }
         let Ok(Ok(dirs)) = listing else {
             hidden.silent_brokers.insert(id);
             continue;

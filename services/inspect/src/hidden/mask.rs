@@ -2,7 +2,7 @@
 //!
 //! A topic may be called `logs` or `broker`, so a word alone is no evidence. A name counts as
 //! mentioned if it is a whole text or all of it before a colon, if it has a partition's index, if
-//! it follows `topic` or `group`, or if it cannot be an English word.
+//! it follows `topic`, `group` or `as`, or if it cannot be an English word.
 
 use std::collections::BTreeSet;
 
@@ -39,11 +39,12 @@ impl Hidden {
         let mut previous = "";
         for word in text.split(|it| !is_in_name(it)).filter(|it| !it.is_empty()) {
             let word = if self.has_topic(word) { word } else { word.trim_end_matches('.') };
-            let is_name = previous == "topic"
+            let is_name = matches!(previous, "topic" | "Topic" | "as")
                 || (text.split(':').next() == Some(word) && word != "cluster")
                 || (word.contains(['.', '_', '-']) && word.contains(char::is_alphabetic));
             found.extend(Some(word).filter(|_| is_name).filter(is_secret));
-            found.extend(Some(word).filter(|id| previous == "group" && self.has_group(id)));
+            let is_id = matches!(previous, "group" | "Group");
+            found.extend(Some(word).filter(|id| is_id && self.has_group(id)));
             let splits = word.match_indices('-').map(|(at, _)| word.split_at(at));
             found.extend(splits.filter(|it| is_index(it.1)).map(|it| it.0).filter(is_secret));
             previous = word;
@@ -101,6 +102,8 @@ mod tests {
             ("as /data/payroll-0.8f3a-stray", "as /data/(hidden)-0.8f3a-stray"),
             ("in topic logs.", "in topic (hidden)."),
             ("dlq.pay holds 2, dlq.payments 3", "(hidden) holds 2, dlq.payments 3"),
+            ("to Read Topic payroll, Deny", "to Read Topic (hidden), Deny"),
+            ("topics such as payroll are", "topics such as (hidden) are"),
             ("group orders lags", "group (hidden) lags"),
             ("group night shift", "group (hidden)"),
         ] {

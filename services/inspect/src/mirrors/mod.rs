@@ -14,7 +14,7 @@ mod verify;
 
 pub use capacity::Capacity;
 use ottla_client::{Admin, Route};
-use ottla_metadata::mirror::{MirrorRequest, MirrorStatus};
+use ottla_metadata::mirror::{Difference, MirrorRequest, MirrorStatus};
 use serde::de::DeserializeOwned;
 pub use status::{Mirror, MirrorTopic};
 pub use verify::{Verification, verify};
@@ -57,6 +57,13 @@ pub async fn hidden_in(admin: &Admin, all: &[MirrorStatus]) -> Hidden {
         hidden.look_up(admin, &topics, &groups).await;
     }
     hidden
+}
+
+/// Masks the hidden names in `differences`.
+pub fn mask(hidden: &Hidden, differences: &mut [Difference]) {
+    for Difference { place, what, advice, topics, .. } in differences {
+        hidden.mask([place, what, advice].into_iter().chain(topics));
+    }
 }
 
 /// Describes one mirror.

@@ -98,6 +98,9 @@ impl OpenTransaction {
             Standing::Mirrored(mirror) => {
                 format!("end it in the source; if that is lost, `ottla mirror failover {mirror}`")
             }
+            Standing::Unknown(_) if self.standing.is_hidden() => {
+                "run this as a user with Describe on all transactional ids".to_owned()
+            }
             Standing::Unknown(_) => "start the brokers that are down, then look again".to_owned(),
         }
     }

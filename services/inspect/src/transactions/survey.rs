@@ -18,9 +18,16 @@ use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::Error;
-use crate::hidden::Hidden;
+use crate::hidden::{Hidden, is_denial};
 use crate::lag::{offsets, stable_offsets};
 use crate::probe::is_quorum_lost;
+use crate::state::some_of;
+
+/// The response to the lookup of a producer whose transactional id is hidden.
+const ID_DENIED: ClientError =
+    ClientError::Refused(ResponseError::TransactionalIdAuthorizationFailed);
+/// The reason of [`Standing::Unknown`] after that response.
+const HIDDEN_ID: &str = "this user may not describe all transactional ids";
 
 /// The partitions to search. The default is all of them.
 #[derive(Clone, Debug, Default)]
@@ -103,6 +110,11 @@ impl Standing {
         }
     }
 
+    /// Whether the standing is unknown only because of the caller's rights.
+    pub(crate) fn is_hidden(&self) -> bool {
+        matches!(self, Self::Unknown(why) if why == HIDDEN_ID)
+    }
+
     /// The coordinator's state of the producer's transactional id, if it has one.
     pub fn description(&self) -> Option<&TransactionDescription> {
         match self {
@@ -144,6 +156,8 @@ pub struct Survey {
     pub ends: BTreeMap<TopicPartition, Offset>,
     /// The partitions that could not be searched, because no leader responded.
     pub unavailable: Vec<TopicPartition>,
+    /// The partitions with an open transaction whose producers the caller may not describe.
+    pub unreadable: Vec<TopicPartition>,
 }
 
 impl Survey {
@@ -163,6 +177,16 @@ impl Survey {
         Ok(survey)
     }
 
+    /// A sentence about the [unreadable](Self::unreadable) partitions, if there are any.
+    #[must_use]
+    pub fn omission(&self) -> Option<String> {
+        let partitions = some_of(self.unreadable.iter())?;
+        Some(format!(
+            "cannot tell whether the open transactions in {partitions} hang: that needs Read on \
+             the topic"
+        ))
+    }
+
     /// Searches the partitions whose last stable offset is behind their high watermark in `ends`.
     pub async fn between(
         admin: &Admin,
@@ -171,17 +195,18 @@ impl Survey {
     ) -> Result<Self, ClientError> {
         let held = stable_ends.iter().filter(|(at, stable)| ends.get(*at) > Some(*stable));
         let held: Vec<_> = held.map(|(at, _)| at.clone()).collect();
-        let (mut open, mut unavailable) = (Vec::new(), Vec::new());
+        let (mut open, mut unavailable, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
         if held.is_empty() {
-            return Ok(Self { open, ends, unavailable });
+            return Ok(Self { open, ends, unavailable, unreadable });
         }
         for (at, producers) in admin.describe_producers(&held).await? {
             match producers {
                 Ok(producers) => open.extend(open_in(&at, &producers)),
+                Err(error) if is_denial(&error) => unreadable.push(at),
                 Err(_) => unavailable.push(at),
             }
         }
-        Ok(Self { open: judge(admin, open).await?, ends, unavailable })
+        Ok(Self { open: judge(admin, open).await?, ends, unavailable, unreadable })
     }
 }
 
@@ -221,6 +246,7 @@ pub async fn judge(
     open.retain_mut(|it| {
         it.standing = match (&known, now.get(&it.partition)) {
             (_, Some(Err(error))) => Standing::Unknown(format!("its partition failed: {error}")),
+            (Err(error), _) if *error == ID_DENIED => Standing::Unknown(HIDDEN_ID.to_owned()),
             (Err(error), _) => Standing::Unknown(format!("a coordinator failed: {error}")),
             (Ok(known), _) => known.standing(it),
         };
@@ -268,6 +294,13 @@ impl Known {
                 Err(error) => return Err(error),
             }
         }
+        filter.producer_ids.retain(|id| !by_producer.contains_key(id));
+        filter.fails_if_hidden = true;
+        let has_hidden = !filter.producer_ids.is_empty()
+            && match admin.list_transactions(&filter).await {
+                Err(error) if error != ID_DENIED => return Err(error),
+                listed => listed.is_err(),
+            };
         let doubt = if let Some(offline) = before.iter().find(|it| it.broker < 0) {
             Some(format!("{TRANSACTION_STATE}-{} is offline", offline.partition))
         } else if coordinators(admin).await? != before {
@@ -275,7 +308,7 @@ impl Known {
         } else if is_quorum_lost(admin).await {
             Some("the controller quorum is lost".to_owned())
         } else {
-            None
+            has_hidden.then(|| HIDDEN_ID.to_owned())
         };
         Ok(Self { by_producer, doubt })
     }

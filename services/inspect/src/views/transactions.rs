@@ -78,7 +78,8 @@ impl Viewer {
             stuck: it.is_stuck(now_ms),
             explanation: standing(it, now_ms),
         });
-        Ok(Transactions { ids, open: Some(open.collect()), unsearched: survey.unavailable.len() })
+        let unsearched = survey.unavailable.len() + survey.unreadable.len();
+        Ok(Transactions { ids, open: Some(open.collect()), unsearched })
     }
 
     /// Aborts the transaction that begins at `first_offset` of a partition. Naming it so, and not

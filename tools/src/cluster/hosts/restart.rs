@@ -83,6 +83,10 @@ fn warn_of_downtime(state: &ClusterState, hosts: &[Host]) {
         let voters = counted(state.voters.len(), "voter");
         eprintln!("WARN with {voters}, the cluster has no quorum while a voter restarts");
     }
+    // A refusal would prevent the upgrade that ends the doubt, with the first restarted broker.
+    if let Some(doubt) = &state.hidden.doubt {
+        eprintln!("WARN {doubt}, until a broker is upgraded");
+    }
     let is_exposed = |it: &Partition| hosts.iter().any(|host| it.replicas == [host.id]);
     if let Some(exposed) = state.describe_any(is_exposed) {
         eprintln!("WARN {exposed} will be offline briefly, for lack of a second replica");
@@ -137,7 +141,7 @@ fn check_health(state: &ClusterState, hosts: &[Host]) -> Result<(), String> {
     let lags = |it: &Partition| it.leader.is_none() || it.isr.len() < it.replicas.len();
     match state.describe_any(lags) {
         Some(lagging) => Err(format!("replicas are out of sync in {lagging}")),
-        None => state.hidden.doubt.clone().map_or(Ok(()), Err),
+        None => Ok(()),
     }
 }
 
@@ -163,7 +167,7 @@ mod tests {
         assert!(lagging.contains("out of sync"), "{lagging}");
         assert_eq!(check(|state| state.hide(&[1, 2], &[1, 2])), "");
         assert!(check(|state| state.hide(&[1, 2], &[1])).contains("out of sync in 1 partition of"));
-        assert_eq!(check(|state| state.hidden.doubt = Some("unknown".to_owned())), "unknown");
+        assert_eq!(check(|state| state.hidden.doubt = Some("unknown".to_owned())), "");
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::groups::{Described, describe_listed};
+use ottla_inspect::hidden::NOT_DESCRIBABLE;
 use ottla_inspect::transactions::{Aborts, OpenTransaction, Standing, Survey, abort_all};
 use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -34,6 +36,10 @@ impl Call<'_> {
             eprintln!("WARN {partitions} could not be searched, including {first}");
             out.fail();
         }
+        if let Some(omission) = survey.omission() {
+            eprintln!("WARN {omission}");
+            out.fail();
+        }
         if !self.options.has("topic") {
             crate::kit::warn_of_hidden_topics(self.admin).await;
         }
@@ -59,7 +65,7 @@ impl Call<'_> {
         if self.options.output()?.print(&objects.collect(), out)? {
             return Ok(());
         }
-        if survey.open.is_empty() {
+        if survey.open.is_empty() && survey.unreadable.is_empty() {
             return out.line("No open transaction holds a last stable offset back.");
         }
         for open in &survey.open {
@@ -126,11 +132,15 @@ async fn consumers(admin: &Admin) -> Result<Consumers, ClientError> {
     let mut listed = admin.list_groups().await?;
     // Share groups commit no offsets.
     listed.retain(|it| it.group_type.as_str() != "share");
-    let ids: Vec<_> = listed.iter().map(|it| it.group_id.to_string()).collect();
+    let Described { groups, hidden } = describe_listed(admin, &listed).await?;
+    if !hidden.is_empty() {
+        eprintln!("WARN this leaves out {} {NOT_DESCRIBABLE}", counted(hidden.len(), "group"));
+    }
+    let ids: Vec<_> = groups.iter().map(|it| it.id.clone()).collect();
     let mut consumers = Consumers::new();
-    for (id, group) in ottla_inspect::groups::describe(admin, &ids).await? {
-        for at in group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment) {
-            consumers.entry(at.clone()).or_default().insert(id.clone(), None);
+    for group in &groups {
+        for at in group.members.iter().flat_map(|it| &it.assignment) {
+            consumers.entry(at.clone()).or_default().insert(group.id.clone(), None);
         }
     }
     let committed = join_all(ids.iter().map(|id| admin.group_offsets(id))).await;

@@ -20,6 +20,10 @@ const HIDDEN: [&str; 2] = ["payroll", "salaries"];
 const CANNOT: [&str; 2] = ["may not describe", "cannot be compared"];
 /// Kafka's listings, in which Describe on the cluster shows all groups.
 const LISTS_ALL_GROUPS: [&str; 2] = ["consumer-groups --list", "groups --list"];
+/// The plain listings, which omit hidden names without a word, as Kafka's do. Any other command or
+/// route that shows the super user such a name must tell the limited user that something is hidden.
+const LISTINGS: [&str; 5] =
+    ["topics --list", "topics --describe", "/api/groups", "/api/topics", "/topics"];
 /// The commands whose result depends on all topics or groups, and so must mention the hidden ones.
 const MUST_MENTION: [&str; 7] = [
     "cluster balance",
@@ -31,7 +35,8 @@ const MUST_MENTION: [&str; 7] = [
     "transactions open",
 ];
 /// Further commands, which are about the mirror of a hidden topic or select no action of their own.
-const MORE: [&str; 5] = [
+const MORE: [&str; 6] = [
+    "mirror --promote --name standby --dry-run --output json",
     "mirror --status --name standby",
     "mirror --status --name standby --output json",
     "mirror --verify --name standby",
@@ -47,17 +52,26 @@ fn names_hidden(output: &str) -> bool {
     HIDDEN.iter().any(|name| output.contains(name))
 }
 
+/// Whether the `partial` result of a command or route silently lacks what the `full` one has.
+fn omits_silently(subject: &str, full: &str, partial: &str) -> bool {
+    let says_so = CANNOT.iter().chain(&["(hidden)"]).any(|it| partial.contains(it));
+    names_hidden(full) && !names_hidden(partial) && !says_so && !LISTINGS.contains(&subject)
+}
+
 /// Creates what is hidden, and the user `limited` with its client file.
 fn hide(site: &Site) {
     for line in [
         "produce payroll.eu -b SOURCE",
+        "produce payroll.old -b SOURCE",
         "consume payroll.eu --group salaries.eu --max-messages 1 -b SOURCE",
         "produce payroll --command-config ops.properties",
         "consume payroll --group salaries --max-messages 1 --command-config ops.properties",
-        "mirror create standby --from SOURCE --topic payroll.eu --command-config ops.properties",
+        "mirror create standby --from SOURCE --topic payroll.* --command-config ops.properties",
     ] {
         site.prepare(line);
     }
+    // An error that only a hidden topic has, so that the verdicts can differ.
+    site.prepare("topics --delete --topic payroll.old --yes -b SOURCE");
     let admin = site.broker.http().login("admin", "secret");
     let user = json!({"name": "limited", "password": "secret"});
     assert_eq!(admin.post("/api/users", &user).status, 204);
@@ -82,15 +96,16 @@ fn hide(site: &Site) {
         site.broker.bootstrap()
     );
     std::fs::write(site.dir.path().join("limited.properties"), file).unwrap();
-    wait_for("the mirror's topic and group", Duration::from_secs(90), || {
+    wait_for("the mirror's topics and group", Duration::from_secs(90), || {
         let mirrors = admin.get("/api/mirrors").body;
-        HIDDEN.iter().all(|name| mirrors.contains(name)).then_some(())
+        HIDDEN.iter().chain(&["is stopped"]).all(|text| mirrors.contains(text)).then_some(())
     });
 }
 
 /// What is wrong with the limited user's `output`, given whether it has the super user's verdict.
 fn fault(line: &str, output: &Output, has_verdict: bool) -> Option<String> {
-    let said = said(output);
+    // The plan of a new mirror lists what the caller's own login sees in the source, which is open.
+    let said = said(output).replace("Left out: payroll.eu: the filter leaves it out", "");
     let says_so = CANNOT.iter().any(|it| said.contains(it));
     let what = if names_hidden(&said) && !LISTS_ALL_GROUPS.contains(&line) {
         "names what is hidden"
@@ -131,7 +146,11 @@ fn walk_routes(admin: &Http, limited: &Http, are_read_only: bool) -> Vec<String>
             let response = send(limited);
             // A change cannot be made twice, but the super user is never denied one.
             let has_verdict = match are_read_only {
-                true => response.status == send(admin).status,
+                true => {
+                    let full = send(admin);
+                    response.status == full.status
+                        && !omits_silently(&path, &full.body, &response.body)
+                }
                 false => response.status != 403,
             };
             if !has_verdict || names_hidden(&response.body) {
@@ -159,7 +178,9 @@ fn no_action_or_route_names_a_hidden_topic_or_group_or_takes_it_for_absent() {
         all.iter().partition(|it| it.action.effect >= Effect::Routine);
     for line in reading.iter().filter(|it| !it.is_setup).map(|it| it.line).chain(MORE) {
         let [full, partial] = ["ops", "limited"].map(|user| site.invoke_as(user, line, ""));
-        faults.extend(fault(line, &partial, partial.status.code() == full.status.code()));
+        let has_verdict = partial.status.code() == full.status.code()
+            && !omits_silently(line, &said(&full), &said(&partial));
+        faults.extend(fault(line, &partial, has_verdict));
     }
     let is_known = |line: &&str| MORE.contains(line) || reading.iter().any(|it| it.line == *line);
     assert!(MUST_MENTION.iter().chain(&LISTS_ALL_GROUPS).all(is_known));
