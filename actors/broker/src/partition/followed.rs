@@ -23,7 +23,7 @@ impl FollowedPartition {
         name: TopicPartition,
     ) -> Option<Self> {
         let cell = Arc::clone(&*partitions.cells.get(&name)?);
-        if cell.spec.load().topic_id != topic_id {
+        if cell.topic_id != topic_id {
             return None;
         }
         Some(Self { cell, route: partitions.route(&name)?, name })

@@ -272,7 +272,7 @@ impl Handler<Replicate> for PartitionActor {
         let late_writes_start = command.late_writes_start;
         let LogCommand { topic_id, epoch, action, committed, leader_start, expired, .. } = command;
         // The topic may have been re-created since the fetch, and leader epochs restart with it.
-        if topic_id != self.cell.spec.load().topic_id {
+        if topic_id != self.cell.topic_id {
             return reply.send(Err(PartitionError::UnknownTopicId));
         }
         match self.machine.check_following(epoch).and_then(|()| self.log()) {

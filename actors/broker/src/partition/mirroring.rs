@@ -40,7 +40,7 @@ impl Handler<WriteMirrored> for PartitionActor {
         if self.cell.gate.is_closed() {
             return self.wait_at_gate(ctx, move |actor, ctx| actor.handle(msg, ctx));
         }
-        if msg.topic_id != self.cell.spec.load().topic_id {
+        if msg.topic_id != self.cell.topic_id {
             return msg.refuse(PartitionError::UnknownTopicId);
         }
         let admitted = self.machine.admit_mirrored(msg.epoch, msg.write == MirrorWrite::Locate);

@@ -223,7 +223,7 @@ impl Partitions {
     pub(crate) fn complete_isr_change(&self, proposal: &PendingIsrChange) {
         let PendingIsrChange { partition, change } = proposal;
         let Some(cell) = self.cell(partition) else { return };
-        if cell.spec.load().topic_id != change.topic_id {
+        if cell.topic_id != change.topic_id {
             return;
         }
         // The lock is held until the message is sent, so that an actor that restarts meanwhile
@@ -254,7 +254,7 @@ impl Partitions {
     ) -> Option<Arc<Relocation>> {
         // The cell stays locked, so that `Self::stop` finds every move of its partition.
         let cell = self.cells.get(partition)?;
-        let topic_id = cell.spec.load().topic_id;
+        let topic_id = cell.topic_id;
         self.relocations.set_target(partition, topic_id, target)
     }
 
@@ -380,6 +380,7 @@ impl Partitions {
     pub(crate) fn update(&self, spec: PartitionSpec) {
         let partition = spec.partition.clone();
         let Some(cell) = self.cell(&partition) else { return };
+        debug_assert_eq!(spec.topic_id, cell.topic_id, "{partition} has changed its topic");
         cell.spec.store(Arc::new(spec));
         if let Some(route) = self.routes.get(&partition) {
             tell(&route.addr, SpecChanged);
@@ -439,12 +440,12 @@ impl Partitions {
         f: impl FnOnce(&Tail) -> T,
     ) -> Option<T> {
         let cell = self.cells.get(partition)?;
-        (cell.spec.load().topic_id == topic_id).then(|| f(&cell.tail))
+        (cell.topic_id == topic_id).then(|| f(&cell.tail))
     }
 
     /// Returns the id of the topic that a hosted partition belongs to.
     pub(crate) fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        self.cells.get(partition).map(|cell| cell.spec.load().topic_id)
+        self.cells.get(partition).map(|cell| cell.topic_id)
     }
 
     /// Returns the directory that holds a partition's log.

@@ -97,7 +97,7 @@ impl PartitionActor {
 
     /// Whether a future replica of the topic `topic_id` is a copy of this partition.
     fn is_source_of(&self, topic_id: TopicId) -> bool {
-        topic_id == self.cell.spec.load().topic_id || Bug::MoveOutlivesTopic.is_planted()
+        topic_id == self.cell.topic_id || Bug::MoveOutlivesTopic.is_planted()
     }
 }
 

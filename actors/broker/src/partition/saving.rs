@@ -98,7 +98,7 @@ impl Partitions {
     /// Lets retention delete the records of each replica that are below `saved_end`.
     pub(crate) fn release_saved(&self, saved_end: impl Fn(TopicId, i32) -> Offset) {
         for cell in &self.cells {
-            let mut end = saved_end(cell.spec.load().topic_id, cell.key().partition);
+            let mut end = saved_end(cell.topic_id, cell.key().partition);
             if Bug::SegmentDeletedBeforeUpload.is_planted() {
                 end = Offset(i64::MAX);
             }

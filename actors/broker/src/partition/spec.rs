@@ -221,6 +221,9 @@ fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
 /// The state of one partition that is kept across restarts of its actor.
 pub(super) struct PartitionCell {
     pub(super) spec: ArcSwap<PartitionSpec>,
+    /// The id in every `spec`: a new topic of the same name gets a new cell. Each request checks
+    /// it for each of its partitions, and need not load `spec` for that.
+    pub(super) topic_id: TopicId,
     /// The directory that holds the log.
     pub(super) dir: ArcSwap<StorageDir>,
     /// Whether the partition has failed permanently, for example after too many panics.
@@ -247,6 +250,7 @@ impl PartitionCell {
         tier: Arc<TierHandle>,
     ) -> Self {
         Self {
+            topic_id: spec.topic_id,
             spec: ArcSwap::from_pointee(spec),
             dir: ArcSwap::new(dir),
             offline: AtomicBool::new(false),

@@ -216,7 +216,10 @@ fn a_deleted_topics_partition_does_not_serve_its_successor() {
         let mut spec =
             (*internals.node.partitions.spec(&TopicPartition::new("t", 0)).unwrap()).clone();
         spec.topic_id = ottla_runtime::new_id();
-        internals.node.partitions.update(spec);
+        let partitions = &internals.node.partitions;
+        let dir = partitions.dir(&spec.partition).unwrap();
+        partitions.stop(&spec.partition, true).await;
+        partitions.start(spec, &dir).await.expect("the log opens");
         let not_leader = kafka_protocol::error::ResponseError::NotLeaderOrFollower.code();
         assert_eq!(client.produce(9, &topic, 0).await.0, not_leader);
         let response = client.fetch(12, &fetch(12, &topic, &[(0, 0)])).await;
