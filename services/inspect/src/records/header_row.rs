@@ -8,6 +8,8 @@ use super::rows::{Row, RowReader};
 /// Spreadsheets separate by semicolons where the comma is the decimal mark.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 const SAMPLE_ROWS: usize = 200;
+/// So many comments at the top do not count as rows of the sample.
+const MAX_COMMENTS: usize = 1000;
 /// With more rows of one cell at its top, a table has one column rather than a title.
 const MAX_TITLE_ROWS: usize = 5;
 
@@ -22,6 +24,12 @@ pub(super) struct HeaderRow {
 impl HeaderRow {
     pub(super) fn new(delimiter: u8, line: usize) -> Self {
         Self { delimiter, line, alternative: None }
+    }
+
+    /// A warning if a row of `head` below this header looks like a header too.
+    pub(super) fn doubt(&self, head: &str) -> Option<String> {
+        let line = preamble::second_header(&Sample::read(head, self.delimiter, self.line).rows)?;
+        Some(format!("line {line} is read as data, but looks like a header: {}", advice(line)))
     }
 }
 
@@ -199,8 +207,12 @@ impl Sample {
         let mut reader = RowReader::new(delimiter);
         let mut row = Row::default();
         let mut rows = Vec::new();
-        while rows.len() < SAMPLE_ROWS && reader.read(&mut input, &mut row) == Ok(true) {
+        let mut comments = 0;
+        while rows.len() < SAMPLE_ROWS + comments.min(MAX_COMMENTS)
+            && reader.read(&mut input, &mut row) == Ok(true)
+        {
             if row.line >= first_line && !row.is_blank() {
+                comments += usize::from(comments == rows.len() && preamble::is_comment(&row));
                 rows.push(row.clone());
             }
         }

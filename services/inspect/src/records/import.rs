@@ -151,6 +151,10 @@ impl Import {
                 _ if number == 1 && self.key_field.is_none() && is_printed_record(&bytes) => {
                     Err(invalid("this is a whole record, not a value: use the format records"))
                 }
+                _ if line.trim() == "{" => Err(invalid(
+                    "an object spans several lines: put it on one with `jq -c .`, or take the \
+                     items of an array in it with `jq -c '.NAME[]'`",
+                )),
                 _ => self.record_of_value(line, encoder),
             };
             record.and_then(&mut *sink).map_err(at_line(number))?;
@@ -226,6 +230,9 @@ impl Import {
                 record.and_then(&mut *sink).map_err(at_line(row.line))?;
             }
             return Ok(Vec::from_iter(columns.note()));
+        }
+        if let Some(doubt) = &table.doubt {
+            encoder.review.warn("header", doubt);
         }
         let mut columns = ObjectColumns::of(&table.columns, self).map_err(at_line(line))?;
         while let Some(row) = table.next_row().map_err(invalid)? {

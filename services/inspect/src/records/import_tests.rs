@@ -132,6 +132,7 @@ async fn a_preamble_is_skipped_with_a_note() {
         ("# Means, by year, and place\n", ",", 2),
         ("Account;Savings\nCurrency;EUR\n\n", ";", 4),
         (&"a note\n".repeat(8), "\t", 9),
+        (&"# a note\n".repeat(300), ",", 301),
     ] {
         let table = "year,mean,place\n1880,-.18,a\n1881,-.09,b\n".replace(',', delimiter);
         let file = format!("{preamble}{table}");
@@ -159,7 +160,23 @@ async fn a_doubtful_preamble_names_the_option_that_settles_it() {
 }
 
 #[tokio::test]
+async fn a_title_as_wide_as_its_table_gets_a_warning() {
+    for (file, line) in [
+        ("Sales, May\nregion,total\nnorth,5\nsouth,6", 2),
+        ("Station,7\nHeight,38\n\nday,rain\nMon,5\nTue,6", 4),
+        (",Sales,\n,,\n,region,total\n,north,5\n,south,6", 3),
+    ] {
+        assert!(notes(&csv(), file)[1].contains(&format!("--header-line {line} ")), "{file}");
+        assert_eq!(notes(&Import { header_line: Some(1), ..csv() }, file).len(), 1, "{file}");
+    }
+    for file in ["a,n\nx,n/a\ny,1\nz,2", "a,n\nv,1\nw,few\nx,1\ny,2\nz,3", "a,b\n\nw,x\ny,z"] {
+        assert_eq!(notes(&csv(), file).len(), 1, "{file}");
+    }
+}
+
+#[tokio::test]
 async fn no_row_of_a_table_is_taken_for_a_preamble() {
+    assert_eq!(texts(&csv(), "#id,name,\na,Ann,late\nb,Bo,3\nc,Cy,4").len(), 3);
     assert_eq!(texts(&csv(), "# place, mean\nRome,nan\nOslo,3\nBern,4").len(), 3);
     assert_eq!(texts(&csv(), "#name,n,note\nAnn,few,\nBo,1,\nCy,2,").len(), 3);
     assert_eq!(texts(&csv(), "value\nINFO|started\nINFO|12\nWARN|13").len(), 3);
@@ -187,6 +204,7 @@ async fn the_items_of_an_array_are_values() {
         ("\n[\n{\"a\":1},\n]", "line 4"),
         ("[\n{\"a\":1}", "EOF"),
         ("[\n][]", "trailing"),
+        ("{\n\"data\": []\n}", "jq -c"),
     ] {
         let error = records(&keyed, file.as_bytes()).unwrap_err();
         assert!(error.message.contains(cause), "{error}");

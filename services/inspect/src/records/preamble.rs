@@ -45,7 +45,7 @@ pub(super) fn find(samples: &[Sample]) -> Option<LateHeader> {
         _ if is_prose(row) => true,
         // The header itself may be written as a comment.
         filled if is_comment(row) && filled > width => row.width() != header.width(),
-        filled if is_comment(row) => filled < width,
+        filled if is_comment(row) => filled == 1 || row.width() < width,
         // Such as `Last updated,2027-01-31`.
         2 => follows_blank && width > 2 && !is_number(row.cell(0)),
         filled => filled == 1,
@@ -60,6 +60,26 @@ pub(super) fn find(samples: &[Sample]) -> Option<LateHeader> {
         is_certain: is_preamble && stands_out && table.len() > MIN_ROWS,
         names_numbers,
         follows_comments,
+    })
+}
+
+/// The line of a row that looks like a header, below the first of `rows`, which is taken for it.
+/// A title or notes can be as wide as their table, but so is a row of units.
+pub(super) fn second_header(rows: &[Row]) -> Option<usize> {
+    (1..rows.len().min(MAX_NOTES)).find_map(|index| {
+        let (above, [row, below @ ..]) = rows.split_at(index) else { return None };
+        let follows_blank = above.last()?.line + 1 < row.line;
+        let begins_numbers = |position| {
+            let count = |rows: &[Row], test: fn(&str) -> bool| {
+                rows.iter().filter(|it| test(it.cell(position))).count()
+            };
+            let numbers = count(below, is_number);
+            is_name(row.cell(position))
+                && numbers >= MIN_ROWS
+                && count(below, is_name) == 0
+                && (follows_blank || numbers > index && count(&above[1..], is_number) == 0)
+        };
+        (!row.cells().any(is_number) && (0..row.width()).any(begins_numbers)).then_some(row.line)
     })
 }
 
@@ -99,7 +119,7 @@ fn is_number(cell: &str) -> bool {
         && cell.chars().all(is_part)
 }
 
-fn is_comment(row: &Row) -> bool {
+pub(super) fn is_comment(row: &Row) -> bool {
     row.cell(0).starts_with('#')
 }
 

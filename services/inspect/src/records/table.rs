@@ -27,6 +27,8 @@ pub(super) struct Table<'a> {
     pub(super) header_line: usize,
     /// Says what was skipped above the header, if anything.
     pub(super) note: Option<String>,
+    /// Warns that the header may be a title, although the rows fit it.
+    pub(super) doubt: Option<String>,
     /// A later line that may be the header.
     alternative: Option<usize>,
     /// Whether the header has spaces after delimiters, so that those in rows may not be data.
@@ -54,6 +56,7 @@ impl<'a> Table<'a> {
         }
         let start = String::from_utf8_lossy(&head);
         let header = header_row::find(&start, key_column, header_line.is_some())?;
+        let doubt = header.doubt(&start).filter(|_| header_line.is_none());
         let first_line = if declared_delimiter(&start).is_some() { 2 } else { 1 };
         let mut input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head).chain(text));
         let mut reader = RowReader::new(header.delimiter);
@@ -70,6 +73,7 @@ impl<'a> Table<'a> {
             columns: columns.map_err(|cause| refusal(line, &cause, header.alternative))?,
             header_line: line,
             note: title.map(|it| format!("Skipped the text above line {line}, from {it:?} on.")),
+            doubt,
             alternative: header.alternative,
             is_spaced: has_space_after_delimiter(&row),
             input: Box::new(input),
