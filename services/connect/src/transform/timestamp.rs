@@ -1,5 +1,8 @@
 //! `TimestampConverter`, and the patterns of Java's `SimpleDateFormat`, in UTC.
 
+use std::cell::Cell;
+use std::ops::Range;
+
 use time::format_description::{OwnedFormatItem, parse_owned};
 use time::parsing::Parsed;
 use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
@@ -10,6 +13,8 @@ use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Type, Value, 
 
 const DAY_MS: i64 = 86_400_000;
 const NANOS_PER_MS: i128 = 1_000_000;
+/// The years 1973 to 2286 in Unix seconds. As milliseconds, they end in April 1970.
+const SECONDS: Range<i64> = 100_000_000..10_000_000_000;
 
 pub(super) struct DateFormat(OwnedFormatItem);
 
@@ -118,6 +123,7 @@ struct Conversion {
     format: Option<DateFormat>,
     /// The unit of a Unix time, in nanoseconds.
     unit: i128,
+    has_warned: Cell<bool>,
 }
 
 impl Conversion {
@@ -128,9 +134,23 @@ impl Conversion {
                 days.checked_mul(DAY_MS)
             }
             (Value::Int(ms), Some(Schema::TIME | Schema::TIMESTAMP)) => Some(*ms),
-            (Value::Int(it), _) => (i128::from(*it) * self.unit / NANOS_PER_MS).try_into().ok(),
+            (Value::Int(number), _) => self.unix_milliseconds(*number),
             _ => None,
         }
+    }
+
+    /// Logs the first number that was probably meant in a coarser unit.
+    fn unix_milliseconds(&self, number: i64) -> Option<i64> {
+        let ms: i64 = (i128::from(number) * self.unit / NANOS_PER_MS).try_into().ok()?;
+        // Whole days are more likely dates of 1970.
+        if SECONDS.contains(&ms) && ms % DAY_MS != 0 && !self.has_warned.replace(true) {
+            tracing::warn!(
+                number,
+                "TimestampConverter reads a time of early 1970: if that is wrong, set its \
+                 unix.precision to the unit of the numbers"
+            );
+        }
+        Some(ms)
     }
 
     fn apply(&self, data: &mut Data) -> Result<()> {
@@ -178,6 +198,7 @@ fn conversions(config: &Config) -> Result<(Conversion, Option<Conversion>), Prob
             schemas: [schema.clone(), schema.optional()],
             format,
             unit,
+            has_warned: Cell::new(false),
         })
     };
     let to_text =

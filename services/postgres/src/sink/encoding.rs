@@ -187,6 +187,10 @@ impl Undeclared {
     }
 }
 
+fn unknown_in_plain_row() -> Error {
+    Error::bad_record(format!("the unit of the times is unknown: {}", units::ADVICE))
+}
+
 fn unknown(family: Family) -> Error {
     Error::fatal(match family {
         Family::Numeric => {
@@ -231,8 +235,7 @@ impl Fields {
             && !target.is_array
             && units::written_number(cell.view.value).is_some()
         {
-            let unknown = || format!("the unit of the times is unknown: {}", units::ADVICE);
-            return modes.timestamp.ok_or_else(|| Error::bad_record(unknown()));
+            return modes.timestamp.ok_or_else(unknown_in_plain_row);
         }
         let Some(value) = encoded(target, cell.view) else { return Ok(Plain) };
         if let Some(encoding) = self.declared(modes, change.record, cell.name, target) {
@@ -243,9 +246,7 @@ impl Fields {
         }
         let is_event = change.source.is_some();
         match value.as_i64().map(i64::unsigned_abs) {
-            Some(MAX_MICROS..) if !is_event => {
-                return Err(Error::bad_record(unknown(target.family)));
-            }
+            Some(MAX_MICROS..) if !is_event => return Err(unknown_in_plain_row()),
             None if !is_event => return Ok(Plain),
             _ => {}
         }
@@ -283,17 +284,28 @@ impl Fields {
     }
 
     /// Notes a time that an application has probably meant in another unit than `unit`.
-    pub(super) fn review(&mut self, cell: &Cell<'_>, target: Target, unit: FieldEncoding) {
-        // A logical type has its own unit, which no setting changes.
-        if matches!(target.family, Family::Date | Family::Timestamp)
-            && logical(cell.view.schema).is_empty()
-            && self.doubts.len() < MAX_DOUBTS
-            && !self.doubts.contains_key(cell.name)
-            && let value = encoded(target, cell.view).unwrap_or(cell.view.value)
-            && let Some(doubt) = units::doubt(target.family, value, unit)
+    /// `text` is what the column gets.
+    pub(super) fn review(
+        &mut self,
+        cell: &Cell<'_>,
+        target: Target,
+        unit: FieldEncoding,
+        text: &str,
+    ) {
+        if !matches!(target.family, Family::Date | Family::Timestamp)
+            || self.doubts.len() >= MAX_DOUBTS
+            || self.doubts.contains_key(cell.name)
         {
-            self.doubts.insert(cell.name.to_owned(), doubt);
+            return;
         }
+        let value = encoded(target, cell.view).unwrap_or(cell.view.value);
+        let is_text = matches!(value, Value::String(_)) && unit == Plain;
+        // No setting of the sink changes text, or the unit of a logical type.
+        let doubt = match is_text || !logical(cell.view.schema).is_empty() {
+            true => units::doubt_of_text(text),
+            false => units::doubt(target.family, value, unit),
+        };
+        self.doubts.extend(doubt.map(|it| (cell.name.to_owned(), it)));
     }
 
     fn declared(

@@ -37,7 +37,17 @@ pub(super) fn written_number(value: &Value) -> Option<f64> {
         Value::String(text) if is_decimal(text) => text.parse().ok()?,
         _ => return None,
     };
-    (MIN_RECENT as f64..INFINITE as f64).contains(&number.abs()).then_some(number)
+    let is_recent = (MIN_RECENT as f64..INFINITE as f64).contains(&number.abs());
+    (is_recent && !spells_date(number as i64)).then_some(number)
+}
+
+/// Whether the digits are those of a date, as in `20270131` or `20270131183000`.
+fn spells_date(number: i64) -> bool {
+    [number, number / 1_000_000].iter().any(|date| {
+        (1900..2100).contains(&(date / 10_000))
+            && (1..=12).contains(&(date / 100 % 100))
+            && (1..=31).contains(&(date % 100))
+    })
 }
 
 /// Like [`micros`], for a result of [`written_number`].
@@ -59,6 +69,10 @@ pub(super) fn doubt(family: Family, value: &Value, unit: FieldEncoding) -> Optio
             "numbers count days since 1970, so send text such as 2027-01-31, or convert the field \
              with TimestampConverter and its unix.precision",
         ),
+        Family::Timestamp if spells_date(number) => (
+            micros(number, unit) / DAY,
+            "send text such as 2027-01-31T18:30:00Z, because numbers count from 1970",
+        ),
         Family::Timestamp if (MIN_RECENT..INFINITE as i64).contains(&number) => {
             let micros = micros(number, unit);
             // Whole days are more likely dates of 1970.
@@ -70,6 +84,21 @@ pub(super) fn doubt(family: Family, value: &Value, unit: FieldEncoding) -> Optio
     let mut date = String::new();
     push_date(&mut date, day.min(i32::MAX.into()));
     Some(format!("{number} was stored as {date}; if such times are wrong, {advice}"))
+}
+
+/// Like [`doubt`], for the text of a timestamp whose unit was applied before it reached the sink.
+pub(super) fn doubt_of_text(text: &str) -> Option<String> {
+    // A present time in a finer unit lands in January 1970. Unlike a true time of that month, it
+    // has a fraction, and unlike a placeholder, it is not in the first minute.
+    let (whole, rest) = text.strip_prefix("1970-01-")?.split_once('.')?;
+    let has_fraction = rest.bytes().take_while(u8::is_ascii_digit).any(|it| it != b'0');
+    let is_placeholder = whole.starts_with("01") && whole.get(3..8) == Some("00:00");
+    (has_fraction && !is_placeholder).then(|| {
+        format!(
+            "{text:.40} was stored; if such times are wrong, correct their unit in the producer, \
+             in the schema's logicalType, or in the unix.precision of TimestampConverter"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -90,6 +119,8 @@ mod tests {
             (Family::Timestamp, NOW * 1000, Micros, true),
             (Family::Timestamp, 20 * DAY / 1000, Millis, false),
             (Family::Timestamp, i64::MAX, Plain, false),
+            (Family::Timestamp, 20_270_131, Millis, true),
+            (Family::Timestamp, 20_270_131_183_000, Millis, true),
             (Family::Date, 20_270_131, Plain, true),
             (Family::Date, NOW, Plain, true),
             (Family::Date, NOW / 86_400, Plain, false),
@@ -97,6 +128,19 @@ mod tests {
             (Family::Integer, NOW, Plain, false),
         ] {
             assert_eq!(doubt(family, &Value::Int(number), unit).is_some(), is_doubted, "{number}");
+        }
+    }
+
+    #[test]
+    fn a_time_that_was_converted_in_another_unit_is_doubted() {
+        for (text, is_doubted) in [
+            ("1970-01-21T19:41:21.302Z", true),
+            ("1970-01-01 00:29:58.881302", true),
+            ("1970-01-20T23:00:00.000+01:00", false),
+            ("1970-01-01T00:00:00.001Z", false),
+            ("2027-01-21T19:41:21.302Z", false),
+        ] {
+            assert_eq!(doubt_of_text(text).is_some(), is_doubted, "{text}");
         }
     }
 
@@ -110,7 +154,7 @@ mod tests {
             let number = written_number(&value).unwrap();
             assert_eq!(fractional_micros(number, unit), NOW * SECOND + 123_456);
         }
-        for date in ["20270131", "2027-01-31", "infinity", ""] {
+        for date in ["20270131", "20270131183000", "2027-01-31", "infinity", ""] {
             assert_eq!(written_number(&date.into()), None);
         }
     }

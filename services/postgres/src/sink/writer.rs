@@ -247,11 +247,11 @@ impl Writer {
                         .settle(&settings.modes, change, cell, column.target)
                         .map_err(locate)?;
                 }
+                column.target.render(cell.view, encoding, line).map_err(locate)?;
                 // A captured time is what its database held.
                 if !is_event {
-                    fields.review(cell, column.target, encoding.field);
+                    fields.review(cell, column.target, encoding.field, &line[start..]);
                 }
-                column.target.render(cell.view, encoding, line).map_err(locate)?;
             }
             escape(line, start);
             line.push_str(if is_null { "\\N\t" } else { "\t" });
