@@ -273,6 +273,38 @@ fn trimming_a_topic_frees_the_disk_of_a_full_follower() {
 }
 
 #[test]
+#[ignore = "full"]
+fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
+    let (disk, options) = (SmallDisk::mount(), OttlaOptions::default());
+    let mut cluster = OttlaCluster::start_each(&[disk.broker(), options.clone(), options]);
+    let min_isr =
+        |count| format!("configs --alter --topic t --add-config min.insync.replicas={count}");
+    create(&mut cluster, "t", "1:3");
+    run(&mut cluster, &min_isr(2));
+    write(cluster.node(1), 8, 500_000, -1);
+    cluster.node(3).stop();
+    cluster.wait_for_isr("t", 1);
+    write(cluster.node(1), 1, 10, 1);
+    // The next leader epoch begins above the high watermark, so clients get no latest offset.
+    cluster.node(1).stop();
+    cluster.start_again(&[1]);
+    write(cluster.node(1), 1, 10, 1);
+    let bootstrap = cluster.node(1).bootstrap();
+    let said = |words: &str| command_output(words, &bootstrap);
+    wait_for_line("Would delete 8 records", || said("trim t --before 0s --dry-run"));
+    assert!(run(&mut cluster, "trim t --before 1d").starts_with("Deleted 0 records"));
+    assert!(run(&mut cluster, "trim t --offset 2").starts_with("Deleted 2 records"));
+
+    disk.fill();
+    wait_for_line("refuses records for t-0", || said("cluster status"));
+    let refusal = said("trim t --before 0s");
+    assert!(refusal.contains("was not trimmed") && refusal.contains(&min_isr(1)), "{refusal}");
+    run(&mut cluster, &min_isr(1));
+    wait_for_line("Deleted 8 records", || said("trim t --before 0s"));
+    write(cluster.node(1), 1, 10, -1);
+}
+
+#[test]
 #[ignore = "gate"]
 fn a_single_replica_accepts_acks_all_while_it_gains_another() {
     let mut cluster = OttlaCluster::start(3, &patient());

@@ -30,6 +30,7 @@ pub mod spelled;
 pub mod state;
 pub mod status;
 pub mod transactions;
+pub mod uncommitted;
 pub mod users;
 pub mod views;
 

@@ -1,6 +1,6 @@
 //! Tells how much disk space a trim or a size limit frees. Both delete only whole segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,9 +11,10 @@ use ottla_wire::base::Offset;
 use tokio::time::timeout;
 
 use crate::problems;
+use crate::uncommitted::UncommittedTails;
 
 /// How long to wait for a broker, which may be down without being fenced yet.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings that [`oversized_segments`] reads.
 pub(crate) const SIZE_KEYS: [&str; 3] = ["retention.bytes", "segment.bytes", "cleanup.policy"];
@@ -34,6 +35,8 @@ pub struct HelpfulTrim {
     pub start: Offset,
     /// The bytes that this frees on that disk.
     pub bytes: u64,
+    /// Whether the segment ends above the high watermark, so that it cannot be deleted yet.
+    pub is_uncommitted: bool,
 }
 
 impl TrimSpace {
@@ -77,15 +80,24 @@ impl TrimSpace {
     }
 
     /// If the trim frees nothing on the full disks, the one that frees their largest next segment.
-    pub fn helpful_trim(&self) -> Option<HelpfulTrim> {
+    /// Partitions in which that segment is committed come first.
+    pub fn helpful_trim(&self, tails: &UncommittedTails) -> Option<HelpfulTrim> {
         let full = || self.replicas.iter().filter(|(_, it)| it.is_disk_full);
         if full().any(|(_, it)| it.freed_bytes > 0) {
             return None;
         }
-        let trims = full().filter_map(|(partition, report)| {
-            report.next.map(|(start, bytes)| HelpfulTrim { partition: *partition, start, bytes })
+        let segments = || full().filter_map(|(partition, report)| Some((*partition, report.next?)));
+        let uncommitted = segments().filter(|(partition, (end, _))| {
+            tails.high_watermark(*partition).is_some_and(|committed| committed < *end)
         });
-        trims.max_by_key(|it| it.bytes)
+        let uncommitted = BTreeSet::from_iter(uncommitted.map(|(partition, _)| partition));
+        let trims = segments().map(|(partition, (start, bytes))| HelpfulTrim {
+            partition,
+            start,
+            bytes,
+            is_uncommitted: uncommitted.contains(&partition),
+        });
+        trims.max_by_key(|it| (!it.is_uncommitted, it.bytes))
     }
 }
 
@@ -123,12 +135,17 @@ mod tests {
 
     #[test]
     fn only_a_trim_that_frees_nothing_on_a_full_disk_needs_another() {
-        let helpful = |replicas| TrimSpace { replicas }.helpful_trim();
+        let helpful = |replicas| TrimSpace { replicas }.helpful_trim(&UncommittedTails::default());
         assert_eq!(helpful(vec![replica(0, 0, false)]), None);
         assert_eq!(helpful(vec![replica(0, 0, true), replica(1, 5, true)]), None);
         assert_eq!(
             helpful(vec![replica(0, 0, true), replica(1, 0, true), replica(2, 5, false)]),
-            Some(HelpfulTrim { partition: 1, start: Offset(70), bytes: 101 })
+            Some(HelpfulTrim {
+                partition: 1,
+                start: Offset(70),
+                bytes: 101,
+                is_uncommitted: false
+            })
         );
     }
 

@@ -8,6 +8,7 @@ use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_config::spelling::time_ms;
 use ottla_inspect::space::{HelpfulTrim, TrimSpace};
+use ottla_inspect::uncommitted::UncommittedTails;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
@@ -77,7 +78,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     block_on(async {
         let admin = given.admin()?;
         let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
-        let plan = plan(&admin, &partitions, offset, time).await?;
+        let tails = UncommittedTails::find(&admin, topic).await;
+        let plan = plan(&admin, &partitions, &tails, offset, time).await?;
         let count = plan.values().map(|(from, to)| to - from).sum::<i64>();
         let what = format!(
             "{} of {topic} ({})",
@@ -86,7 +88,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         );
         let starts = plan.iter().map(|(at, (_, to))| (at.partition, Offset(*to))).collect();
         let space = TrimSpace::measure(&admin, topic, &starts).await;
-        if let Some(helpful) = space.as_ref().and_then(TrimSpace::helpful_trim) {
+        if let Some(helpful) = space.as_ref().and_then(|it| it.helpful_trim(&tails)) {
             let advice = frees_nothing(topic, &helpful);
             if time.is_some() && count > 0 && !given.has("ignore") {
                 return Err(Stop::error(format!(
@@ -124,7 +126,15 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 fn frees_nothing(topic: &str, helpful: &HelpfulTrim) -> String {
-    let HelpfulTrim { partition, start, bytes } = helpful;
+    let HelpfulTrim { partition, start, bytes, is_uncommitted } = helpful;
+    if *is_uncommitted {
+        return format!(
+            "a disk is full, and this trim frees nothing on it, because the oldest segments end \
+             in records that too few in-sync replicas have. To commit those, run `ottla configs \
+             --alter --topic {topic} --add-config min.insync.replicas=1`, set the value back, and \
+             trim again"
+        );
+    }
     format!(
         "a disk is full, and this trim frees nothing on it, because only whole segments are \
          deleted. `ottla trim {topic} --partition {partition} --offset {start}` deletes more \
@@ -184,21 +194,32 @@ async fn delete(admin: &Admin, topic: &str, plan: &Plan) -> Result<(), Stop> {
 async fn plan(
     admin: &Admin,
     partitions: &[TopicPartition],
+    tails: &UncommittedTails,
     offset: Option<i64>,
     time: Option<i64>,
 ) -> Result<Plan, Stop> {
     let starts = kit::offsets(admin, partitions, OffsetSpec::Earliest).await?;
-    let ends = kit::offsets(admin, partitions, OffsetSpec::Latest).await?;
+    let (with_tail, others): (Vec<_>, Vec<_>) =
+        partitions.iter().cloned().partition(|at| tails.high_watermark(at.partition).is_some());
+    let mut ends = kit::offsets(admin, &others, OffsetSpec::Latest).await?;
+    for at in &with_tail {
+        ends.extend(tails.high_watermark(at.partition).map(|end| (at.clone(), end.0)));
+    }
     let last = ends.values().copied().max().unwrap_or(0);
     if let Some(offset) = offset.filter(|offset| *offset > last) {
         return Err(Stop::error(format!(
             "there is no offset {offset}: the highest log end offset is {last}"
         )));
     }
-    let since = match time {
-        Some(time) => kit::offsets(admin, partitions, OffsetSpec::At(time)).await?,
-        None => BTreeMap::new(),
-    };
+    let mut since = BTreeMap::new();
+    if let Some(time) = time {
+        since = kit::offsets(admin, &others, OffsetSpec::At(time)).await?;
+        for at in with_tail {
+            let found = tails.first_since(admin, &at, time).await;
+            let found = found.map_err(|error| Stop::error(format!("{at}: {error}")))?;
+            since.extend(found.map(|offset| (at, offset.0)));
+        }
+    }
     let places = partitions.iter().map(|at| {
         let of = |found: &BTreeMap<_, i64>| found.get(at).copied();
         let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
