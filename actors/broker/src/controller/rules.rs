@@ -78,8 +78,10 @@ pub(crate) fn overrides_on(
 
 fn refusal(code: ResponseError, error: &SettingError) -> ApiError {
     match error {
-        // For conflicting keys, Kafka's message has only the reason.
-        SettingError::Conflict { reason, .. } => ApiError::new(code, reason.clone()),
+        // For conflicting keys, Kafka's message has only the reason, which names them.
+        SettingError::Conflict { key, reason, .. } if reason.contains(key.as_str()) => {
+            ApiError::new(code, reason.clone())
+        }
         other => ApiError::new(code, other.to_string()),
     }
 }

@@ -196,8 +196,7 @@ fn walk(resource: &ConfigResource, keys: impl Iterator<Item = &'static Definitio
             let changed = match cluster.set(resource, key, text) {
                 Ok(changed) => changed,
                 Err(reason) => {
-                    let names_cause = reason.contains(key) || reason.contains(": ");
-                    assert!(names_cause || reason.contains(" is "), "{case}: {reason}");
+                    assert!(reason.contains(key), "{case}: {reason}");
                     continue;
                 }
             };
