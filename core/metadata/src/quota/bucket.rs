@@ -90,7 +90,8 @@ impl Bucket {
             let share_ms = rate.time_ms(amount).min(debt_ms) * sharers;
             // Equal shares would only keep a debt constant, so one that no pause pays for makes
             // them smaller.
-            let unpaid_ms = debt_ms - share_ms.max(rate.time_ms(self.owed));
+            let own_ms = f64::from(member.pause_ms(self.at_ms)) + share_ms;
+            let unpaid_ms = debt_ms - own_ms.max(rate.time_ms(self.owed));
             let excess = unpaid_ms / (rate.max_debt_seconds * 1_000.0);
             let start_ms = member.until_ms.max(self.at_ms as f64);
             self.pause(member, start_ms + share_ms * (1.0 + excess.clamp(0.0, 1.0)), amount);

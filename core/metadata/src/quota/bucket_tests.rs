@@ -132,3 +132,10 @@ fn a_new_connection_waits_once_and_a_small_request_pauses_only_briefly() {
     assert!(bucket.on_ask(2_000, RATE, &mut small));
     assert_eq!(bucket.on_use(2_000, RATE, &mut small, 100.0), 2);
 }
+
+#[test]
+fn the_only_member_pauses_for_exactly_its_debt() {
+    let (mut bucket, mut member) = (Bucket::default(), Member::default());
+    let pauses = [150_000.0; 2].map(|amount| bucket.on_use(0, RATE, &mut member, amount));
+    assert_eq!(pauses, [500, 2_000]);
+}
