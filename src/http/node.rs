@@ -66,6 +66,10 @@ impl Node for EngineNode {
         self.gateway.log_failed_login(peer, reason);
     }
 
+    fn node_with_other_groups_claim(&self) -> Option<i32> {
+        self.gateway.node_with_other_groups_claim()
+    }
+
     fn session_secret(&self) -> Option<Secret> {
         self.gateway.session_secret()
     }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::error::{ApiError, ApiResult};
 use crate::node::{Identity, Node, User};
-use crate::oidc::{OidcOptions, Provider, session_cookie, validate_session};
+use crate::oidc::{OidcOptions, Provider, check_groups, session_cookie, validate_session};
 use crate::origin::header;
 
 /// How long a successful check is remembered, because hashing a password takes milliseconds.
@@ -81,7 +81,7 @@ impl Logins {
         };
         let log = |error: &ApiError| node.log_failed_login(peer(request), &error.message);
         let verified = match session.inspect_err(log)? {
-            Some(verified) => verified,
+            Some(verified) => check_groups(&**node, verified).inspect_err(log)?,
             None => self.verify(node, request, parse(credentials).ok_or_else(malformed)?).await?,
         };
         let (principal, mut recent) = (verified.principal(), self.recent.lock());
@@ -103,7 +103,8 @@ impl Logins {
             && provider.rules().is_access_token(token.expose())
         {
             let log = |error: &ApiError| node.log_failed_login(peer(request), &error.message);
-            return provider.validate_access_token(token.expose()).await.inspect_err(log);
+            let login = provider.validate_access_token(token.expose()).await;
+            return login.and_then(|login| check_groups(&**node, login)).inspect_err(log);
         }
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         let (node, peer, began) = (Arc::clone(node), peer(request), Instant::now());

@@ -50,6 +50,10 @@ pub trait Node: Send + Sync + 'static {
     fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified>;
     /// Logs a failed single sign-on, if the node offers that.
     fn log_failed_login(&self, _peer: SocketAddr, _reason: &str) {}
+    /// The id of a node that takes people's groups from a claim that this one does not read.
+    fn node_with_other_groups_claim(&self) -> Option<i32> {
+        None
+    }
     /// The key with which all nodes sign sessions of single sign-on, if there is one yet.
     fn session_secret(&self) -> Option<Secret> {
         None

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 
 use super::{Broker, StartError, listen};
 use crate::access::Attempt;
-use crate::login::{ConnectionLogin, uses_sasl};
+use crate::login::{ConnectionLogin, groups_claim, uses_sasl};
 use crate::node::Node;
 use crate::protocol::SecurityProtocol;
 use crate::tls::{Tls, watch_during_start};
@@ -158,6 +158,13 @@ impl Gateway {
         // Without SASL, the anonymous user has the rights of all Kafka clients and of the nodes.
         let has_sasl = login_listener(&node.settings).is_some();
         (has_sasl || !verified.principal().is_anonymous()).then_some(verified)
+    }
+
+    /// The id of a node that takes people's groups from a claim that this one does not read.
+    #[must_use]
+    pub fn node_with_other_groups_claim(&self) -> Option<i32> {
+        let node = self.0.upgrade()?;
+        groups_claim::node_with_another(&node.settings, &node.image.load()).map(|id| id.0)
     }
 
     /// The key that signs sessions of single sign-on, if the cluster has one.

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::{bucket, loss};
 use crate::controller::ControllerError;
+use crate::login::groups_claim;
 use crate::node::Node;
 
 /// How long a merge may delay the start. It goes on afterwards, with its partition offline.
@@ -129,6 +130,7 @@ fn registration(node: &Node, last_run: LastRun) -> RegisterBrokerRecord {
         features.extend([cluster.token.feature(), session_feature(cluster.session_ms())]);
     }
     features.extend(ottla_balancer::Config::features(&node.settings));
+    features.extend(groups_claim::feature(&node.settings));
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,

@@ -9,6 +9,7 @@
 
 mod failures;
 mod frames;
+pub(crate) mod groups_claim;
 mod keys;
 mod load;
 

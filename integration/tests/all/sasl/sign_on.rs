@@ -155,13 +155,17 @@ fn groups_count_up_to_their_limit_for_people_and_for_access_tokens() {
 }
 
 #[test]
-fn a_mistyped_groups_claim_is_reported_by_the_log_and_by_doctor() {
+fn a_node_with_a_mistyped_or_missing_groups_claim_refuses_and_is_reported() {
     let provider = Provider::start(None);
-    let options = ["groups", "group"]
+    let options = ["groups", "group", ""]
         .map(|claim| plain_broker(&provider).set("ottla.http.oidc.groups.claim", claim));
     let mut cluster = OttlaCluster::start_each(&options);
+    sign_in(&cluster.node(1).http(), &provider, 1).ok();
+    for id in [2, 3] {
+        let refused = sign_in(&cluster.node(id).http(), &provider, 1);
+        assert!(refused.status == 401 && refused.body.contains("and node 1 need"), "{refused:?}");
+    }
     let http = cluster.node(2).http();
-    sign_in(&http, &provider, 1).ok();
     let is_logged = || cluster.node(2).log().contains("has sent no groups").then_some(());
     wait_for("the warning", LIMIT, is_logged);
     wait_for("the finding", LIMIT, || {

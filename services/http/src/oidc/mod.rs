@@ -159,7 +159,7 @@ async fn start_session(
              person has groups, check ottla.http.oidc.groups.claim and ottla.http.oidc.scope"
         );
     }
-    let login = Verified { groups: groups.unwrap_or_default(), ..login };
+    let login = check_groups(node, Verified { groups: groups.unwrap_or_default(), ..login })?;
     let value = new_session(node, provider, &sign_in, &tokens.id, &login).await?;
     let mut response = HttpResponse::Ok();
     for cookie in sign_in_cookies(node, request, &value, login.lifetime_ms / 1000)? {
@@ -168,6 +168,17 @@ async fn start_session(
     response.append_header((SET_COOKIE, set_cookie(request, &seed_cookie(node), "", 0)));
     audit_sign_in(&login.principal(), request);
     Ok(response.json(Session::new(state, Some(login.principal()))))
+}
+
+/// Refuses a login without groups if another node might have found some, whose Deny would apply.
+pub(crate) fn check_groups(node: &dyn Node, login: Verified) -> ApiResult<Verified> {
+    match node.node_with_other_groups_claim() {
+        Some(other) if login.groups.is_empty() => Err(refusal(format!(
+            "your groups are unknown here: this node and node {other} need the same \
+             ottla.http.oidc.groups.claim"
+        ))),
+        _ => Ok(login),
+    }
 }
 
 fn sign_in<'a>(node: &'a dyn Node, seed: &'a str) -> SignIn<'a> {
