@@ -236,9 +236,10 @@ impl StorageActor {
             return;
         }
         let is_disk_full = self.is_disk_full();
-        // On a full disk, skip the deletion delay. Readers already have their files open, so only
-        // the chance to undo a mistaken deletion is lost.
-        let due = if is_disk_full { Tick { monotonic_ms: u64::MAX, ..now } } else { now };
+        // While a producer or a copy waits for space, skip the deletion delay. Readers already have
+        // their files open, so only the chance to undo a mistaken deletion is lost.
+        let needs_space = is_disk_full || self.dir.paused_copy().is_some();
+        let due = if needs_space { Tick { monotonic_ms: u64::MAX, ..now } } else { now };
         let log_dir = Arc::clone(self.dir.log_dir());
         let slots = &mut self.slots;
         let mut deletions = Vec::new();
