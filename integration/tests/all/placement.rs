@@ -71,7 +71,8 @@ fn a_copy_that_does_not_fit_is_refused_or_paused_and_makes_way_for_producers() {
     write(cluster.node(2), "small", 0, 1);
     assert!(!cluster.node(2).log().contains("rejecting records"));
     assert_says(&first, "doctor", "has no room to finish copying 1 partition (large-0)");
-    write(cluster.node(2), "small", 0, 20);
+    // The copy pauses up to one fetch short of the limit, which is half of this disk.
+    write(cluster.node(2), "small", 0, 40);
     wait_for_line("cancelled the reassignment", || cluster.node(2).log());
     assert_eq!(read_all(&mut connect(cluster.node(1)), "large", 0).len(), 70);
 }
