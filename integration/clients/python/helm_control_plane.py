@@ -62,7 +62,8 @@ def start_control_plane() -> None:
     assert kubectl("config set-context test --cluster=test --user=test")
     assert kubectl("config use-context test")
     label = "label namespace default pod-security.kubernetes.io/enforce=restricted"
-    wait_for("the API server", lambda: kubectl(label))
+    # The controller manager exits unless the API server is healthy within ten seconds.
+    wait_for("the API server", lambda: kubectl("get --raw /healthz") and kubectl(label))
     spawn(
         "kube-controller-manager --kubeconfig=.kube/config --leader-elect=false --secure-port=0"
         " --controllers=statefulset,disruption,serviceaccount,garbagecollector,job,pvc-protection"
