@@ -16,7 +16,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::check::recovery;
+use crate::check::{availability, recovery};
 use crate::machine::Shutdown;
 use crate::net::{CLIENTS, HostId};
 use crate::plan::ALL_MACHINES;
@@ -83,6 +83,29 @@ fn an_admin_client_finds_the_controller_again_after_its_broker_has_died() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn a_kill_just_after_a_power_loss_is_not_taken_for_another() {
+    let result = on_simulation_thread(1, async || {
+        let cluster = Cluster::new(1, &tests::options(&[], &[Workload::Transactions]), &[]);
+        cluster.start().await?;
+        cluster.clients.create_topics().await?;
+        cluster.clients.commit_with_each_id().await?;
+        let restart = async |how| {
+            let mut machine = cluster.hold(1).await;
+            machine.shut_down(how).await;
+            machine.boot().await
+        };
+        restart(Shutdown::Power).await?;
+        let first_id = availability::current_image(&cluster).min_unrotated_producer_id();
+        assert!(first_id.0 > 0, "the power loss rotates the producer ids");
+        restart(Shutdown::Kill).await?;
+        let result = availability::check_producer_ids(&cluster, first_id);
+        cluster.kill().await;
+        result
+    });
+    assert_eq!(result, Ok(Ok(())));
 }
 
 async fn wait_for_recovery(cluster: &Cluster) -> Result<(), String> {

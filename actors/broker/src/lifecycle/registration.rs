@@ -67,7 +67,20 @@ impl LastRun {
 async fn report(node: &Node, last_run: LastRun, losses: LossReport) -> Result<(), ControllerError> {
     node.controller.register_broker(registration(node, last_run), losses).await?;
     node.storage.dirs().iter().for_each(|dir| dir.log_dir().progress().on_reported());
+    record_recovery(node).await;
     Ok(())
+}
+
+/// Writes the checkpoints after a power loss, and with them the new boot id. Until then, the start
+/// after a kill would report the same power loss again.
+async fn record_recovery(node: &Node) {
+    let online = node.storage.dirs().iter().filter(|dir| dir.is_online());
+    for dir in online.filter(|dir| dir.log_dir().lost_power()) {
+        let dir = Arc::clone(dir.log_dir());
+        if let Ok(Err(error)) = blocking(move || dir.write_checkpoints()).await {
+            tracing::warn!(%error, "cannot record that this log directory is recovered");
+        }
+    }
 }
 
 /// Waits for a single broker's merges, so that its first clients find every partition online.

@@ -50,6 +50,10 @@ impl StorageActor {
                 let bounds =
                     log.bounds(self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, &name));
                 let unstable = log.unstable_offsets(Some(bounds.high_watermark));
+                if self.dir.log_dir().lost_power() {
+                    // The directory counts as recovered only once it has every log's checkpoints.
+                    self.dir.log_dir().update_log_checkpoints(log.log());
+                }
                 let partition = Arc::clone(&attach.partition);
                 let high_watermark = Arc::clone(&attach.high_watermark);
                 let mut slot =
