@@ -63,8 +63,8 @@ const HONOURED: &[Definition] = &[
     key(
         "ottla.remote.upload.memory.bytes",
         Kind::Long,
-        "The most memory for uploads in flight, of 16 MiB each. If it is not set, it grows with the \
-         backlog, to a sixteenth of the machine's memory or 1 GiB.",
+        "The most memory for uploads in flight, of 16 MiB each. If it is not set, it grows with \
+         the backlog, to a sixteenth of the machine's memory or 1 GiB.",
     )
     .default("33554432")
     .at_least(16_777_216),

@@ -70,7 +70,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    /// Uploads a backlog, and returns the largest window. `request_ms` is given the packs in flight.
+    /// Uploads a backlog, and returns the largest window. `request_ms` gets the packs in flight.
     fn upload(window: &mut UploadWindow, request_ms: fn(u64) -> u64) -> usize {
         let (mut age, mut largest) = (Duration::ZERO, 0);
         for _ in 0..50 {

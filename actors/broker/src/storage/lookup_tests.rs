@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use actix::{Context, Handler, Message};
 use futures_util::future::join_all;
 use ottla_log::partition::Isolation;
 use ottla_log::storage::{Disk, DiskCall, DiskLayer, LogConfig, ScratchDisk};
-use ottla_runtime::{ReplyPort, now};
+use ottla_runtime::{ReplyPort, now, tell};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression};
 
@@ -16,7 +17,7 @@ use super::MAX_STEPS;
 use crate::partition::PartitionSpec;
 use crate::partition::messages::ListOffset;
 use crate::partition::testing::{Rig, spec, until};
-use crate::storage::StorageOptions;
+use crate::storage::StorageActor;
 
 /// More than a step of a lookup or of retention covers.
 const SEGMENTS: i64 = 70;
@@ -42,6 +43,19 @@ impl DiskLayer for CountingDisk {
             count.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
+    }
+}
+
+/// Sent by a test to the storage actor: make the retention check due.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct CheckRetention;
+
+impl Handler<CheckRetention> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, _: CheckRetention, _: &mut Context<Self>) {
+        self.sweep.begin(now(), 0);
     }
 }
 
@@ -106,9 +120,10 @@ async fn one_retention_check_deletes_all_expired_segments_on_workers() {
     let dir = tempfile::tempdir().expect("a directory");
     write_logs(dir.path(), 1).await;
     let disk = Arc::new(CountingDisk::default());
-    let options = StorageOptions { initial_delay_ms: 0, ..StorageOptions::default() };
-    let rig = Rig::with(disk.clone(), dir.path(), options);
+    let rig = Rig::on(disk.clone(), dir.path());
     rig.open(spec_of(0, 1_000)).await;
+    let core = rig.supervisor.cores().core_of(&TopicPartition::new("t", 0));
+    tell(&*rig.storage.dirs()[0].storage(core).expect("running"), CheckRetention);
     until(async || offset_at(&rig, 0, -2).await == Some(SEGMENTS)).await;
     assert_eq!(disk.on_cores.load(Ordering::Relaxed), 0);
     assert!(rig.close().await);
