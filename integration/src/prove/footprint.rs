@@ -18,30 +18,26 @@ pub fn binary_size() -> Finding {
     Finding::new("size of the binary", mebibytes(bytes), Limit::Below(40.0), "MiB")
 }
 
-/// Measures an idle broker: startup time (the median of five starts) and resident memory. A debug
-/// build is judged without its code, of which the kernel maps between 35 and 55 MiB, depending on
-/// how the file got into the page cache.
+/// Measures an idle broker: startup time (the median of five starts) and anonymous memory. The
+/// resident size also counts the mapped code, which depends on the build and on how the file got
+/// into the page cache.
 pub fn idle() -> Vec<Finding> {
     let mut ready: Vec<f64> = Vec::new();
-    let mut resident = 0;
-    let (what, most, measure): (_, _, fn(&OttlaProcess) -> u64) = match cfg!(debug_assertions) {
-        true => ("resident without code, idle", 15.0, OttlaProcess::anonymous_bytes),
-        false => ("resident, idle", 30.0, OttlaProcess::resident_bytes),
-    };
+    let mut anonymous = 0;
     for _ in 0..5 {
         let broker = OttlaProcess::with_defaults();
         ready.push(broker.ready_after().as_secs_f64() * 1000.0);
-        resident = resident.max(measure(&broker));
+        anonymous = anonymous.max(broker.anonymous_bytes());
     }
     ready.sort_by(f64::total_cmp);
     vec![
         Finding::new("ready after its start", ready[ready.len() / 2], Limit::Below(100.0), "ms"),
-        Finding::new(what, mebibytes(resident), Limit::Below(most), "MiB"),
+        Finding::new("anonymous memory, idle", mebibytes(anonymous), Limit::Below(15.0), "MiB"),
     ]
 }
 
-/// Measures resident memory with `partitions` partitions of one record each and `connections` idle
-/// connections.
+/// Measures anonymous memory with `partitions` partitions of one record each and `connections`
+/// idle connections.
 pub fn memory_at_scale(partitions: i32, connections: usize) -> Finding {
     raise_file_limit();
     let broker = OttlaOptions::default().start();
@@ -53,8 +49,8 @@ pub fn memory_at_scale(partitions: i32, connections: usize) -> Finding {
         assert_eq!(client.produced().expect("an answer").error, 0, "partition {partition}");
     }
     let idle: Vec<TcpStream> = (0..connections).map(|_| idle_connection(broker.port())).collect();
-    let what = format!("resident with {partitions} partitions, {} connections", idle.len());
-    Finding::new(what, mebibytes(broker.resident_bytes()), Limit::Below(200.0), "MiB")
+    let what = format!("anonymous with {partitions} partitions, {} connections", idle.len());
+    Finding::new(what, mebibytes(broker.anonymous_bytes()), Limit::Below(145.0), "MiB")
 }
 
 /// Opens a connection that sends ApiVersions, as every client does, and then stays idle.

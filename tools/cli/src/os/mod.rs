@@ -11,9 +11,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) use imp::{
-    NOT_A_BROKER, ProcessHandle, announce, process_ids, program_name, release_code_pages,
-};
+pub(crate) use imp::{NOT_A_BROKER, ProcessHandle, announce, process_ids, program_name};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};

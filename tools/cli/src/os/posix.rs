@@ -36,8 +36,6 @@ const MAX_DESCRIPTION_BYTES: u64 = 16 << 20;
 /// The descriptors that are tried even if `/dev/fd` does not list them.
 const LOW_DESCRIPTORS: RawFd = 256;
 
-pub(crate) fn release_code_pages() {}
-
 /// The directory of this user's sockets. It ignores TMPDIR, which differs between a service and a
 /// shell, and may be too long for a socket's address.
 fn socket_dir() -> io::Result<PathBuf> {

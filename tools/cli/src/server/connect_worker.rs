@@ -141,7 +141,6 @@ impl WorkerFile<'_> {
         if let Some(path) = &port_file {
             write_port_file(path, &format!("HTTP {address}\n")).map_err(Stop::error)?;
         }
-        crate::os::release_code_pages();
         if let Some(tls) = tls {
             tls.watch().await;
         }

@@ -227,9 +227,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         begun.elapsed().as_millis()
     );
     logging::set_serving(true);
-    crate::os::release_code_pages();
-    // Write the port file last: a process that waits for it may immediately read the broker's log
-    // or measure its memory.
+    // Write the port file last: a process that waits for it may immediately read the broker's log.
     if let Some(path) = &arguments.port_file {
         let line = |one: &Arc<Listener>| format!("{} {}\n", one.name, host_and_port(one));
         write_port_file(path, &engine.listeners().iter().map(line).collect::<String>())?;

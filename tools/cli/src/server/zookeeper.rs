@@ -100,7 +100,6 @@ async fn serve(config: Config, port_file: Option<PathBuf>, begun: Instant) -> Re
     if let Some(path) = &port_file {
         write_port_file(path, &format!("ZOOKEEPER {address}\n")).map_err(failed)?;
     }
-    crate::os::release_code_pages();
     let failure = tokio::select! {
         _ = signals.next() => None,
         why = server.failure() => Some(why),
