@@ -13,6 +13,15 @@ env:
   CARGO_INCREMENTAL: "0"
 
 jobs:
+  lint:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install
+      - run: cargo fmt --all -- --check
+      - run: .ci/lint-rust
+
   test:
     strategy:
       fail-fast: false
@@ -28,7 +37,7 @@ jobs:
   # Each processor builds its own packages, so that both binaries are profile-guided.
   packages:
     if: github.ref_type == 'tag'
-    needs: test
+    needs: [lint, test]
     strategy:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -38,6 +47,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install
       - run: sudo apt-get update && sudo apt-get install --yes kcat
+      - run: micromamba create --yes --channel conda-forge --prefix "$PWD/.tools" cargo-deny=0.19.0
       - run: release/build
       - run: release/try
       - run: release/build-image target/dist/ottla-*-linux.tar.gz
