@@ -61,8 +61,9 @@ pub(super) async fn check(admin: &Admin, topics: &[MetadataResponseTopic], secti
         suspects = lasting;
     }
     for (((topic, index), _), _, what) in suspects.into_iter().take(MAX_LISTED) {
-        let advice = "consumers may read other records after a change of the leader: move the \
-                      wrong replica to another broker, which copies the leader's log";
+        let advice = "consumers may read other records after a change of the leader: compare them \
+                      with `ottla replica-verification --once`, and have the wrong one copied \
+                      again as the manual says under \"Verify replicas\"";
         section.add(Severity::Warning, format!("{topic}-{index}"), what, advice);
     }
     if unlisted > 0 {
