@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_wire::base::{BrokerId, HashMap, TopicName, TopicPartition};
+use ottla_wire::base::{Backoff, BrokerId, HashMap, TopicName, TopicPartition};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -323,9 +323,10 @@ impl Cluster {
                 Ok(connection)
             }
             Err(error) => {
-                let factor = 1_u32.checked_shl(slot.failures).unwrap_or(u32::MAX);
-                let wait = self.config.reconnect_backoff.saturating_mul(factor);
-                slot.retry_at = Some(Instant::now() + wait.min(self.config.reconnect_backoff_max));
+                let (initial, max) =
+                    (self.config.reconnect_backoff, self.config.reconnect_backoff_max);
+                slot.retry_at =
+                    Some(Instant::now() + Backoff { initial, max }.delay(slot.failures + 1));
                 slot.failures = slot.failures.saturating_add(1).min(16);
                 Err(error)
             }

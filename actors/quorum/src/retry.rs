@@ -7,14 +7,12 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_log::storage::StorageError;
 use ottla_runtime::{BlockingError, watch};
+use ottla_wire::base::Backoff;
 
-/// The first backoff; it doubles with each retry, up to [`MAX_BACKOFF`].
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::from_millis(100, 60_000);
 
 /// Awaits work on a worker thread and merges its two kinds of error.
 pub(super) async fn flatten<T>(
@@ -79,11 +77,11 @@ impl Retrier {
         is_retriable: impl Fn(&E) -> bool,
         mut work: impl FnMut() -> F,
     ) -> Result<T, E> {
-        let mut backoff = FIRST_BACKOFF;
+        let mut failures = 0_u32;
         loop {
             let error = match work().await {
                 Ok(value) => {
-                    if backoff > FIRST_BACKOFF {
+                    if failures > 0 {
                         tracing::info!("metadata log: managed to {action} after retrying");
                     }
                     return Ok(value);
@@ -91,12 +89,12 @@ impl Retrier {
                 Err(error) if is_retriable(&error) => error,
                 Err(error) => return Err(error),
             };
-            let pause_ms = u64::try_from(backoff.as_millis()).unwrap_or(u64::MAX);
+            failures = failures.saturating_add(1);
+            let pause_ms = BACKOFF.delay_ms(failures);
             tracing::warn!(%error, pause_ms, "metadata log: cannot {action}, retrying");
-            if tokio::time::timeout(backoff, self.stopped()).await.is_ok() {
+            if tokio::time::timeout(BACKOFF.delay(failures), self.stopped()).await.is_ok() {
                 return Err(error);
             }
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use ottla_wire::base::{FairQueue, GrantId, HashMap};
+use ottla_wire::base::{FairQueue, GrantId, HashMap, LogLimit};
 use parking_lot::Mutex;
 
 use super::Cores;
@@ -47,8 +47,7 @@ pub enum Purpose {
 pub struct MemoryBudget {
     pool: Arc<Pool>,
     shards: [Arc<Shard>; Cores::SHARDS],
-    /// The time of the last low-memory warning.
-    last_warned_ms: AtomicU64,
+    warnings: LogLimit<WARN_INTERVAL_MS>,
 }
 
 /// The part of the budget that all threads share.
@@ -112,7 +111,7 @@ impl MemoryBudget {
         });
         let shard = |_| Arc::new(Shard { used: AtomicU64::new(0), pool: Arc::clone(&pool) });
         let shards = std::array::from_fn(shard);
-        Arc::new(Self { pool, shards, last_warned_ms: AtomicU64::new(0) })
+        Arc::new(Self { pool, shards, warnings: LogLimit::default() })
     }
 
     /// The bytes currently in use. This reads every shard, so it is not for each request.
@@ -150,14 +149,7 @@ impl MemoryBudget {
     /// Whether to log a low-memory warning now; rate-limited.
     #[must_use]
     pub fn should_warn(&self, now_ms: u64) -> bool {
-        let last_warned = self.last_warned_ms.load(Ordering::Relaxed);
-        let is_due = last_warned == 0 || now_ms.saturating_sub(last_warned) >= WARN_INTERVAL_MS;
-        let now_ms = now_ms.max(1);
-        is_due
-            && self
-                .last_warned_ms
-                .compare_exchange(last_warned, now_ms, Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok()
+        self.warnings.allows(now_ms)
     }
 
     /// Returns a permit that reserves no bytes yet.

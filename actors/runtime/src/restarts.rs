@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use ottla_wire::base::Backoff;
+
 /// The restart limits of one supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
@@ -45,10 +47,10 @@ impl Restarts {
         if self.recent.len() >= policy.limit {
             return RestartDecision::FailPermanently;
         }
-        let doublings = u32::try_from(self.recent.len()).unwrap_or(u32::MAX).min(32);
         self.recent.push_back(now_ms);
-        let pause = policy.initial_backoff_ms.saturating_mul(1 << doublings);
-        RestartDecision::RestartAfter(pause.min(policy.max_backoff_ms))
+        let failures = u32::try_from(self.recent.len()).unwrap_or(u32::MAX);
+        let backoff = Backoff::from_millis(policy.initial_backoff_ms, policy.max_backoff_ms);
+        RestartDecision::RestartAfter(backoff.delay_ms(failures))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_metadata::MetadataImage;
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
+use ottla_wire::base::{Backoff, BrokerId, LeaderEpoch, TopicPartition};
 
 use crate::{Catalog, Changes, LogChange, LogKey};
 
@@ -12,8 +12,7 @@ use crate::{Catalog, Changes, LogChange, LogKey};
 pub const MAX_PAUSE: Duration = Duration::from_secs(8);
 /// The limit of a pause while the brokers answer quickly.
 const MIN_PAUSE_LIMIT: Duration = Duration::from_millis(500);
-const MIN_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::from_millis(250, 10_000);
 
 /// How a round has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +80,7 @@ impl Pacing {
         match ending {
             Ending::Complete => interval.saturating_sub(elapsed),
             Ending::Backlog => Duration::ZERO,
-            Ending::Failed => {
-                let factor = 2_u32.saturating_pow(self.incomplete_rounds.saturating_sub(1));
-                MIN_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF).min(interval)
-            }
+            Ending::Failed => BACKOFF.delay(self.incomplete_rounds).min(interval),
         }
     }
 }

@@ -92,10 +92,13 @@ fn failures_back_off_and_a_backlog_does_not() {
         pacing.delay(ending, hour, Duration::from_secs(1))
     };
     let delays: Vec<_> = (0..100).map(|_| delay_after(Ending::Failed)).collect();
-    assert_eq!([delays[0], delays[1], delays[99]], [MIN_BACKOFF, 2 * MIN_BACKOFF, MAX_BACKOFF]);
+    assert_eq!(
+        [delays[0], delays[1], delays[99]],
+        [BACKOFF.initial, 2 * BACKOFF.initial, BACKOFF.max]
+    );
     assert_eq!(delay_after(Ending::Backlog), Duration::ZERO);
     assert_eq!(delay_after(Ending::Complete), Duration::from_secs(3_599));
-    assert_eq!(delay_after(Ending::Failed), MIN_BACKOFF);
+    assert_eq!(delay_after(Ending::Failed), BACKOFF.initial);
 }
 
 #[test]

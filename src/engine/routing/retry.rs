@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use ottla_wire::base::Backoff;
 use tokio::time::Instant;
 
 /// The first backoff is short, because a new leader usually applies the metadata change within
 /// milliseconds of this node.
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::from_millis(5, 100);
 
 /// Longer timeouts are cut to this, so that adding one to an `Instant` cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -34,7 +34,7 @@ pub(super) fn is_leader_error(code: ResponseError) -> bool {
 
 /// The exponential backoff after `failures` earlier failures in a row.
 pub(super) fn backoff(failures: u32) -> Duration {
-    MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_BACKOFF)
+    BACKOFF.delay(failures.saturating_add(1))
 }
 
 /// The time at which `timeout` ends.

@@ -9,7 +9,7 @@ use ottla_bridge::{
 };
 use ottla_client::Transport;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
-use ottla_runtime::{sleep, timeout};
+use ottla_runtime::{monotonic_ms, sleep, timeout};
 use ottla_wire::base::BrokerId;
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ impl Search<'_> {
         session: &mut Option<Session>,
         started: Instant,
     ) -> Result<Discovered, StartError> {
-        let (mut log, zookeeper) = (WaitLog::default(), &self.settings.connect);
+        let (log, zookeeper) = (WaitLog::default(), &self.settings.connect);
         let patience = Duration::from_millis(self.settings.connection_timeout_ms);
         // Once a server has answered, the znodes may name a cluster. Kafka's logs have one.
         let mut may_give_up = Ensemble::is_loopback(zookeeper) && self.kafka.is_none();
@@ -103,7 +103,7 @@ impl Search<'_> {
                 Err(error) => format!("waiting for ZooKeeper at {zookeeper}: {error}"),
             };
             self.progress.set(&reason);
-            if started.elapsed() >= QUIET && log.is_due() {
+            if started.elapsed() >= QUIET && log.allows(monotonic_ms()) {
                 tracing::warn!("{reason}");
             }
             sleep(BACKOFF).await;
@@ -199,7 +199,7 @@ pub(super) async fn generate_id(
     check_supported(settings, false)?;
     let (ensemble, zookeeper) =
         (crate::zookeeper::ensemble(settings, transport), &settings.connect);
-    let (started, mut log) = (Instant::now(), WaitLog::default());
+    let (started, log) = (Instant::now(), WaitLog::default());
     let patience = Duration::from_millis(settings.connection_timeout_ms);
     loop {
         let generated = async {
@@ -213,7 +213,7 @@ pub(super) async fn generate_id(
             Ok(id) => return Ok(Some(id)),
             Err(ZkError::Rejected(reason)) => return Err(rejected(settings, reason)),
             Err(ZkError::Unreachable) if may_give_up => return Ok(None),
-            Err(error) if started.elapsed() >= QUIET && log.is_due() => {
+            Err(error) if started.elapsed() >= QUIET && log.allows(monotonic_ms()) => {
                 tracing::warn!("waiting for ZooKeeper at {zookeeper}: {error}");
             }
             Err(_) => {}

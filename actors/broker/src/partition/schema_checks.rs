@@ -9,6 +9,7 @@ use std::sync::Arc;
 use actix::{AsyncContext, Context, Handler, Message};
 use ottla_log::partition::PartitionError;
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
+use ottla_wire::base::LogLimit;
 
 use super::messages::Append;
 use super::{PartitionActor, Refusable};
@@ -23,12 +24,12 @@ pub(super) struct SchemaChecks {
     validation: Arc<Validation>,
     /// The appends that are being checked, followed by those that wait.
     held: Vec<Append>,
-    next_log_ms: u64,
+    warnings: LogLimit<LOG_INTERVAL_MS>,
 }
 
 impl SchemaChecks {
     pub(super) fn new(validation: Arc<Validation>, is_on: bool) -> Self {
-        Self { is_on, validation, held: Vec::new(), next_log_ms: 0 }
+        Self { is_on, validation, held: Vec::new(), warnings: LogLimit::default() }
     }
 
     pub(super) fn holds_appends(&self) -> bool {
@@ -70,8 +71,7 @@ impl PartitionActor {
 
     fn reject(&mut self, msg: Append, Refusal { code, message, records, .. }: Refusal) {
         // Several clients do not show the reason.
-        if monotonic_ms() >= self.schema_checks.next_log_ms {
-            self.schema_checks.next_log_ms = monotonic_ms() + LOG_INTERVAL_MS;
+        if self.schema_checks.warnings.allows(monotonic_ms()) {
             let partition = &self.cell.spec.load().partition;
             tracing::warn!(%partition, reason = message, "schema validation rejected a batch");
         }

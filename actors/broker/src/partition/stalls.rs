@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_metadata::reports::ReportedStall;
 use ottla_runtime::monotonic_ms;
+use ottla_wire::base::LogLimit;
 use parking_lot::Mutex;
 
 /// How often the warning about a lasting stall is repeated.
@@ -46,7 +47,7 @@ impl BucketTask {
 
 struct Stall {
     what: String,
-    warn_at_ms: u64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
 }
 
 /// The stalled tasks of one broker.
@@ -64,12 +65,11 @@ impl Stalls {
             }
             return;
         };
-        let mut warn_at_ms = earlier.map_or(0, |it| it.warn_at_ms);
-        if monotonic_ms() >= warn_at_ms {
+        let warnings = earlier.map(|it| it.warnings).unwrap_or_default();
+        if warnings.allows(monotonic_ms()) {
             tracing::warn!(?task, advice = task.advice(), "{what}");
-            warn_at_ms = monotonic_ms() + WARNING_INTERVAL_MS;
         }
-        stalls.insert(task, Stall { what, warn_at_ms });
+        stalls.insert(task, Stall { what, warnings });
     }
 
     /// Forgets the tasks that only the coordinator of the rounds has.

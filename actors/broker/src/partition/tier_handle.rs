@@ -11,7 +11,7 @@ use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_metadata::reports::ReportedStall;
 use ottla_metadata::{TieredChange, TieredRange};
 use ottla_runtime::{OfferError, ReplyPort, monotonic_ms, offer_to};
-use ottla_wire::base::{LeaderEpoch, TopicName, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, LogLimit, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
 use super::messages::{ListOffsetReply, Read};
@@ -93,7 +93,7 @@ pub(crate) struct TierHandle {
     read_bytes: AtomicU64,
     read_errors: AtomicU64,
     usage: ArcSwap<Vec<TierUsage>>,
-    warn_at_ms: AtomicU64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
     failed_read: Mutex<Option<FailedRead>>,
     pub(crate) stalls: Stalls,
 }
@@ -137,8 +137,7 @@ impl TierHandle {
         let failed =
             FailedRead { partition: partition.clone(), error: error.to_string(), at_ms: now_ms };
         *self.failed_read.lock() = Some(failed);
-        if now_ms >= self.warn_at_ms.load(Ordering::Relaxed) {
-            self.warn_at_ms.store(now_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
+        if self.warnings.allows(now_ms) {
             tracing::warn!(%partition, %error, "cannot read from tiered storage");
         }
     }

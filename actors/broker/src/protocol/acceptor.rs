@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::prelude::*;
 use ottla_log::storage::ErrorClass;
 use ottla_runtime::{Cores, ExitNotice, ExitReason, monotonic_ms, sleep, tell};
+use ottla_wire::base::{Backoff, LogLimit};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::Interest;
@@ -25,9 +25,8 @@ use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
 use crate::os::accept;
 use crate::tls::ListenerTls;
 
-/// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The pause after a failed accept.
+const BACKOFF: Backoff = Backoff::from_millis(10, 1_000);
 
 /// The minimum interval between warnings that the connection limit is reached.
 const WARN_INTERVAL_MS: u64 = 60_000;
@@ -156,9 +155,9 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
     #[expect(deprecated, reason = "sound for a std listener, which keeps its file descriptor")]
     let socket = AsyncFd::with_interest(parts.socket.try_clone()?, Interest::READABLE)?;
     let listener = &*parts.listener.name;
-    let mut backoff = INITIAL_BACKOFF;
+    let mut failures = 0_u32;
     let mut in_a_row = 0;
-    let (mut warned_ms, mut rate) = (None, AcceptRate::default());
+    let (warnings, mut rate) = (LogLimit::<WARN_INTERVAL_MS>::default(), AcceptRate::default());
     loop {
         let mut accepting = pin!(socket.async_io(Interest::READABLE, accept));
         let accepted = poll_fn(|cx| {
@@ -170,7 +169,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
         });
         match accepted.await {
             Ok((stream, peer)) => {
-                backoff = INITIAL_BACKOFF;
+                failures = 0;
                 in_a_row += 1;
                 if fd_reserve::is_reserved(stream.as_fd()) {
                     // The socket got a file descriptor that is reserved for log files. Close it at
@@ -179,8 +178,8 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                     continue;
                 }
                 // The limits and counts may have changed while the acceptor was waiting.
-                if !parts.quotas.has_capacity(&parts.listener) {
-                    warn_limit_reached(parts, &mut warned_ms);
+                if !parts.quotas.has_capacity(&parts.listener) && warnings.allows(monotonic_ms()) {
+                    warn_limit_reached(parts);
                 }
                 parts.quotas.capacity_available(&parts.listener).await;
                 hand_over(parts, stream, peer, in_a_row > LOCAL_ACCEPT_BURST);
@@ -194,23 +193,18 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
             Err(error) => {
                 if ErrorClass::of(&error) == ErrorClass::Shortage {
                     fd_reserve::log_rejection(listener, Some(&error));
-                } else if backoff == INITIAL_BACKOFF {
+                } else if failures == 0 {
                     tracing::error!(listener, %error, "cannot accept connections, retrying");
                 }
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                failures = failures.saturating_add(1);
+                tokio::time::sleep(BACKOFF.delay(failures)).await;
             }
         }
     }
 }
 
-/// Logs a rate-limited warning that the connection limit is reached.
-fn warn_limit_reached(parts: &AcceptorParts, warned_ms: &mut Option<u64>) {
-    let now = monotonic_ms();
-    if warned_ms.is_some_and(|said| now < said + WARN_INTERVAL_MS) {
-        return;
-    }
-    *warned_ms = Some(now);
+/// Logs a warning that the connection limit is reached.
+fn warn_limit_reached(parts: &AcceptorParts) {
     let (listener, open) = (&*parts.listener.name, parts.quotas.open());
     let (peer, of_peer) = parts.quotas.busiest_peer().unzip();
     tracing::warn!(

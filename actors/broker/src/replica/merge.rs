@@ -19,7 +19,7 @@ use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::storage::TransactionInDoubt;
 use ottla_metadata::{EpochRange, MetadataImage, PendingMerge, TRANSACTION_STATE};
 use ottla_runtime::{ReplyPort, monotonic_ms, sleep};
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId};
+use ottla_wire::base::{Backoff, BrokerId, Bug, LeaderEpoch, Offset, TopicId};
 use ottla_wire::record::BatchIter;
 use tokio::sync::Semaphore;
 
@@ -32,8 +32,7 @@ use crate::partition::{Replicate, SALVAGE_REPLICA_ID};
 const FETCH_VERSION: i16 = 15;
 const FETCH_BYTES: u32 = 4 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const MIN_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 
 /// The number of partitions that fetch at a time, which bounds the memory for responses.
 const MAX_CONCURRENT: usize = 16;
@@ -102,7 +101,7 @@ impl Merger {
     /// `unclean.leader.election.enable` limits the wait.
     async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
-        let (mut deadline_ms, mut backoff) = (None, MIN_BACKOFF);
+        let (mut deadline_ms, mut failures) = (None, 0_u32);
         let mut doubts = Doubts { found: None, awaits_outcomes: merge.may_lack_aborts };
         while let Err(unavailable) = self.merge(&merge, &mut doubts).await {
             if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
@@ -119,8 +118,8 @@ impl Merger {
                     }
                 }
             }
-            sleep(backoff).await;
-            backoff = MAX_BACKOFF.min(2 * backoff);
+            failures = failures.saturating_add(1);
+            sleep(BACKOFF.delay(failures)).await;
         }
         merge
     }

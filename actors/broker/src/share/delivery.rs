@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_partition::{QueueStatistics, Scan, Wanted};
 use ottla_log::partition::{PartitionError, ReadView};
-use ottla_wire::base::{Offset, Tick};
+use ottla_wire::base::{LogLimit, Offset, Tick};
 
 use super::chunk::Chunk;
 use super::{Claim, Env, Event, Inspect, Outcomes, Queue, RETRY_MS, WARNING_INTERVAL_MS, demand};
@@ -24,7 +24,7 @@ pub(super) struct Reader {
     is_reading: bool,
     read_at_ms: u64,
     watch: Option<tokio::task::JoinHandle<()>>,
-    warn_at_ms: u64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
 }
 
 impl Drop for Reader {
@@ -62,9 +62,8 @@ impl Reader {
         self.watch = None;
     }
 
-    fn warn(&mut self, env: &Env, now: Tick, what: std::fmt::Arguments<'_>) {
-        if now.monotonic_ms >= self.warn_at_ms {
-            self.warn_at_ms = now.monotonic_ms + WARNING_INTERVAL_MS;
+    fn warn(&self, env: &Env, now: Tick, what: std::fmt::Arguments<'_>) {
+        if self.warnings.allows(now.monotonic_ms) {
             env.warn(what);
         }
     }

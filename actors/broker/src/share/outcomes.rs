@@ -1,7 +1,7 @@
 //! Counts the records that have left a share partition, and logs those that were not accepted.
 
 use ottla_coordinator::share_partition::{Exits, Reason};
-use ottla_wire::base::{Tick, TopicPartition};
+use ottla_wire::base::{LogLimit, Tick, TopicPartition};
 
 use super::WARNING_INTERVAL_MS;
 
@@ -12,7 +12,7 @@ pub(super) struct Outcomes {
     /// The Unix time at which a record was last dropped, or 0.
     pub(super) dropped_at_ms: i64,
     unlogged: Exits,
-    log_at_ms: u64,
+    log_limit: LogLimit<WARNING_INTERVAL_MS>,
 }
 
 impl Outcomes {
@@ -26,8 +26,7 @@ impl Outcomes {
 
     /// Logs the first records at once, and then sums per interval.
     pub(super) fn log_if_due(&mut self, now: Tick, group: &str, partition: &TopicPartition) {
-        if now.monotonic_ms >= self.log_at_ms && self.unlogged.total() > 0 {
-            self.log_at_ms = now.monotonic_ms + WARNING_INTERVAL_MS;
+        if self.unlogged.total() > 0 && self.log_limit.allows(now.monotonic_ms) {
             self.log(group, partition);
         }
     }

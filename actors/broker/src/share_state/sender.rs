@@ -12,7 +12,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_state::{Call, Operation, PAGE_RANGES, Response, ShareKey, protocol};
 use ottla_metadata::SHARE_GROUP_STATE;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later, sleep};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, LogLimit};
 use ottla_wire::codec::{ApiKey, RawBody};
 
 use super::persister::{Attempt, UNAVAILABLE};
@@ -72,7 +72,7 @@ pub(super) struct StateSender {
     lanes: BTreeMap<Route, Lane>,
     retries: Vec<Attempt>,
     is_creating_topic: bool,
-    next_warning_ms: u64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
     _exit_notice: ExitNotice,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn start(supervisor: &Supervisor, address: Arc<ArcSwapOption<Addr<Sta
             lanes: BTreeMap::new(),
             retries: Vec::new(),
             is_creating_topic: false,
-            next_warning_ms: 0,
+            warnings: LogLimit::default(),
             _exit_notice: notice,
         });
     supervisor.start(child.publish(move |route| address.store(Some(route.addr))));
@@ -111,8 +111,7 @@ impl Handler<StateWork> for StateSender {
             StateWork::Retry(attempt) => self.retry(attempt, ctx),
             StateWork::Run(work) => _ = ctx.spawn(work.into_actor(self)),
             StateWork::CreateTopic(controller) => self.create_topic(controller, ctx),
-            StateWork::Report(key, cause) if monotonic_ms() >= self.next_warning_ms => {
-                self.next_warning_ms = monotonic_ms() + WARNING_INTERVAL_MS;
+            StateWork::Report(key, cause) if self.warnings.allows(monotonic_ms()) => {
                 tracing::warn!(
                     key = ?key.to_string(), %cause,
                     "cannot reach a share coordinator; check the partitions of {SHARE_GROUP_STATE}"

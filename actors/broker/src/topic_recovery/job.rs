@@ -8,6 +8,7 @@ use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use ottla_metadata::mirror::MirroredTopic;
 use ottla_runtime::sleep;
+use ottla_wire::base::Backoff;
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::progress::{Problem, Progress, Task, TaskKind, tasks_of};
@@ -15,8 +16,7 @@ use super::source::Source;
 use super::{MAX_TASKS, RecoveryError, RecoveryHost};
 
 /// The pause between two looks for work. It doubles after each failure.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+const PAUSE: Backoff = Backoff::from_millis(100, 10_000);
 /// A failure is reported once the pause has grown to this. Shorter ones are usual in an election.
 const REPORTED_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two checks whether all brokers have finished.
@@ -61,10 +61,11 @@ impl Job {
     }
 
     async fn work(&self) {
-        let mut pause = MIN_PAUSE;
+        let mut failures = 0_u32;
         loop {
             let problem = self.run_due_tasks().await;
-            pause = if problem.is_some() { (pause * 2).min(MAX_PAUSE) } else { MIN_PAUSE };
+            failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
+            let pause = PAUSE.delay(failures.saturating_add(1));
             self.report(problem.filter(|_| pause >= REPORTED_PAUSE));
             sleep(pause).await;
         }

@@ -22,7 +22,9 @@ use ottla_runtime::{
     Child, DeadlineDriver, ExitNotice, LastResort, ReplyPort, Route, monotonic_ms, tell,
 };
 use ottla_wire::base::fields::{FieldError, Reader};
-use ottla_wire::base::{BrokerId, Bug, HashMap, ProducerId, TimerWheel, TopicPartition};
+use ottla_wire::base::{
+    Backoff, BrokerId, Bug, HashMap, LogLimit, ProducerId, TimerWheel, TopicPartition,
+};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
@@ -53,8 +55,7 @@ const MARKERS_PER_REQUEST: usize = 1_000;
 /// How long one attempt waits for the commit of its markers.
 const ATTEMPT_TIMEOUT_MS: u32 = 30_000;
 
-const FIRST_BACKOFF_MS: u64 = 5;
-const MAX_BACKOFF_MS: u64 = 250;
+const BACKOFF: Backoff = Backoff::from_millis(5, 250);
 
 /// How long a partition must be missing from a recent image to count as deleted. The previous
 /// coordinator may have known of a new topic a moment before this broker does.
@@ -78,7 +79,7 @@ pub(super) fn start(transactions: &TransactionsHandle, addr: &SenderAddr) {
             retries: TimerWheel::new(),
             syncs: SyncSchedule::new(),
             deadlines: DeadlineDriver::new(),
-            next_warning_ms: 0,
+            warnings: LogLimit::default(),
             _exit_notice: notice,
         }
     });
@@ -198,7 +199,7 @@ struct Delivery {
     partition: TopicPartition,
     sync_group: Option<Weak<SyncGroup>>,
     since_ms: u64,
-    backoff_ms: u64,
+    failures: u32,
     /// Since when the partition has been missing from the image.
     missing_since_ms: Option<u64>,
     /// Whether the marker is known to end no other transaction than its own.
@@ -245,7 +246,7 @@ pub(super) struct MarkerSender {
     retries: TimerWheel<Delivery>,
     syncs: SyncSchedule<SyncGroup>,
     deadlines: DeadlineDriver,
-    next_warning_ms: u64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
     _exit_notice: ExitNotice,
 }
 
@@ -265,7 +266,7 @@ impl Handler<SendMarkers> for MarkerSender {
                 partition: partition.clone(),
                 sync_group: sync_group.clone(),
                 since_ms: now,
-                backoff_ms: FIRST_BACKOFF_MS,
+                failures: 0,
                 missing_since_ms: None,
                 is_cleared: order.markers.legacy_decision_ms.is_none(),
                 error: None,
@@ -384,8 +385,7 @@ impl MarkerSender {
     }
 
     fn retry_later(&mut self, now: u64, mut delivery: Delivery) {
-        if now - delivery.since_ms >= WARNING_INTERVAL_MS && now >= self.next_warning_ms {
-            self.next_warning_ms = now + WARNING_INTERVAL_MS;
+        if now - delivery.since_ms >= WARNING_INTERVAL_MS && self.warnings.allows(now) {
             tracing::warn!(
                 transactional_id = ?delivery.order.markers.transactional_id,
                 partition = %delivery.partition,
@@ -394,9 +394,8 @@ impl MarkerSender {
                 "cannot write a transaction marker; retrying until the partition accepts it"
             );
         }
-        let due = now + delivery.backoff_ms;
-        delivery.backoff_ms = MAX_BACKOFF_MS.min(2 * delivery.backoff_ms);
-        self.retries.insert(due, delivery);
+        delivery.failures = delivery.failures.saturating_add(1);
+        self.retries.insert(now + BACKOFF.delay_ms(delivery.failures), delivery);
     }
 
     fn on_deadline(&mut self, ctx: &mut Context<Self>) {

@@ -8,7 +8,8 @@ mod table_reader;
 pub(crate) mod threads;
 mod transactional_id;
 
-pub use policy::{Backoff, ErrorPolicy, dead_letter};
+pub use ottla_wire::base::Backoff;
+pub use policy::{ErrorPolicy, dead_letter};
 pub(crate) use supervision::{Control, catch_panic};
 pub use supervision::{
     Outage, StopSignal, Supervised, TaskHandle, TaskState, panic_text, run_supervised, spawn,

@@ -1,6 +1,4 @@
-//! What happens to a record that cannot be processed: backoff, error policy and dead letters.
-
-use std::time::Duration;
+//! What happens to a record that cannot be processed: the error policy and dead letters.
 
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
@@ -21,29 +19,6 @@ pub enum ErrorPolicy {
     Skip,
     /// Copy the record to this topic, with its origin and the error in headers, and continue.
     DeadLetter(String),
-}
-
-/// A delay that doubles with each failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
-    /// The delay after the first failure.
-    pub initial: Duration,
-    /// The longest delay.
-    pub max: Duration,
-}
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self { initial: Duration::from_millis(10), max: Duration::from_secs(5) }
-    }
-}
-
-impl Backoff {
-    /// The delay after this many consecutive failures, counted from 1.
-    #[must_use]
-    pub fn delay(&self, failures: u32) -> Duration {
-        self.initial.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.max)
-    }
 }
 
 /// Copies `record` for the dead-letter topic `topic`. The copy gets a new timestamp, so that

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use ottla_wire::base::Tick;
+use ottla_wire::base::{LogLimit, Tick};
 
 use super::GroupId;
 
@@ -25,8 +25,7 @@ pub struct MemberMemory {
     held: Arc<AtomicUsize>,
     /// The number of members whose heartbeat interval the broker chooses.
     members: Arc<AtomicU64>,
-    /// The minute of the monotonic clock in which a warning about the memory limit was last logged.
-    last_warned: Arc<AtomicU64>,
+    warnings: Arc<LogLimit<60_000>>,
 }
 
 impl Default for MemberMemory {
@@ -43,7 +42,7 @@ impl MemberMemory {
             max_bytes: bytes.min(MAX_TOTAL_BYTES),
             held: Arc::default(),
             members: Arc::default(),
-            last_warned: Arc::default(),
+            warnings: Arc::default(),
         }
     }
 
@@ -56,8 +55,7 @@ impl MemberMemory {
 
     /// Logs that a member was rejected, at most once a minute.
     pub(super) fn warn_full(&self, now: Tick, group: &GroupId, size: usize) {
-        let minute = now.monotonic_ms / 60_000 + 1;
-        if self.last_warned.swap(minute, Ordering::Relaxed) != minute {
+        if self.warnings.allows(now.monotonic_ms) {
             let held = self.held.load(Ordering::Relaxed);
             tracing::warn!(group = %group, size, held, "group member memory limit exceeded");
         }

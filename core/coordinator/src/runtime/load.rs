@@ -12,7 +12,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Offset, Tick, TopicPartition};
+use ottla_wire::base::{Backoff, Offset, Tick, TopicPartition};
 use ottla_wire::record::{
     self, Batch, BatchIter, MAX_DECOMPRESSED_BYTES, Marker, RecordIter, verify_crc,
 };
@@ -25,8 +25,8 @@ use super::{Coordinator, MAX_WAITING, Origin, Output, Waiter};
 /// The wait is below any session timeout, so that heartbeats can wait too.
 const LOAD_WAIT_MS: u64 = 3_000;
 
-/// The longest pause between reads that make no progress. The first is 1 ms, and each doubles.
-const MAX_BACKOFF_MS: u64 = 100;
+/// The pause between reads that make no progress.
+const BACKOFF: Backoff = Backoff::from_millis(1, 100);
 
 /// How many reads may find an unknown partition or uncommitted records before that is logged. The
 /// log may still be being created, and followers need a moment to find a new leader.
@@ -75,7 +75,7 @@ pub(super) struct Loading<C: Coordinator> {
     /// The first offset that has not been replayed.
     next: Offset,
     read_at: Option<u64>,
-    backoff_ms: u64,
+    retries: u32,
     reject_at: Option<u64>,
     timed_out: bool,
     /// Whether the last attempt to read the log failed.
@@ -95,7 +95,7 @@ impl<C: Coordinator> Loading<C> {
             partition,
             next: Offset::ZERO,
             read_at: None,
-            backoff_ms: 0,
+            retries: 0,
             reject_at: None,
             timed_out: false,
             unreadable: false,
@@ -188,7 +188,7 @@ impl<C: Coordinator> Loading<C> {
         let from = self.next;
         self.replay_chunk(&chunk.bytes, machine);
         if self.next > from {
-            self.backoff_ms = 0;
+            self.retries = 0;
             out.push(Output::Read(self.next));
         } else {
             self.on_failed_read(now, ResponseError::CorruptMessage);
@@ -209,8 +209,8 @@ impl<C: Coordinator> Loading<C> {
     }
 
     fn read_later(&mut self, now: Tick) {
-        self.backoff_ms = (self.backoff_ms * 2).clamp(1, MAX_BACKOFF_MS);
-        self.read_at = Some(now.monotonic_ms.saturating_add(self.backoff_ms));
+        self.retries = self.retries.saturating_add(1);
+        self.read_at = Some(now.monotonic_ms.saturating_add(BACKOFF.delay_ms(self.retries)));
     }
 
     fn on_failed_read(&mut self, now: Tick, error: ResponseError) {

@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use ottla_wire::base::{Tick, TopicPartition};
+use ottla_wire::base::{Backoff, Tick, TopicPartition};
 
 use super::Backlog;
 
-/// The wait after the first failure of a log; it doubles with each further one.
-const FIRST_RETRY_MS: u64 = 60_000;
-const MAX_RETRY_MS: u64 = 3_600_000;
+/// The wait after the failures of a log.
+const BACKOFF: Backoff = Backoff::from_millis(60_000, 3_600_000);
 
 /// The broker's settings, which may change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +174,7 @@ impl<L: Clone> Scheduler<L> {
             Outcome::Abandoned => {}
             Outcome::Failed { reason, is_transient } => {
                 let earlier = self.failures.get(partition).map_or(0, |it| it.attempts);
-                let wait_ms = (FIRST_RETRY_MS << earlier.min(16)).min(MAX_RETRY_MS);
+                let wait_ms = BACKOFF.delay_ms(earlier.saturating_add(1));
                 let wait_ms = if is_transient { self.rules.backoff_ms } else { wait_ms };
                 let retry_at_ms = now.monotonic_ms.saturating_add(wait_ms);
                 let failure =

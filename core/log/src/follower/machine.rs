@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_wire::base::{BrokerId, Offset, Tick};
+use ottla_wire::base::{Backoff, BrokerId, Offset, Tick};
 
 use super::fetch_size::FetchSize;
 use super::session::Session;
@@ -16,8 +16,8 @@ use crate::partition::Expired;
 /// The backoff after an error that a leader change explains. It is short because acks=all requests
 /// wait for this follower.
 pub(super) const RETRY_MS: u64 = 100;
-/// The limit of the exponential backoff after corrupt records or a failed write.
-const MAX_BACKOFF_MS: u64 = 10_000;
+/// The backoff after corrupt records or a failed write.
+const BACKOFF: Backoff = Backoff::from_millis(RETRY_MS, 10_000);
 /// How often a fetcher that is paused, or whose broker is unregistered, checks whether it still is.
 const CONDITIONS_POLL_MS: u64 = 20;
 /// How often all log positions are read again if consumers fetch from this broker.
@@ -65,7 +65,7 @@ impl Partition {
     }
 
     pub(super) fn backoff_ms(&self) -> u64 {
-        (RETRY_MS << self.failures.min(8)).min(MAX_BACKOFF_MS)
+        BACKOFF.delay_ms(self.failures.saturating_add(1))
     }
 }
 

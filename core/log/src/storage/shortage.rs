@@ -4,14 +4,12 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_wire::base::may_block;
+use ottla_wire::base::{Backoff, may_block};
 use rustix::io::Errno;
 
 use super::ErrorClass;
 
-/// The initial backoff, doubled up to [`MAX_BACKOFF`].
-const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
-const MAX_BACKOFF: Duration = Duration::from_millis(250);
+const BACKOFF: Backoff = Backoff::from_millis(2, 250);
 /// The total time a thread keeps retrying one file operation. That is long enough for the
 /// components that cache open files to notice the shortage and close some.
 const MAX_TOTAL_WAIT: Duration = Duration::from_secs(10);
@@ -36,7 +34,7 @@ pub fn shortages() -> u64 {
 /// Makes a call, and retries it with backoff on a resource shortage if this thread may block.
 #[expect(clippy::disallowed_methods, reason = "only threads that may block sleep here")]
 pub(super) fn retry_on_shortage<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let mut backoff = INITIAL_BACKOFF;
+    let mut failures = 0;
     let mut waited = Duration::ZERO;
     loop {
         let error = match call() {
@@ -47,9 +45,10 @@ pub(super) fn retry_on_shortage<T>(mut call: impl FnMut() -> io::Result<T>) -> i
         if !may_block() || waited >= MAX_TOTAL_WAIT {
             return Err(error);
         }
-        std::thread::sleep(backoff);
-        waited += backoff;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        failures += 1;
+        let pause = BACKOFF.delay(failures);
+        std::thread::sleep(pause);
+        waited += pause;
     }
 }
 

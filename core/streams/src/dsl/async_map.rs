@@ -6,9 +6,13 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use ottla_wire::base::Backoff;
+
 use super::Stream;
 use crate::fault::{Fault, Flow, guarded};
 use crate::task::{Call, Continuation, Sleep};
+
+const BACKOFF: Backoff = Backoff::from_millis(100, 6_400);
 
 /// The limits of [`Stream::map_async`]. A number converts to it, as the concurrency.
 #[derive(Clone, Copy, Debug)]
@@ -58,10 +62,10 @@ impl AsyncLimits {
             if result.is_ok() || failures == self.retries {
                 return result;
             }
-            if let Some(sleep) = sleep {
-                sleep(Duration::from_millis(100 << failures.min(6))).await;
-            }
             failures += 1;
+            if let Some(sleep) = sleep {
+                sleep(BACKOFF.delay(failures)).await;
+            }
         }
     }
 }

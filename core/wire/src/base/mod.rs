@@ -1,10 +1,12 @@
 //! Ids, quantities and time: the basic types that all other modules use.
 
 mod address;
+mod backoff;
 mod fair_queue;
 pub mod fields;
 mod hash;
 mod ids;
+mod log_limit;
 mod planted;
 mod principal;
 mod retriable;
@@ -15,11 +17,13 @@ mod validation;
 mod wheel;
 
 pub use address::host_and_port;
+pub use backoff::Backoff;
 pub use fair_queue::{FairQueue, GrantId, TransferProgress};
 pub use hash::{HashMap, HashSet, SeededState, seed_hashes};
 pub use ids::{
     BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, TopicName, TopicPartition,
 };
+pub use log_limit::LogLimit;
 pub use planted::Bug;
 #[cfg(debug_assertions)]
 pub use planted::plant;

@@ -17,7 +17,8 @@ use ottla_cluster::bootstrap::{
 };
 use ottla_config::QuorumSettings;
 use ottla_log::storage::{MetadataFault, base64_uuid};
-use ottla_runtime::sleep;
+use ottla_runtime::{monotonic_ms, sleep};
+use ottla_wire::base::LogLimit;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -35,8 +36,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF: Duration = Duration::from_millis(500);
 const STARTING_TOGETHER: Duration = Duration::from_secs(3);
 
-/// How often a waiting node logs for whom it waits.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Limits how often a waiting node logs for whom it waits.
+pub(crate) type WaitLog = LogLimit<10_000>;
 
 /// Why a starting node does not serve yet, for the readiness check and for tools.
 #[derive(Clone, Debug)]
@@ -140,7 +141,7 @@ impl Discoverer<'_> {
         progress: &StartupProgress,
     ) -> Option<FoundCluster> {
         let ids = ProvisionalIds::of(self.settings);
-        let (started, mut log) = (Instant::now(), WaitLog::default());
+        let (started, log) = (Instant::now(), WaitLog::default());
         loop {
             let (first, targets) = self.targets().await;
             let role = match &ids {
@@ -159,7 +160,7 @@ impl Discoverer<'_> {
                 Discovery::Form => return None,
                 Discovery::Wait(reason) => {
                     progress.set(&reason);
-                    if !matches!(role, Role::Listed(_)) && log.is_due() {
+                    if !matches!(role, Role::Listed(_)) && log.allows(monotonic_ms()) {
                         tracing::info!(
                             controllers = describe(&peers, |_| false),
                             "waiting for a controller in order to join its cluster; a new cluster \
@@ -169,7 +170,7 @@ impl Discoverer<'_> {
                 }
                 Discovery::Refuse(reason) => {
                     progress.set(&reason);
-                    if log.is_due() {
+                    if log.allows(monotonic_ms()) {
                         tracing::warn!(controllers = describe(&peers, |_| false), "{reason}");
                     }
                 }
@@ -186,7 +187,7 @@ impl Discoverer<'_> {
         fault: &MetadataFault,
         progress: &StartupProgress,
     ) -> Option<FoundCluster> {
-        let mut log = WaitLog::default();
+        let log = WaitLog::default();
         loop {
             let (first, targets) = self.targets().await;
             if targets.is_empty() && first != Location::Shared {
@@ -197,7 +198,7 @@ impl Discoverer<'_> {
             if peers.iter().any(|peer| matches!(&peer.answer, Answer::Formed(it) if it == id)) {
                 return Some(FoundCluster { id: id.to_owned(), is_formed: true });
             }
-            if log.is_due() {
+            if log.allows(monotonic_ms()) {
                 tracing::warn!(
                     controllers = describe(&peers, |found| found != id),
                     "{fault}; waiting for a controller that has a copy. If none has one, restore \
@@ -294,7 +295,7 @@ impl Bootstrap {
     pub(crate) async fn should_form(&self) -> bool {
         let (settings, node_id) = (&self.directory.settings, self.directory.node_id.0);
         let Some(ids) = ProvisionalIds::of(settings) else { return true };
-        let (targets, mut log) = (other_voters(settings, node_id), WaitLog::default());
+        let (targets, log) = (other_voters(settings, node_id), WaitLog::default());
         let is_foreign =
             |id: &str| *id != *self.cluster_id && !(ids.has(id) && ids.has(&self.cluster_id));
         loop {
@@ -309,7 +310,7 @@ impl Bootstrap {
                     }
                 }
             }
-            if log.is_due() {
+            if log.allows(monotonic_ms()) {
                 tracing::info!(
                     controllers = describe(&peers, is_foreign),
                     "waiting for all quorum voters to be reachable before bootstrapping a new \
@@ -415,18 +416,4 @@ fn describe(peers: &[Peer], is_foreign: impl Fn(&str) -> bool) -> String {
         format!("{} ({state})", peer.address)
     };
     peers.iter().map(describe).collect::<Vec<_>>().join(", ")
-}
-
-/// Limits how often a waiting node logs.
-#[derive(Default)]
-pub(crate) struct WaitLog(Option<Instant>);
-
-impl WaitLog {
-    pub(crate) fn is_due(&mut self) -> bool {
-        let is_due = self.0.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL);
-        if is_due {
-            self.0 = Some(Instant::now());
-        }
-        is_due
-    }
 }

@@ -1,5 +1,6 @@
 //! Batching and retry settings of the producer.
 
+use ottla_wire::base::Backoff;
 use ottla_wire::record::Compression;
 
 use crate::machine::Strategy;
@@ -63,7 +64,6 @@ impl Default for AccumulatorConfig {
 impl AccumulatorConfig {
     /// The exponential backoff before attempt `attempt` + 1.
     pub(super) fn backoff_ms(&self, attempt: u32) -> u64 {
-        let factor = 1_u64.checked_shl(attempt.saturating_sub(1)).unwrap_or(u64::MAX);
-        self.retry_backoff_ms.saturating_mul(factor).min(self.retry_backoff_max_ms)
+        Backoff::from_millis(self.retry_backoff_ms, self.retry_backoff_max_ms).delay_ms(attempt)
     }
 }

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 pub use config::TransactionConfig;
 pub use error::{TransactionCause, TransactionError};
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Backoff, TopicPartition};
 pub use request::{GroupOffsets, ProducerIdAndEpoch, Request, Response};
 
 use crate::ClientError;
@@ -332,9 +332,9 @@ impl Transactor {
         self.transaction.is_in_doubt |=
             matches!(in_flight, InFlight::End) && self.phase == Phase::Committing;
         self.transaction.needs_epoch_bump |= !matches!(error, ClientError::Refused(_));
-        let backoff = MIN_BACKOFF_MS.saturating_mul(2_u64.saturating_pow(self.failures));
-        self.retry_at_ms = Some(now_ms.saturating_add(backoff.min(self.max_backoff_ms)));
         self.failures = self.failures.saturating_add(1);
+        let backoff = Backoff::from_millis(MIN_BACKOFF_MS, self.max_backoff_ms);
+        self.retry_at_ms = Some(now_ms.saturating_add(backoff.delay_ms(self.failures)));
         self.last_error = Some(error);
     }
 
