@@ -26,7 +26,7 @@ use crate::{ClientError, Route};
 pub struct CommittedOffset {
     /// The offset of the next record to consume.
     pub offset: Offset,
-    /// The leader epoch of the last consumed record, if it was committed.
+    /// The leader epoch in which the record before `offset` was written, if the commit named it.
     pub leader_epoch: Option<i32>,
     /// The metadata string committed with the offset.
     pub metadata: String,
