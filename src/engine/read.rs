@@ -342,15 +342,14 @@ impl Partition {
 
     async fn fetch(&self, from: Offset, options: ReadOptions) -> Result<ReadOutcome, EngineError> {
         let outcome = self.fetch_once(from, options).await?;
-        let found = outcome.records.as_ref().map_or(0, |slice| slice.length);
-        let missing = options.min_bytes.saturating_sub(found);
+        let missing = outcome.missing_bytes(options.min_bytes.into(), options.max_bytes);
         if missing == 0 || outcome.more || options.wait.is_zero() {
             return Ok(outcome);
         }
         let wait_ms = u64::try_from(options.wait.as_millis()).unwrap_or(u64::MAX);
         let clock = self.topic.shared().clock();
         let deadline_ms = clock.monotonic_ms().saturating_add(wait_ms);
-        let (wait, woken) = FetchWait::new(u64::from(missing));
+        let (wait, woken) = FetchWait::new(missing);
         let watcher = FetchWatcher {
             wait: Arc::clone(&wait),
             index: 0,

@@ -115,6 +115,27 @@ impl ReadOutcome {
             download: None,
         }
     }
+
+    /// How many of `min_bytes` a fetch still has to wait for, after this read of up to `max_bytes`.
+    ///
+    /// A read returns whole batches, and so hardly ever reaches its limit. If it has left readable
+    /// ones behind, the limit counts, as in Kafka's `DelayedFetch`: no append would add to it.
+    #[must_use]
+    pub fn missing_bytes(&self, min_bytes: u64, max_bytes: u32) -> u64 {
+        let Some(slice) = &self.records else { return min_bytes };
+        let is_short = u64::from(slice.length) < min_bytes.min(max_bytes.into());
+        let counted =
+            if is_short && self.continues_after(slice) { max_bytes } else { slice.length };
+        min_bytes.saturating_sub(counted.into())
+    }
+
+    /// Whether a readable batch follows `slice` in its file. The read has just loaded that header.
+    fn continues_after(&self, slice: &LogSlice) -> bool {
+        let mut base_offset = [0; size_of::<i64>()];
+        let read = slice.file.read_at(&mut base_offset, slice.position + u64::from(slice.length));
+        read.is_ok_and(|bytes| bytes == base_offset.len())
+            && Offset(i64::from_be_bytes(base_offset)) < self.limit
+    }
 }
 
 /// The answer to `ListOffset`; `None` if no record matches.

@@ -207,15 +207,16 @@ impl<'a> FetchRead<'a> {
         if self.limits.max_wait_ms == 0 || self.requested.is_empty() {
             return None;
         }
-        let mut bytes = 0;
-        for found in &self.found {
+        let mut missing = self.limits.min_bytes;
+        for (requested, found) in self.requested.iter().zip(&self.found) {
             let outcome = found.as_ref().ok()?;
             if outcome.diverging.is_some() || outcome.more {
                 return None;
             }
-            bytes += outcome.records.as_ref().map_or(0, |slice| u64::from(slice.length));
+            let (_, max_bytes) = read_request(requested, &self.limits);
+            missing = outcome.missing_bytes(missing, max_bytes);
         }
-        self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
+        (missing > 0).then_some(missing)
     }
 
     /// Reads the partitions at these ascending indexes into `found`. Returns `None` if the broker
