@@ -87,7 +87,7 @@ impl Audit {
             } else {
                 self.missing.insert(id);
             }
-            let report = id.damage_report().key();
+            let report = id.damage_report();
             if report == self.after || page.binary_search(&report).is_ok() {
                 self.reported.insert(id);
             }
@@ -142,7 +142,7 @@ impl Bucket {
     /// Tells the bucket's owner, which only lists its packs, that one of them is damaged.
     pub async fn report_damage(&self, pack: PackId) -> Result<(), BucketError> {
         let content = Bytes::from_static(b"a restore has found the next object damaged\n");
-        self.requests.create(&pack.damage_report().key(), vec![content]).await.map(drop)
+        self.requests.create(&pack.damage_report(), vec![content]).await.map(drop)
     }
 
     /// Reads the reported packs, because an operator may have put intact copies back.

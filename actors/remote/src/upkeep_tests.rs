@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_bucket::keys::CheckpointId;
+use ottla_bucket::keys::{CheckpointId, PackId};
 use ottla_bucket::merge::MergeLimits;
 use ottla_bucket::tiering;
 
@@ -170,6 +170,28 @@ fn the_audit_finds_missing_packs_on_any_page_and_notices_their_return() {
             assert_eq!(findings.needs_full_commit, id == base.point.unwrap().metadata.pack);
             store.create(&id.key(), vec![objects[&id.key()].clone()]).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn the_audit_reads_only_the_packs_that_were_reported_as_damaged() {
+    simulate(1, async |store| {
+        let cluster = Cluster::new(&store);
+        let base = cluster.append(1, 1, &[]).await;
+        let pack = base.logs[&key(0)].extents[0].batches.pack;
+        let previous = PackId { nonce: pack.nonce - 1, ..pack };
+        store.create(&previous.key(), Vec::new()).await.unwrap();
+        let audit = || cluster.bucket.audit(&base, cluster.retention(), true);
+        let gets = cluster.bucket.stats().gets;
+        audit().await.unwrap();
+        assert_eq!(cluster.bucket.stats().gets, gets);
+
+        store.delete(vec![pack.key()]).await.unwrap();
+        store.create(&pack.key(), Vec::new()).await.unwrap();
+        cluster.bucket.report_damage(pack).await.unwrap();
+        assert_eq!(audit().await.unwrap().lost_packs, [pack].into());
+        cluster.idle(30).await;
+        assert!(!store.objects().contains_key(&pack.damage_report()));
     });
 }
 

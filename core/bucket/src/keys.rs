@@ -6,6 +6,8 @@ pub const COMMITS: &str = "commits";
 pub const CHECKPOINTS: &str = "checkpoints";
 /// The folder of packs.
 pub const PACKS: &str = "packs";
+/// What the key of a damage report ends with.
+const DAMAGE_SUFFIX: &str = "-next-is-damaged";
 
 /// What all keys in `folder` with this sequence number start with.
 #[must_use]
@@ -31,7 +33,7 @@ pub fn sequence_of(key: &str) -> Option<u64> {
 pub struct PackId {
     /// The sequence number of the catalog that it was planned on. Only the next commit can add it.
     pub sequence: u64,
-    /// A random number.
+    /// A random number, or the one after that of the previous pack of the same upload.
     pub nonce: u64,
 }
 
@@ -42,17 +44,19 @@ impl PackId {
         format!("{}-{:016x}", prefix(PACKS, self.sequence), self.nonce)
     }
 
-    /// The id of an object whose existence says that a reader has found this pack damaged. It is
-    /// listed just before the pack, and collected like any pack that is not in use.
+    /// The key of an object whose existence says that a reader has found this pack damaged. It is
+    /// listed just before the pack. The suffix tells it from a pack with the previous nonce, which
+    /// every large upload has.
     #[must_use]
-    pub fn damage_report(&self) -> Self {
-        Self { nonce: self.nonce.wrapping_sub(1), ..*self }
+    pub fn damage_report(&self) -> String {
+        Self { nonce: self.nonce.wrapping_sub(1), ..*self }.key() + DAMAGE_SUFFIX
     }
 
-    /// The inverse of [`Self::key`].
+    /// The inverse of [`Self::key`]. It ignores the suffix of a damage report, so that the report
+    /// is collected like a pack.
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
-        let (_, nonce) = key.split_once('-')?;
+        let (_, nonce) = key.trim_end_matches(DAMAGE_SUFFIX).split_once('-')?;
         Some(Self { sequence: sequence_of(key)?, nonce: u64::from_str_radix(nonce, 16).ok()? })
     }
 }
