@@ -57,6 +57,9 @@ impl Poller {
     ) -> Result<Snapshot, ApiError> {
         let Discovered { source, brokers, leaders, .. } = found;
         let read_at_ms = monotonic_ms();
+        let image = self.local.host.image();
+        let topic_ids = image.topics_of_mirror(&self.name).map(|it| (it.name.clone(), it.id));
+        let topic_ids = topic_ids.collect();
         let known = self.state.borrow().groups.clone();
         let is_wanted = |at: &TopicPartition| partitions.binary_search(at).is_ok();
         let groups = groups::read_source(source, brokers, &known, &is_wanted).await?;
@@ -73,7 +76,8 @@ impl Poller {
                 (!range.is_empty()).then_some((at, range))
             },
         );
-        Ok(Snapshot { read_at_ms, partitions, ends, expired: expired.collect(), ..groups })
+        let expired = expired.collect();
+        Ok(Snapshot { read_at_ms, partitions, topic_ids, ends, expired, ..groups })
     }
 
     /// Learns the pauses of partitions that this broker has not watched for long from the

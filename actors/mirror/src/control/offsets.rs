@@ -34,8 +34,10 @@ fn by_topic(positions: &Positions) -> Vec<Positions> {
 impl Poller {
     /// Applies the waiting snapshot, unless a copy still holds it up.
     pub(super) async fn apply_pending(&self) {
-        let Some(snapshot) = self.state.borrow().pending.clone() else { return };
-        let targets = Targets::of(&self.local.host.image(), &self.name, &snapshot.ends);
+        let Some(mut snapshot) = self.state.borrow().pending.as_deref().cloned() else { return };
+        let image = self.local.host.image();
+        snapshot.forget_deleted(&image);
+        let targets = Targets::of(&image, &self.name, &snapshot.ends);
         let copies: Vec<_> =
             snapshot.partitions.iter().filter(|at| targets.is_copy(at)).cloned().collect();
         let local = self.local.offsets(&copies).await;

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use ottla_metadata::MetadataImage;
 use ottla_metadata::mirror::{Difference, TopicState};
-use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, TopicId, TopicName, TopicPartition};
 
 use super::Offsets;
 use super::queues::QueueState;
@@ -85,7 +85,9 @@ pub(crate) struct Snapshot {
     pub(crate) read_at_ms: u64,
     /// The partitions that were asked for, sorted.
     pub(crate) partitions: Vec<TopicPartition>,
-    /// The groups with positions in those.
+    /// The ids that the mirror's topics then had in this cluster.
+    pub(crate) topic_ids: BTreeMap<TopicName, TopicId>,
+    /// The groups with positions in `partitions`.
     pub(crate) groups: Vec<Group>,
     /// Says which groups could not be read.
     pub(crate) unreadable: Vec<Difference>,
@@ -95,6 +97,20 @@ pub(crate) struct Snapshot {
     pub(crate) ends: Offsets,
     /// The offsets that the source has before the start of the copy.
     pub(crate) expired: BTreeMap<TopicPartition, Range<i64>>,
+}
+
+impl Snapshot {
+    /// Forgets the topics that have been deleted here since. A new copy with the same name may
+    /// have other records, so it must neither take these positions nor wait for these ends.
+    pub(crate) fn forget_deleted(&mut self, image: &MetadataImage) {
+        let is_current = |at: &TopicPartition| {
+            self.topic_ids.get(&at.topic).is_some_and(|id| image.topic_by_id(*id).is_some())
+        };
+        self.partitions.retain(is_current);
+        for group in &mut self.groups {
+            group.positions.retain(|at, _| is_current(at));
+        }
+    }
 }
 
 /// How a topic takes the source's offsets.

@@ -135,6 +135,23 @@ fn offsets_follow_the_source_but_never_undo_local_progress() {
 }
 
 #[test]
+fn a_waiting_snapshot_does_not_apply_to_a_new_copy_with_the_same_name() {
+    let snapshot_with = |id| {
+        let mut snapshot = Snapshot {
+            partitions: vec![partition()],
+            topic_ids: [(partition().topic, ID)].into(),
+            groups: vec![billing(20)],
+            ..Snapshot::default()
+        };
+        let topic = MetadataRecord::Topic(TopicRecord { name: partition().topic, topic_id: id });
+        snapshot.forget_deleted(&MetadataImage::default().apply(&[topic]).unwrap().0);
+        (snapshot.partitions.len(), snapshot.groups[0].positions.len())
+    };
+    assert_eq!(snapshot_with(ID), (1, 1));
+    assert_eq!(snapshot_with(Uuid::from_u128(2)), (0, 0));
+}
+
+#[test]
 fn a_late_commit_applies_only_while_neither_cluster_has_moved_on() {
     let promoted = |end| targets(Target::Promoted(vec![20])).without_diverged(&at(end));
     assert!(is_written(&promoted(20), 15, 10));
