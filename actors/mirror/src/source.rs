@@ -140,6 +140,8 @@ impl Source {
         if !expected.is_empty() && found != expected {
             return Err(self.error("use", format!("its cluster id is {found}, not {expected}")));
         }
+        let followed = self.admin.follow_moved_brokers(response.brokers.clone()).await;
+        followed.map_err(|error| self.error("read", error))?;
         Ok(response)
     }
 

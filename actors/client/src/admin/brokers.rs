@@ -1,5 +1,6 @@
 //! Admin calls for brokers: membership and supported API versions.
 
+use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
     UnregisterBrokerRequest,
@@ -30,6 +31,29 @@ impl Admin {
             self.request_with(Route::Any, i16::MAX, build, |response| response.error_code).await?;
         ClientError::check(response.error_code)?;
         Ok(response)
+    }
+
+    /// Refreshes the cached addresses if one of the `listed` brokers has moved. Requests with
+    /// [`Route::Broker`] would otherwise keep going to its old address.
+    #[doc(hidden)]
+    pub async fn follow_moved_brokers(
+        &self,
+        listed: Vec<MetadataResponseBroker>,
+    ) -> Result<(), ClientError> {
+        self.run(move |cluster| {
+            Box::pin(async move {
+                let has_moved = listed.iter().any(|broker| {
+                    cluster.metadata().endpoint(BrokerId(broker.node_id.0)).is_some_and(|known| {
+                        known.host != broker.host.as_str() || i32::from(known.port) != broker.port
+                    })
+                });
+                if has_moved {
+                    cluster.refresh(Some(&[]), false).await?;
+                }
+                Ok(())
+            })
+        })
+        .await
     }
 
     /// Returns the API versions that a broker supports.

@@ -120,3 +120,22 @@ fn three_kafka_nodes_with_sasl_ssl_are_copied_and_their_clients_move() {
     clients::move_consumers(&source.site, &source.from, || nodes[0].restart());
     clients::move_streams_application(java, &source.site, &source.from);
 }
+
+#[test]
+#[ignore = "gate"]
+fn a_source_broker_that_returns_at_another_address_is_found() {
+    let mut cluster = OttlaCluster::start_single(&options());
+    cluster.join(&options(), false);
+    let broker = options().start();
+    let [source, copy] = [cluster.node(1).bootstrap(), broker.bootstrap()].map(Site);
+    source.succeed("topics --create --topic orders --replica-assignment 1,2");
+    copy.mirror(&source);
+    copy.wait_for("mirror promote old --dry-run", "Nothing prevents");
+
+    let moved = cluster.node(2);
+    let listener = format!("PLAINTEXT://127.0.0.2:{}", moved.port());
+    moved.set("listeners", &listener);
+    moved.set("advertised.listeners", &listener);
+    moved.restart();
+    copy.wait_for("mirror promote old --dry-run", "Nothing prevents");
+}
