@@ -2,12 +2,12 @@
 //! runs them first.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 #[cfg(test)]
 mod layers;
 #[cfg(test)]
 mod packages;
+mod sources;
 #[cfg(test)]
 mod tidy;
 
@@ -16,21 +16,15 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("a workspace").to_owned()
 }
 
-/// Every tracked or untracked-but-not-ignored file, relative to the workspace root.
+/// Every file of the source, relative to the workspace root.
 pub fn files() -> Vec<String> {
-    let out = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .current_dir(root())
-        .output()
-        .expect("git runs");
-    assert!(out.status.success(), "git ls-files failed");
-    let list = String::from_utf8(out.stdout).expect("paths are UTF-8");
-    list.lines().filter(|path| root().join(path).is_file()).map(str::to_owned).collect()
+    sources::list(&root())
 }
 
 #[cfg(test)]
-fn cargo() -> Command {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+fn cargo() -> std::process::Command {
+    let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let mut cargo = std::process::Command::new(program);
     cargo.current_dir(root());
     cargo
 }
