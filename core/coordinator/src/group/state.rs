@@ -476,8 +476,9 @@ impl Group {
         }
     }
 
+    /// True without members, as in a rebalance that goes on after the last one has left.
     fn everyone_supports(&self, protocol: &str) -> bool {
-        self.supporters.get(protocol).is_some_and(|count| *count == self.members.len())
+        self.supporters.get(protocol).copied().unwrap_or(0) == self.members.len()
     }
 
     /// Whether a member with these protocols is compatible with all other members.

@@ -51,6 +51,18 @@ fn without_an_initial_delay_the_first_member_gets_in_at_once() {
 }
 
 #[test]
+fn a_pending_member_joins_after_the_last_member_has_left() {
+    let mut harness = Harness::new();
+    let last = harness.stable_one();
+    let waiter = harness.join(joining(""));
+    let pending = harness.joined(waiter).unwrap().member_id;
+    harness.leave(&[(&last, None)]);
+    assert_eq!(harness.state(), GroupState::PreparingRebalance);
+    let waiter = harness.join(joining(&pending));
+    assert_eq!(harness.joined(waiter).unwrap().error_code, 0);
+}
+
+#[test]
 fn before_version_4_a_member_needs_no_id() {
     let mut harness = Harness::new();
     harness.version = 3;
