@@ -113,9 +113,9 @@ impl ConsumerActor {
                 if !error.is_retriable() =>
             {
                 match error {
-                    ClientError::Refused(error) => membership.on_fatal_error(error, outputs),
+                    ClientError::Refused(error) => membership.on_fatal_error(tick, error, outputs),
                     error => {
-                        membership.on_fatal_error(ResponseError::UnsupportedVersion, outputs);
+                        membership.on_fatal_error(tick, ResponseError::UnsupportedVersion, outputs);
                         self.hold.0.lock().report_error(error.into());
                     }
                 }

@@ -91,7 +91,7 @@ pub(crate) enum Output {
     Leave(Identity),
     /// Rediscover the group coordinator.
     CoordinatorLost,
-    /// Report a fatal membership error to the application.
+    /// Report a membership error to the application. Unless it is a denial, the member gives up.
     Fatal(ResponseError),
 }
 
@@ -550,6 +550,16 @@ impl Membership {
         self.next_id += 1;
         self.next_id
     }
+}
+
+/// Whether the error ends once a right is granted or a login is accepted, so that the member keeps
+/// trying to join.
+fn is_denial(error: ResponseError) -> bool {
+    use ResponseError as E;
+    matches!(
+        error,
+        E::GroupAuthorizationFailed | E::TopicAuthorizationFailed | E::SaslAuthenticationFailed
+    )
 }
 
 /// How many partitions a topic has, if that is known.

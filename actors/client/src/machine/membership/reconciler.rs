@@ -11,7 +11,7 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeart
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{Tick, TopicId, TopicName, TopicPartition};
 
-use super::{GroupProtocol, Membership, Next, Output, Outputs, Partitions, Stage};
+use super::{GroupProtocol, Membership, Next, Output, Outputs, Partitions, Stage, is_denial};
 use crate::machine::{Metadata, by_topic};
 
 /// The member epoch that leaves a group.
@@ -210,7 +210,7 @@ impl Membership {
             return out.push(Output::CoordinatorLost);
         }
         if self.generation < 0 || !is_fenced(error) {
-            self.failed = true;
+            self.failed = !is_denial(error);
             out.push(Output::Fatal(error));
         }
         self.reset_generation();

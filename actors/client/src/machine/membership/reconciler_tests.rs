@@ -86,13 +86,14 @@ fn everything_is_repeated_after_a_lost_response() {
 }
 
 #[test]
-fn a_fenced_or_idle_member_loses_its_partitions_before_it_joins_again() {
-    let (mut fenced, mut idle) = (World::stable(), World::stable());
+fn a_fenced_denied_or_idle_member_loses_its_partitions_before_it_joins_again() {
+    let [mut fenced, mut denied, mut idle] = [(); 3].map(|()| World::stable());
     fenced.respond(Err(ResponseError::FencedMemberEpoch));
+    denied.respond(Err(ResponseError::SaslAuthenticationFailed));
     idle.now += 300_000;
     assert_eq!(idle.poll(false), "leave");
     idle.respond(Ok((2, &[0, 1])));
-    for mut world in [fenced, idle] {
+    for mut world in [fenced, denied, idle] {
         assert_eq!(world.poll(false), "");
         assert_eq!(world.poll(true), "lose [0, 1]");
         assert_eq!(world.revoked(), "epoch 0 Some([])");

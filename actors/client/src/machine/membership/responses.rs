@@ -4,7 +4,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use ottla_wire::base::Tick;
 
-use super::{Membership, Output, Outputs, Stage, count};
+use super::{Membership, Output, Outputs, Stage, count, is_denial};
 use crate::machine::Metadata;
 use crate::machine::assignor::protocol;
 
@@ -156,8 +156,11 @@ impl Membership {
         }
     }
 
-    /// Fails the membership permanently: the group cannot be joined.
-    pub(crate) fn on_fatal_error(&mut self, error: ResponseError, out: &mut Outputs) {
+    /// Handles a JoinGroup or SyncGroup request that has failed with a non-retriable error.
+    pub(crate) fn on_fatal_error(&mut self, now: Tick, error: ResponseError, out: &mut Outputs) {
+        if is_denial(error) {
+            self.retry_at = now.monotonic_ms.saturating_add(self.config.retry_backoff_ms);
+        }
         self.fail(error, out);
     }
 
@@ -178,7 +181,7 @@ impl Membership {
                 self.retry_at = now.monotonic_ms;
             }
             E::UnknownServerError => self.retry_join(now, false, out),
-            _ => self.fail(error, out),
+            _ => self.on_fatal_error(now, error, out),
         }
     }
 
@@ -193,6 +196,10 @@ impl Membership {
     }
 
     fn fail(&mut self, error: ResponseError, out: &mut Outputs) {
+        out.push(Output::Fatal(error));
+        if is_denial(error) {
+            return self.reset_generation();
+        }
         self.failed = true;
         // Drop the generation and any rebalance in progress: the coordinator would no longer accept
         // this member's requests.
@@ -200,6 +207,5 @@ impl Membership {
         self.generation = -1;
         self.is_leader = false;
         self.lost = !self.owned.is_empty();
-        out.push(Output::Fatal(error));
     }
 }

@@ -319,6 +319,21 @@ fn a_fatal_error_is_reported_once() {
 }
 
 #[test]
+fn a_denied_member_reports_each_attempt_and_joins_once_it_may() {
+    let mut world = World::settled(&[Assignor::CooperativeSticky], None, &[0]);
+    let error = ResponseError::GroupAuthorizationFailed;
+    assert_eq!(world.heartbeat(Some(error)), [Output::Fatal(error)]);
+    assert_eq!(world.poll(), [Output::Revoke { partitions: set(&[0]), lost: true }]);
+    let [Output::Join { id, .. }] = world.given_up()[..] else { panic!("no join") };
+    assert_eq!(world.joined(id, &refused(error)), [Output::Fatal(error)]);
+    assert_eq!(world.poll(), [], "it backs off");
+    world.now += 100;
+    let id = world.joins();
+    world.follows(id, 2, Assignor::CooperativeSticky, &[0]);
+    assert_eq!(world.poll(), [Output::Assign { all: set(&[0]), added: set(&[0]) }]);
+}
+
+#[test]
 fn a_member_that_wants_nothing_leaves() {
     let mut world = World::settled(&[Assignor::Range], None, &[0]);
     let identity = world.member.identity();
