@@ -7,8 +7,8 @@ use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::codec::reason;
 use ottla_wire::record::RecordError;
 
-/// Why a partition cannot be consumed. Each error is reported once, except for corrupt records,
-/// which are reported until the application seeks past them.
+/// Why a partition cannot be consumed. Each error is reported once, except for a missing right, and
+/// for corrupt records, which are reported until the application seeks past them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchError {
     /// No offset is committed, and `auto.offset.reset` is `none`.

@@ -226,6 +226,7 @@ impl Fetcher {
         let leader = state.leader_epoch;
         state.move_to(to, leader, version);
         state.origin = Origin::Application;
+        state.follows_group = false;
         self.discard_buffered(partition);
         true
     }
@@ -236,6 +237,7 @@ impl Fetcher {
         let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
         state.reset(Phase::Seek(to), version);
+        state.follows_group = false;
         self.discard_buffered(partition);
         true
     }

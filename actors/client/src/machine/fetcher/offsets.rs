@@ -35,8 +35,11 @@ impl Fetcher {
         }
     }
 
-    /// Keeps the position if the topic was recovered, and returns whether it was. The log may end
-    /// earlier now, which the validation for its new leader epoch finds.
+    /// Continues the topic if it was recovered, and returns whether it was.
+    ///
+    /// The position may belong to a topic that had the name in between, so the group's recovered
+    /// offset replaces it. One that the application has chosen stays. The log may end earlier now,
+    /// which the validation for its new leader epoch finds.
     fn continue_recovered(&mut self, partition: &TopicPartition, metadata: &Metadata) -> bool {
         let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
@@ -44,7 +47,7 @@ impl Fetcher {
             return false;
         }
         tracing::info!(%partition, "the topic was recovered");
-        state.reset(state.phase, version);
+        state.reset(if state.follows_group { Phase::Committed } else { state.phase }, version);
         state.next_fetch = state.position.offset;
         (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
         self.discard_buffered(partition);
@@ -217,6 +220,7 @@ impl Fetcher {
         for partition in self.finish_lookup(id).into_keys() {
             let version = self.new_version();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
+            state.follows_group = true;
             match offsets.get(&partition).copied().or(state.start.map(Position::at)) {
                 Some(position) => {
                     let leader = state.leader_epoch;
@@ -359,9 +363,14 @@ impl Fetcher {
         // Report a non-retriable error, such as UNSUPPORTED_FOR_MESSAGE_FORMAT, to the application.
         // UNKNOWN_SERVER_ERROR is retried nevertheless.
         if !error.is_retriable() && error != ResponseError::UnknownServerError {
-            state.reset(Phase::NoPosition, version);
-            let partition = partition.clone();
-            self.errors.push_back(FetchError::Refused { partition, error });
+            // A denied lookup is repeated, as a denied fetch is, because the right may come back.
+            if error != ResponseError::TopicAuthorizationFailed {
+                state.reset(Phase::NoPosition, version);
+            }
+            let refused = FetchError::Refused { partition: partition.clone(), error };
+            if !self.errors.contains(&refused) {
+                self.errors.push_back(refused);
+            }
         } else if error != ResponseError::OffsetNotAvailable {
             out.push(Output::NeedMetadata(TopicName::clone(&partition.topic)));
         }

@@ -115,6 +115,8 @@ pub(super) struct Partition {
     /// The latest known id of the topic; nil if none was reported.
     pub(super) topic_id: TopicId,
     pub(super) origin: Origin,
+    /// Whether reading began with a lookup of the group's offset, and no seek has followed.
+    pub(super) follows_group: bool,
     /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
@@ -145,6 +147,7 @@ impl Partition {
             halted: false,
             topic_id: TopicId::nil(),
             origin: Origin::Log,
+            follows_group: false,
             leader_epoch: LeaderEpoch::NONE,
             high_watermark: Offset::NONE,
             last_stable: Offset::NONE,

@@ -197,6 +197,19 @@ fn a_missing_reset_policy_is_reported_once() {
 }
 
 #[test]
+fn a_denied_lookup_is_reported_and_repeated() {
+    let (leaders, mut fetcher) = (metadata(&[(1, 1)]), fetcher(ResetPolicy::Earliest));
+    let error = ResponseError::TopicAuthorizationFailed;
+    fetcher.assign(&set(&[0]), false);
+    for at in [0, 100] {
+        let (id, _) = the_lookup(&poll(&mut fetcher, at, &leaders));
+        fetcher.on_offsets(Tick::at(at), id, &offset(0, error.code(), -1), &mut Outputs::new());
+    }
+    assert_eq!(fetcher.take(1), Err(FetchError::Refused { partition: tp(0), error }));
+    assert_eq!(fetcher.take(1), Ok(vec![]));
+}
+
+#[test]
 fn committed_offsets_override_the_reset_policy() {
     let leaders = metadata(&[(1, 1), (1, 1)]);
     let mut fetcher = fetcher(ResetPolicy::Earliest);
@@ -468,6 +481,23 @@ fn a_recovered_topic_is_continued_up_to_its_restore_point() {
         };
         fetcher.on_epoch_ends(Tick::at(102), id, &epoch_end(0, 1, end), &mut Outputs::new());
         assert_eq!(the_fetch(&poll(&mut fetcher, 102, &recovered)).1, [(0, continues_at)]);
+    }
+}
+
+#[test]
+fn a_group_continues_a_recovered_topic_at_its_recovered_offset() {
+    let mut fetcher = fetcher(ResetPolicy::Earliest);
+    fetcher.assign(&set(&[0]), true);
+    let (successor, recovered) = (metadata_of(2, &[(1, 1)]), metadata_of(1, &[(1, 1_001)]));
+    for (topic, committed) in [(successor, 9), (recovered, 4)] {
+        let out = poll(&mut fetcher, 0, &topic);
+        let [Output::Committed { id, .. }] = out[..] else { panic!("{out:?}") };
+        fetcher.on_committed(id, &BTreeMap::from([(tp(0), Position::at(Offset(committed)))]));
+        let (id, asks) = the_fetch(&poll(&mut fetcher, 0, &topic));
+        assert_eq!(asks, [(0, committed)]);
+        let response = fetched(0, vec![data(0, 0, Some(records(committed, 1)))]);
+        fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
+        assert_eq!(taken(&mut fetcher, 1), [committed]);
     }
 }
 
