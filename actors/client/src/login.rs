@@ -4,14 +4,14 @@
 pub(crate) mod stream;
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_runtime::{blocking, monotonic_ms, new_id, now};
+use ottla_runtime::{blocking, monotonic_ms, new_id, now, timeout};
 use ottla_sasl::{Credentials, Exchange, JaasFile, Secret, Token, TokenSource};
+use ottla_wire::base::LogLimit;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,6 +23,10 @@ use crate::security::SecurityError;
 pub(crate) const AUTHENTICATE_VERSION: i16 = 1;
 /// The shortest interval between two warnings about the failed logins of one client.
 const WARNING_INTERVAL_MS: u64 = 10_000;
+/// How long a login waits for a new token while the old one would still do.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The shortest time for which an old token is kept. It stays valid for twice as long.
+const MIN_REUSE_MS: i64 = 500;
 
 /// The credentials that the connections of a transport log in with.
 #[doc(hidden)]
@@ -31,7 +35,7 @@ pub struct Login {
     token_endpoint: Option<HttpEndpoint>,
     /// The latest token from `token_endpoint`.
     token: Mutex<Option<Token>>,
-    quiet_until_ms: AtomicU64,
+    warnings: LogLimit<WARNING_INTERVAL_MS>,
 }
 
 /// Sends the requests of a login, while no other request is sent.
@@ -59,8 +63,8 @@ impl Login {
             }
             _ => None,
         };
-        let (token, quiet_until_ms) = Default::default();
-        Ok(Self { credentials, token_endpoint, token, quiet_until_ms })
+        let (token, warnings) = Default::default();
+        Ok(Self { credentials, token_endpoint, token, warnings })
     }
 
     /// Logs in, and returns when to do so again, if the login expires.
@@ -101,9 +105,7 @@ impl Login {
     /// Logs `reason`, for which [`ClientError`] has no room.
     fn failed(&self, code: ResponseError, reason: &str) -> ClientError {
         *self.token.lock() = None;
-        let now_ms = monotonic_ms();
-        if self.quiet_until_ms.load(Ordering::Relaxed) <= now_ms {
-            self.quiet_until_ms.store(now_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
+        if self.warnings.allows(monotonic_ms()) {
             let (mechanism, user) = (self.credentials.mechanism().name(), self.credentials.user());
             tracing::warn!(mechanism, user, reason, "a broker or controller rejected the login");
         }
@@ -118,11 +120,30 @@ impl Login {
         if let Some(token) = known.filter(|token| now_ms < token.stale_at_ms) {
             return Ok(Some(token.value));
         }
-        let token = self.obtain_token(source, now_ms).await.map_err(|why| {
-            let address = format!("the source of OAuth tokens: {why}");
-            ClientError::Connect { address, kind: io::ErrorKind::InvalidData }
-        })?;
-        Ok(Some(token.value))
+        let obtaining = self.obtain_token(source, now_ms);
+        let obtained = match self.unexpired_token() {
+            Some(_) => timeout(REFRESH_TIMEOUT, obtaining).await,
+            None => Some(obtaining.await),
+        };
+        let reason = match obtained {
+            Some(Ok(token)) => return Ok(Some(token.value)),
+            Some(Err(reason)) => reason,
+            None => "no response in time".to_owned(),
+        };
+        // As in Java, an outage of the provider stops nothing until the token expires.
+        let Some(token) = self.unexpired_token() else {
+            let address = format!("the source of OAuth tokens: {reason}");
+            return Err(ClientError::Connect { address, kind: io::ErrorKind::InvalidData });
+        };
+        tracing::warn!(reason, "cannot get a new OAuth token; keeping the old one");
+        Ok(Some(self.token.lock().insert(token).value.clone()))
+    }
+
+    /// The latest token, to be reused for half of the time that it has left.
+    fn unexpired_token(&self) -> Option<Token> {
+        let now_ms = now().wall_ms;
+        let token = Token::new(self.token.lock().as_ref()?.value.expose(), now_ms);
+        (token.stale_at_ms > now_ms + MIN_REUSE_MS).then_some(token)
     }
 
     async fn obtain_token(&self, source: &TokenSource, now_ms: i64) -> Result<Token, String> {
@@ -156,4 +177,32 @@ pub(crate) fn jaas_file_of_environment() -> Result<Option<JaasFile>, ottla_sasl:
         reason: format!("cannot read {path}: {error}"),
     })?;
     JaasFile::parse(VARIABLE, path, &text).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+
+    use super::*;
+
+    #[actix::test]
+    async fn a_token_serves_until_it_expires_while_the_provider_is_silent() {
+        tokio::time::pause();
+        let provider = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/token", provider.local_addr().unwrap());
+        let get = |key: &str| match key {
+            "sasl.mechanism" => Some("OAUTHBEARER".to_owned()),
+            "sasl.oauthbearer.token.endpoint.url" => Some(url.clone()),
+            "sasl.oauthbearer.client.id" | "sasl.oauthbearer.client.secret" => Some("a".to_owned()),
+            _ => None,
+        };
+        let login = Login::new(Credentials::from_properties(&get, || Ok(None)).unwrap()).unwrap();
+        for (seconds_left, serves) in [(600, true), (-1, false)] {
+            let claims = format!(r#"{{"exp":{}}}"#, now().wall_ms / 1000 + seconds_left);
+            let text = format!("a.{}.c", BASE64_URL_SAFE_NO_PAD.encode(claims));
+            *login.token.lock() = Some(Token::new(&text, 0));
+            let found = login.bearer().await.ok().flatten();
+            assert_eq!(found.as_ref().map(Secret::expose), serves.then_some(text.as_str()));
+        }
+    }
 }
