@@ -69,7 +69,8 @@ fn finish(cx: &mut Context<'_>, doomed: &[&Version]) -> Result<()> {
         cx.records.extend(doomed.iter().map(|it| state.erasure_mark(it)));
         cx.records.extend(doomed.iter().flat_map(|it| state.tombstones(it.key())));
     }
-    if !state.versions(cx.subject).any(|it| remains(&it)) {
+    // A soft-deleted subject keeps its level and mode, which then apply to its next version.
+    if is_permanent && !state.versions(cx.subject).any(|it| remains(&it)) {
         LEVEL.unset(cx);
         MODE.unset(cx);
     }

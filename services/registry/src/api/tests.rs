@@ -152,6 +152,19 @@ fn deletion_has_two_steps_and_spares_what_is_referenced() {
 }
 
 #[test]
+fn a_subject_keeps_its_level_until_it_is_erased() {
+    for deletion in [DELETE_SUBJECT.of("a"), DELETE_VERSION.of("a").with("version", 1)] {
+        let mut log = Log::default();
+        log.call(SET_LEVEL.of("a").body(json!({"compatibility": "FULL"})));
+        log.register("a", avro("int"));
+        log.call(deletion);
+        assert_eq!([log.register("a", avro("int")), log.register("a", avro("long"))], [1, 40901]);
+        log.erase("a");
+        assert_eq!(log.call(LEVEL.of("a")), 40408);
+    }
+}
+
+#[test]
 fn an_import_keeps_ids_and_overwrites_nothing() {
     let mut log = Log::default();
     let exact =
