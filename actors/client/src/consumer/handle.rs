@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use ottla_runtime::{monotonic_ms, start_here, tell};
-use ottla_wire::base::{Bug, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{Bug, Offset, TopicId, TopicName, TopicPartition};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -137,6 +137,13 @@ impl Consumer {
     #[must_use]
     pub fn assignment(&self) -> BTreeSet<TopicPartition> {
         self.shared.lock().fetcher.assignment().cloned().collect()
+    }
+
+    /// The known ids of the assigned topics. Internal to Ottla.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic_ids(&self) -> BTreeMap<TopicName, TopicId> {
+        self.shared.lock().fetcher.topic_ids()
     }
 
     /// Waits up to `limit` for records and returns at most `max.poll.records`, or none on timeout.

@@ -113,3 +113,30 @@ fn retry_settings_are_obeyed_and_those_without_an_effect_are_listed() {
     answer("2!", "200 OK");
     assert_eq!(rest.wait_for("web", "RUNNING")["skipped"], 1);
 }
+
+#[test]
+#[ignore = "gate"]
+fn a_poll_that_takes_longer_than_the_poll_interval_is_not_repeated() {
+    let broker = quick().with_http().start();
+    let rest = Rest(broker.http().url());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    // The key in the URL makes each record a request of its own.
+    let lines = String::from_iter((0..16).map(|it| format!("{{\"id\":{it}}}\n")));
+    produce(&broker.bootstrap(), "events", &lines);
+    let config = json!({
+        "connector.class": "HttpSink", "topics": "events", "batch.max.size": 15,
+        "http.api.url": format!("http://{}/${{key}}", listener.local_addr().unwrap()),
+        "transforms": "key,id", "transforms.key.type": "ValueToKey", "transforms.key.fields": "id",
+        "transforms.id.type": "ExtractField$Key", "transforms.id.field": "id",
+        "consumer.override.max.poll.interval.ms": 6000,
+        "consumer.override.heartbeat.interval.ms": 500,
+    });
+    rest.create("web", &config);
+    for id in 0..16 {
+        let (stream, head, _) = receive(&listener);
+        assert!(head.starts_with(&format!("POST /{id} ")), "expected {id}: {head}");
+        // The server is slow.
+        std::thread::sleep(Duration::from_millis(500));
+        respond(stream, "200 OK", "");
+    }
+}

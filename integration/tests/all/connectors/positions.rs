@@ -51,6 +51,32 @@ fn a_gap_is_reported_until_it_is_acknowledged() {
     assert_eq!(warning(), None);
 }
 
+#[test]
+#[ignore = "gate"]
+fn nothing_is_repeated_after_an_empty_topic_was_created_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("out");
+    let broker = options(directory.path()).start();
+    let (rest, bootstrap) = (Rest(broker.http().url()), broker.bootstrap());
+    let topics = |action: &str| ottla(&format!("topics {action} --topic t -b {bootstrap}"));
+    topics("--create");
+    rest.create("out", &file_sink(&file, "t"));
+    wait_for("the first commit", WAIT, || {
+        let (_, found) = rest.call("GET", "/connectors/out/offsets", &Value::Null);
+        found["offsets"].get(0).map(drop)
+    });
+    topics("--delete");
+    topics("--create");
+    produce(&bootstrap, "t", "a\n");
+    expect("a\n", || content(&file));
+    rest.call("PUT", "/connectors/out/pause", &Value::Null);
+    rest.wait_for("out", "PAUSED");
+    produce(&bootstrap, "t", "b\n");
+    rest.call("PUT", "/connectors/out/resume", &Value::Null);
+    let written = wait_for("b", WAIT, || Some(content(&file)).filter(|it| it.contains('b')));
+    assert_eq!(written, "a\nb\n");
+}
+
 /// What [`Letters`] has written, with its offsets.
 static TARGET: Mutex<(String, Offsets)> = Mutex::new((String::new(), Offsets::new()));
 

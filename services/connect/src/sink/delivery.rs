@@ -1,9 +1,11 @@
 //! Passes one poll to a sink. No offset moves past a bad record before its dead letter is written.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ottla_client::task::dead_letter;
 use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
+use tokio::time::Instant;
 
 use super::checkpoint::StoredPosition;
 use super::{AnySink, Epochs, Offsets, SinkRecord, TopicIds};
@@ -40,6 +42,9 @@ pub(super) struct Delivery<'a> {
     dead_letters: Option<(String, Producer)>,
     /// The last topic, whose name the next record usually shares.
     topic: Text,
+    /// Half of `max.poll.interval.ms`. A task that exceeds that interval loses its membership and
+    /// cannot commit, so it would repeat the same poll forever.
+    time_limit: Duration,
 }
 
 impl<'a> Delivery<'a> {
@@ -53,6 +58,7 @@ impl<'a> Delivery<'a> {
             ensure_topic(&task.client, topic.clone()).await?;
             dead_letters = Some((topic.name, Producer::start(config).map_err(Error::of_client)?));
         }
+        let interval_ms = task.consumer_config()?.group.map(|it| it.max_poll_interval_ms);
         Ok(Self {
             task,
             needs_only_values: !sink.writes_keys() && task.config.get("transforms").is_none(),
@@ -62,17 +68,21 @@ impl<'a> Delivery<'a> {
             stages: task.stages()?,
             dead_letters,
             topic: Text::default(),
+            time_limit: Duration::from_millis(interval_ms.unwrap_or_default() / 2),
         })
     }
 
-    /// Delivers `polled` in order. `done` receives the offsets to commit, also after an error.
+    /// Delivers `polled` in order, until the time limit or the task's stop, and returns how many of
+    /// them are done with. `done` receives the offsets to commit, also after an error.
     pub(super) async fn deliver(
         &mut self,
         polled: &[ConsumerRecord],
         retries: &mut Retries,
         done: &mut Delivered,
-    ) -> Result<()> {
+    ) -> Result<usize> {
         let Retries { skipped, failures } = retries;
+        let (stop, deadline) = (self.task.stop.clone(), Instant::now() + self.time_limit);
+        let must_end = || stop.is_requested() || Instant::now() > deadline;
         let (mut records, mut origins) = (Vec::with_capacity(polled.len()), Vec::new());
         let (mut end, mut outcome) = (polled.len(), Ok(()));
         for (index, raw) in polled.iter().enumerate() {
@@ -82,11 +92,13 @@ impl<'a> Delivery<'a> {
                     records.push(record);
                     origins.push(index);
                 }
-                Err(failure) => outcome = self.skip(raw, failure, skipped).await,
-            }
-            if outcome.is_err() {
-                end = index;
-                break;
+                Err(failure) => {
+                    outcome = self.skip(raw, failure, skipped).await;
+                    if outcome.is_err() || must_end() {
+                        end = index + usize::from(outcome.is_ok());
+                        break;
+                    }
+                }
             }
         }
         origins.push(end);
@@ -109,6 +121,9 @@ impl<'a> Delivery<'a> {
                     (start, covered) = (end, origins[end]);
                     ends.pop();
                     *failures = 0;
+                    if !ends.is_empty() && must_end() {
+                        return Ok(covered);
+                    }
                 }
                 Err(error) if error.kind() == ErrorKind::Retriable => {
                     *failures = failures.saturating_add(1);
@@ -131,7 +146,9 @@ impl<'a> Delivery<'a> {
                 }
             }
         }
-        outcome.map(|()| skipped.clear())
+        outcome?;
+        skipped.clear();
+        Ok(covered)
     }
 
     async fn put(&mut self, records: &[SinkRecord], positions: &Delivered) -> Result<()> {

@@ -99,7 +99,9 @@ impl Session {
                 }
                 Err(error) => return Err(of_group(error)),
             };
+            let has_records = records.as_ref().is_some_and(|it| !it.is_empty());
             let must_open = reassigned.swap(false, Ordering::SeqCst)
+                || (has_records && !delivery.ids.are_read_by(consumer))
                 || (self.positions.is_incomplete && opened_at.elapsed() > REOPEN_INTERVAL);
             let Some(records) = records.filter(|_| !must_open) else {
                 let commits = self.positions.open(task, consumer, &mut delivery).await?;
@@ -128,6 +130,7 @@ impl Session {
             idle_polls = 1;
             let mut done = Delivered::new();
             let result = delivery.deliver(&records, &mut self.retries, &mut done).await;
+            let result = result.map(|count| consumer.rewind(&records[count..]));
             let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
             let commits = self.positions.advance(done, is_drained.then_some(consumer));
             // A failure of this commit only means that records may be read again.

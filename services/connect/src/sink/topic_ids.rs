@@ -7,7 +7,7 @@ use std::fmt::Display;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{Client, ClientError, Route, TopicPartition};
+use ottla_client::{Client, ClientError, Consumer, Route, TopicPartition};
 use ottla_wire::base::TopicId;
 
 use super::Offsets;
@@ -52,6 +52,12 @@ impl TopicIds {
     /// Nil if the broker has no topic ids.
     pub(super) fn id(&self, topic: &str) -> TopicId {
         self.ids.get(topic).copied().unwrap_or_default()
+    }
+
+    /// Whether `consumer` reads the same topics. It passes to a topic that was recovered, or
+    /// created again while it was empty, without an error or a rebalance.
+    pub(super) fn are_read_by(&self, consumer: &Consumer) -> bool {
+        consumer.topic_ids().iter().all(|(topic, id)| self.id(topic) == *id)
     }
 
     /// The leader epoch at the time of the lookup; `None` if there was no leader.
