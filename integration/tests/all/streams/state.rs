@@ -193,3 +193,30 @@ async fn a_checkpoint_after_an_aborted_transaction_is_kept() {
         running.stop().await.unwrap();
     }
 }
+
+#[actix::test]
+#[ignore = "gate"]
+async fn a_first_commit_that_has_failed_leaves_no_state() {
+    let ((broker, client, input), dir) = (broker().await, tempfile::tempdir().unwrap());
+    let output = client.topic::<String, i64>("output");
+    let app = Topology::new("app").state_dir(dir.path());
+    app.stream(&input).count("counts").to_stream().to("output");
+    let impatient = Client::builder()
+        .bootstrap(&broker.bootstrap())
+        .set("max.block.ms", 2_000)
+        .set("request.timeout.ms", 2_000)
+        .set("delivery.timeout.ms", 3_000);
+    let impatient = impatient.connect().await.unwrap();
+    output.create(1).await.unwrap();
+    let running = app.start(&impatient).await.unwrap();
+    until("the tasks run", async || running.state() == ottla_client::TaskState::Running).await;
+    // The commit writes the changelog, and then fails for lack of its output topic.
+    client.admin().await.unwrap().delete_topics(&["output"]).await.unwrap();
+    input.send("a", "").await.unwrap();
+    until("the commit has failed", async || running.last_error().is_some()).await;
+    running.stop().await.unwrap();
+
+    output.create(1).await.unwrap();
+    process_all(app, &client).await;
+    assert_eq!(values::<i64>(&client, "output").await, [1]);
+}

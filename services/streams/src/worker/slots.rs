@@ -42,7 +42,7 @@ pub(super) struct StoreSlot {
     pub(super) current_ms: i64,
     /// The highest timestamp of the changelog records that it was loaded from.
     pub(super) max_timestamp: Option<i64>,
-    /// Whether it was loaded from a checkpoint or from records.
+    /// Whether it was loaded from committed records, directly or through a checkpoint.
     pub(super) has_history: bool,
 }
 
@@ -286,7 +286,7 @@ impl Worker {
                 disk,
                 current_ms: mark.current_ms,
                 max_timestamp: mark.max_timestamp,
-                has_history: !mark.offsets.is_empty(),
+                has_history: mark.offsets.iter().any(Option::is_some),
             },
         ))
     }
