@@ -136,7 +136,7 @@ impl Change<'_> {
     ) -> Vec<Event> {
         let mut events = reassignment_events(old, new);
         // A replica that enters the ISR by being elected has not caught up with anything.
-        let is_elected = |id: BrokerId| id == new.leader && !is_handover(old, new);
+        let is_elected = |id: BrokerId| id == new.leader && !may_join_and_lead(old, new);
         let joined = new.isr.iter().filter(|id| !old.isr.contains(id) && !is_elected(**id));
         // Nor has an ELR member that returns to the ISR because the partition goes offline.
         let joined = joined.filter(|_| new.has_leader());
@@ -164,7 +164,7 @@ impl Change<'_> {
             return Event::LeaderChanged { reason: "replica recovery: it has the most recent log" };
         }
         let is_complete = old.isr.contains(&new.leader) || before.elr.contains(&new.leader);
-        if !is_complete && !is_handover(old, new) {
+        if !is_complete && !may_join_and_lead(old, new) {
             return Event::UncleanElection;
         }
         let is_preferred = new.replicas.first() == Some(&new.leader);
@@ -203,10 +203,14 @@ fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event>
     }
 }
 
-/// Whether a reassignment completed and removed the leader. The replica that caught up last joins
-/// the ISR in that same change, and may take over.
-fn is_handover(old: &PartitionImage, new: &PartitionImage) -> bool {
-    old.removing_replicas.contains(&old.leader) && !new.replicas.contains(&old.leader)
+/// Whether a new leader from outside the ISR has caught up and joined it within the same entry.
+///
+/// That happens when a reassignment completes and removes the leader, and when an ISR change and an
+/// election are committed together. An unclean election leaves its leader alone in the ISR.
+fn may_join_and_lead(old: &PartitionImage, new: &PartitionImage) -> bool {
+    let is_handover =
+        old.removing_replicas.contains(&old.leader) && !new.replicas.contains(&old.leader);
+    is_handover || old.has_leader() && new.isr.len() > 1
 }
 
 /// Whether `new` has exactly the replicas that `old` had before its reassignment.
@@ -388,6 +392,19 @@ mod tests {
         let old = partition(&[1, 2], &[], &[]);
         let new = PartitionImage { leader: BrokerId(-1), isr: ids(&[1, 2]), ..old.clone() };
         assert_eq!(change.events_of(&old, &new, Before::default()), [Event::Offline]);
+    }
+
+    #[test]
+    fn a_replica_that_joins_the_isr_and_is_elected_in_one_entry_leads_cleanly() {
+        let (image, delta) = (MetadataImage::default(), ImageDelta::default());
+        let change = Change { before: &image, after: &image, delta: &delta };
+        let new = PartitionImage { isr: ids(&[2, 1]), ..partition(&[1, 2], &[], &[]) };
+        let old = PartitionImage { leader: BrokerId(2), isr: ids(&[2]), ..new.clone() };
+        let events = change.events_of(&old, &new, Before::default());
+        assert!(
+            matches!(events[..], [Event::IsrExpanded { .. }, Event::LeaderChanged { .. }]),
+            "{events:?}"
+        );
     }
 
     #[test]
