@@ -181,8 +181,9 @@ impl Command {
                 respond(Decision { records: vec![record], response: first })
             }
             Self::RegisterBroker { record, losses } => {
-                let min_isr = rules.min_insync_replicas();
-                let mut records = register_with_losses(image, (**record).clone(), losses, min_isr);
+                let (min_isr, registration) =
+                    (rules.min_insync_replicas(), without_failed_dirs(image, record));
+                let mut records = register_with_losses(image, registration, losses, min_isr);
                 if losses.may_reuse_epochs {
                     let broker = Some(record.broker_id);
                     records = skip_leader_epochs(image, records, broker, now().wall_ms);
@@ -208,6 +209,20 @@ impl Command {
             }
         }
     }
+}
+
+/// Removes the log directories whose failure the same process has reported. A fenced broker
+/// registers again with a copy of its registration, which may be older than that report.
+fn without_failed_dirs(
+    image: &MetadataImage,
+    registration: &RegisterBrokerRecord,
+) -> RegisterBrokerRecord {
+    let mut record = registration.clone();
+    let known = image.broker(record.broker_id);
+    if let Some(known) = known.filter(|it| it.incarnation_id == record.incarnation_id) {
+        record.log_dirs.retain(|dir| known.log_dirs.contains(dir));
+    }
+    record
 }
 
 /// The record that keeps unclean elections enabled after a takeover, if the settings enable them.

@@ -156,6 +156,25 @@ async fn acknowledged_changes_survive_a_restart() {
 }
 
 #[actix::test]
+async fn only_a_new_process_brings_back_a_failed_log_directory() {
+    let dir = TempDir::new().unwrap();
+    let started = start_on(Arc::new(RealDisk), dir.path(), 1_000);
+    let (broker_id, dirs) = (BrokerId(1), [1, 2].map(Uuid::from_u128));
+    let register = async |process| {
+        let (incarnation_id, log_dirs) = (Uuid::from_u128(process), dirs.to_vec());
+        let record =
+            RegisterBrokerRecord { broker_id, incarnation_id, log_dirs, ..Default::default() };
+        started.handle.register_broker(record, Default::default()).await.unwrap();
+        started.image.load().broker(broker_id).unwrap().log_dirs.clone()
+    };
+    assert_eq!(register(7).await, dirs);
+    started.handle.log_dirs_failed(broker_id, vec![dirs[0]]).await.unwrap();
+    assert_eq!(register(7).await, [dirs[0]]);
+    assert_eq!(register(8).await, dirs);
+    started.stop().await;
+}
+
+#[actix::test]
 async fn snapshots_replace_the_log_and_hold_all_of_it() {
     let dir = TempDir::new().unwrap();
     let started = start_on(Arc::new(RealDisk), dir.path(), 20);
