@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{MetadataImage, ResourceType};
 use ottla_wire::base::{BrokerId, Bug, Tick};
-pub(crate) use settings::is_public;
+pub(crate) use settings::{is_public, translate_old_settings};
 pub use tree::{Newcomer, Start};
 pub(crate) use view::View;
 

@@ -11,6 +11,42 @@ use crate::layout::{
 };
 use crate::znode::{Op, Znode};
 
+/// The lowest `segment.bytes`. Before 4.0, Kafka's was 14.
+const MIN_SEGMENT_BYTES: i64 = 1 << 20;
+
+/// The topic settings that Kafka 4.0 has removed without a successor.
+const OBSOLETE_KEYS: [&str; 2] = ["message.format.version", "message.downconversion.enable"];
+
+/// Replaces the settings of a log that were valid only before Kafka 4.0. `prefix` is that of a
+/// broker's keys, or empty for a topic. Returns a warning about the znode at `path` if they now
+/// mean something else.
+pub(crate) fn translate_old_settings(
+    config: &mut Config,
+    prefix: &str,
+    path: &str,
+) -> Option<String> {
+    if let Some(limit) = config.remove(&format!("{prefix}message.timestamp.difference.max.ms")) {
+        for side in ["before", "after"] {
+            let key = format!("{prefix}message.timestamp.{side}.max.ms");
+            config.entry(key).or_insert_with(|| limit.clone());
+        }
+    }
+    let size = config.get_mut(&format!("{prefix}segment.bytes"))?;
+    size.trim().parse::<i64>().ok().filter(|size| *size < MIN_SEGMENT_BYTES)?;
+    *size = MIN_SEGMENT_BYTES.to_string();
+    Some(format!("{path}: {prefix}segment.bytes is raised to {size}"))
+}
+
+/// Makes a topic's settings valid that an old tool has validated by its own rules. It has reported
+/// success already, so after a refusal a producer would create the topic without any of them.
+pub(super) fn adapt_topic_config(config: &mut Config, path: &str) -> Option<String> {
+    let dropped = OBSOLETE_KEYS.into_iter().filter(|key| config.remove(*key).is_some());
+    let mut warnings: Vec<_> =
+        dropped.map(|key| format!("{path}: {key} is not supported and dropped")).collect();
+    warnings.extend(translate_old_settings(config, "", path));
+    (!warnings.is_empty()).then(|| warnings.join("; "))
+}
+
 /// The settings that a tool wants in place of `current`; `None` if `znode` is invalid. A tool that
 /// had to create the znode has not seen the current settings, so it removes none: a missing znode
 /// must not reset a retention time.

@@ -708,3 +708,23 @@ fn the_requests_for_a_topic_that_is_too_large_to_mirror_are_executed_once() {
     world.settle();
     assert_eq!((world.partitions(), world.data(TOPIC)), (None, None));
 }
+
+#[test]
+fn settings_that_only_old_tools_accept_are_translated_instead_of_refused() {
+    let mut world = World::new();
+    let created = r#"{"config":{"cleanup.policy":"compact","segment.bytes":"1024",
+        "message.format.version":"0.10.2"}}"#;
+    world.put(CONFIG, created);
+    world.put(TOPIC, ONE);
+    world.settle();
+    let config = world.image.topic_config("t");
+    assert_eq!(Vec::from_iter(config.values()), ["compact", "1048576"]);
+    assert!(world.warnings.iter().any(|it| it.contains("dropped") && it.contains("raised")));
+
+    let altered = r#"{"config":{"message.timestamp.difference.max.ms":"5",
+        "message.downconversion.enable":"false"}}"#;
+    world.put(CONFIG, altered);
+    world.settle();
+    let stored = r#"{"message.timestamp.after.max.ms":"5","message.timestamp.before.max.ms":"5"}"#;
+    assert!(world.data(CONFIG).unwrap().contains(stored));
+}

@@ -13,7 +13,7 @@ use ottla_metadata::TopicImage;
 use ottla_wire::base::TopicId;
 
 use super::plan::{Inputs, Plan, Subject};
-use super::settings::requested_config;
+use super::settings::{adapt_topic_config, requested_config};
 use super::view::Blocked;
 use crate::command::Change;
 use crate::layout::{self, Config, DELETIONS, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child};
@@ -101,8 +101,10 @@ impl<'a> Topic<'a> {
         let Some(assignment) = self.assignment.filter(|_| is_new) else { return self.remove() };
         let config = self.requested(self.config).map(|it| layout::parse_config(&it.data));
         match (layout::parse_assignment(&assignment.data), config.unwrap_or(Some(Config::new()))) {
-            (Some(replicas), Some(config)) => {
-                Ok(self.execute(Change::Create { name: self.name.to_owned(), replicas, config }))
+            (Some(replicas), Some(mut config)) => {
+                let warning = adapt_topic_config(&mut config, &self.path(TOPIC_CONFIGS));
+                let change = Change::Create { name: self.name.to_owned(), replicas, config };
+                Ok(self.execute(change).warning(warning))
             }
             (None, _) => Ok(self.remove()?.warning(self.invalid(TOPICS))),
             (_, None) => Ok(self.remove()?.warning(self.invalid(TOPIC_CONFIGS))),
@@ -222,9 +224,11 @@ impl<'a> Topic<'a> {
         let (current, mut config) = (self.inputs.image.topic_config(self.name), None);
         if let Some(znode) = self.requested(self.config) {
             config = requested_config(znode, self.receipt, &current);
-            if config.is_none() {
-                *warning = self.invalid(TOPIC_CONFIGS);
-            }
+            let remark = match &mut config {
+                Some(config) => adapt_topic_config(config, &self.path(TOPIC_CONFIGS)),
+                None => self.invalid(TOPIC_CONFIGS),
+            };
+            *warning = remark.or(warning.take());
         }
         (config.is_some() || replicas.len() > image.partitions.len()).then(|| Change::Alter {
             name: self.name.to_owned(),

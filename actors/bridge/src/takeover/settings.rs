@@ -10,10 +10,7 @@ use super::plan::listed;
 use super::snapshot::Snapshot;
 use super::{KafkaBroker, Takeover};
 use crate::layout::{self, BROKER_CONFIGS, Config, DEFAULT_ENTITY, TOPIC_CONFIGS, child};
-use crate::machine::is_public;
-
-/// The lowest `segment.bytes`. Before 4.0, Kafka's was 14.
-const MIN_SEGMENT_BYTES: i64 = 1 << 20;
+use crate::machine::{is_public, translate_old_settings};
 
 /// Parts of the names of the settings that decide whether records are kept.
 const GUARDS: [&str; 4] = ["retention", "cleanup", "compaction", "insync"];
@@ -86,18 +83,7 @@ fn import(
 ) -> Config {
     let (is_topic, written) = (resource.kind == ResourceType::Topic, config.clone());
     let prefix = if is_topic { "" } else { "log." };
-    if let Some(limit) = config.remove(&format!("{prefix}message.timestamp.difference.max.ms")) {
-        for side in ["before", "after"] {
-            let key = format!("{prefix}message.timestamp.{side}.max.ms");
-            config.entry(key).or_insert_with(|| limit.clone());
-        }
-    }
-    if let Some(size) = config.get_mut(&format!("{prefix}segment.bytes"))
-        && size.trim().parse().is_ok_and(|size: i64| size < MIN_SEGMENT_BYTES)
-    {
-        *size = MIN_SEGMENT_BYTES.to_string();
-        plan.warnings.push(format!("{path}: {prefix}segment.bytes is raised to {size}"));
-    }
+    plan.warnings.extend(translate_old_settings(&mut config, prefix, path));
     let tiering = config.remove("remote.storage.enable");
     if tiering.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
         plan.refusals.push(format!(
