@@ -5,6 +5,8 @@
 kernel's counters, and `tools` builds or downloads programs. `footprint` samples the soak's cluster.
 The other modules, except `tests`, are benchmarks.
 
-Only `matrix` leaves its turns to `ottla bench compare`, which must work without Python. Both are
-tested against src/compare/steal_cases.json, so that they count the same runs.
+`matrix` leaves its turns to `ottla bench compare`, which must work without Python. The others take
+theirs in `run.Run.turns`, because they measure Python functions, and any released binary may be
+given with --ottla. Both are tested against src/compare/steal_cases.json, so that they count the
+same runs.
 """

@@ -117,10 +117,11 @@ def read_remote(cluster: Cluster, side: str) -> Figures:
     cluster.stack.close()
     cluster.start(0)
     cluster.wait_until_ready()
-    idle = usage.megabytes(cluster.pids[0])
+    pid = cluster.pids[0]
+    idle, idle_anon = usage.megabytes(pid), usage.anonymous_megabytes(pid)
     result = cluster.bench("consume --topic a --partitions 4 --once", 3600)
-    peak = usage.megabytes(cluster.pids[0])
-    return {"mb_per_s": result["wire_mb_per_s"], "idle_mb": idle, "peak_mb": peak}
+    figures = {"mb_per_s": result["wire_mb_per_s"], "idle_mb": idle}
+    return figures | usage.memory(pid) | {"idle_anon_mb": idle_anon}
 
 
 def restore_node(run: Run, point: str, side: str) -> Figures:
@@ -156,7 +157,7 @@ def restore(run: Run, gigabytes: float = 1.0) -> None:
             fill = f"--fill {gigabytes * 1e9:.0f} --record-size 1000 --batch-records 16"
             cluster.bench(f"consume --topic a --partitions 4 --keep {fill}", 0.1)
             point = json.loads(cluster.call("backup now --output json"))["time"]
-            run.show("run", "ottla", "upload", {"peak_mb": usage.megabytes(cluster.pids[0])})
+            run.show("run", "ottla", "upload", usage.memory(cluster.pids[0]))
             tiered = "remote.storage.enable=true,local.retention.ms=1"
             cluster.call(f"configs --alter --topic a --add-config {tiered}")
             local = partial(cluster.root.glob, "0/a-*/*.log*")

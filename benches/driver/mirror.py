@@ -82,6 +82,7 @@ class Pipeline:
             "cpu_ms_per_mb": (usage.cpu_seconds(self.pid) - copier_before) * 1e3 / megabytes,
             "with_target_ms_per_mb": (usage.cpu_seconds(*both) - both_before) * 1e3 / megabytes,
             "peak_rss_mb": usage.megabytes(self.pid),
+            "anon_mb": usage.anonymous_megabytes(self.pid),
         }
 
 

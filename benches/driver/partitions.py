@@ -18,9 +18,12 @@ def wait_in_sync(cluster: Cluster) -> None:
     wait("the replicas", lambda: not cluster.call(describe).strip(), 300, 1)
 
 
-def largest_mb(cluster: Cluster) -> float:
-    """The resident memory of the largest broker."""
-    return max(usage.megabytes(pid, "VmRSS") for pid in cluster.pids)
+def largest_memory(cluster: Cluster) -> Figures:
+    """The largest resident and the largest anonymous memory among the brokers."""
+    return {
+        "largest_mb": max(usage.megabytes(pid, "VmRSS") for pid in cluster.pids),
+        "largest_anon_mb": max(map(usage.anonymous_megabytes, cluster.pids)),
+    }
 
 
 def load(partitions: int, parts: int, seconds: float, cluster: Cluster) -> Figures:
@@ -45,7 +48,7 @@ def idle(seconds: float, cluster: Cluster) -> Figures:
     before = cluster.cpu_seconds()
     time.sleep(seconds)
     share = (cluster.cpu_seconds() - before) / seconds
-    return {"core_pct": 100 * share, "largest_mb": largest_mb(cluster)}
+    return {"core_pct": 100 * share, **largest_memory(cluster)}
 
 
 def kill_one(cluster: Cluster) -> Figures:
@@ -53,7 +56,7 @@ def kill_one(cluster: Cluster) -> Figures:
     wait_in_sync(cluster)
     cluster.call("leader-election --election-type preferred --all-topic-partitions")
     time.sleep(2)
-    memory = largest_mb(cluster)
+    memory = largest_memory(cluster)
     controller = cluster.call("metadata-quorum describe --status").split("LeaderId:")[1].split()[0]
     victim, began = 1 if controller == "2" else 2, time.monotonic()
     cluster.processes[victim].kill()
@@ -62,7 +65,7 @@ def kill_one(cluster: Cluster) -> Figures:
     wait("new leaders", lambda: f"leader {victim}," not in metadata(), 300, 0.01)
     took = time.monotonic() - began
     cluster.start(victim)
-    return {"failover_s": took, "largest_mb": memory}
+    return {"failover_s": took, **memory}
 
 
 def many_partitions(run: Run, partitions: int = 1000) -> None:

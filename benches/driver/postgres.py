@@ -128,7 +128,7 @@ class Rig:
                 self.insert(name, range(rows, rows + batch, transaction))
                 rows += batch
             cost = (usage.cpu_seconds(pid) - before) * 1e6 / (rows - first)
-            figures = {"cpu_us": cost, "peak_mb": usage.megabytes(pid)}
+            figures = {"cpu_us": cost, **usage.memory(pid)}
         count = len(self.kcat("-Ceq", "-t", f"db.public.{name}", "-f."))
         require(count == rows, f"{engine} captured {count} of {rows} rows")
         drop = f"SELECT 1, pg_drop_replication_slot('{name}'); DROP TABLE {name}"
@@ -162,10 +162,7 @@ class Rig:
                 "the sink",
                 lambda: self.sql("SELECT max(next_offset) FROM ottla_sink_offsets") == str(rows),
             )
-            figures = {
-                "cpu_us": usage.cpu_seconds(pid) * 1e6 / rows,
-                "peak_mb": usage.megabytes(pid),
-            }
+            figures = {"cpu_us": usage.cpu_seconds(pid) * 1e6 / rows, **usage.memory(pid)}
         rate = self.sql(f"""
             DROP TABLE ottla_sink_offsets;
             WITH c AS (SELECT pg_xact_commit_timestamp(xmin) AS at, count(*) AS n
@@ -199,7 +196,7 @@ class Rig:
             began = time.monotonic()
             command = [*connect, "verify", "--output=json", *names]
             output = subprocess.run(command, capture_output=True, check=False).stdout
-            figures = {"seconds": time.monotonic() - began, "peak_mb": usage.megabytes(pid)}
+            figures = {"seconds": time.monotonic() - began, **usage.memory(pid)}
         [report] = json.loads(output)["tables"]
         keys = [it["key"] for it in report["differences"]]
         require(keys == ["id=7"] and not report["problem"], f"verify reported {report}")

@@ -26,6 +26,7 @@ def ephemeral(run: Run, starts: int = 51) -> None:
             request(port, "POST /topics/orders", {"records": [{"value": None}]})
             figures["first_record_ms"] = (time.monotonic() - began) * 1e3
             figures["VmRSS_mb"] = usage.megabytes(broker.pid, "VmRSS")
+            figures["RssAnon_mb"] = usage.anonymous_megabytes(broker.pid)
             began = time.monotonic()
             broker.terminate()
             require(broker.wait() == 0, "the broker did not stop cleanly")

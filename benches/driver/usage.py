@@ -41,6 +41,16 @@ def megabytes(pid: int, name: str = "VmHWM") -> float:
     return int(field(f"/proc/{pid}/status", name).removesuffix("kB")) * 1024 / 1e6
 
 
+def anonymous_megabytes(pid: int) -> float:
+    """The resident memory of a process that is not a mapped file, now. Linux keeps no peak."""
+    return megabytes(pid, "RssAnon")
+
+
+def memory(pid: int) -> dict[str, float]:
+    """The peak resident memory of a process, and its current anonymous memory."""
+    return {"peak_mb": megabytes(pid), "anon_mb": anonymous_megabytes(pid)}
+
+
 def disk_megabytes(*directories: Path) -> float:
     """The allocated size of the files in directories, which may change meanwhile."""
     blocks = 0

@@ -62,7 +62,7 @@ def cleaning(run: Run, megabytes: int = 96) -> None:
         latency = partial(turn, f"cleaning-latency {size} --codecs", run.seconds)
         run.turns("producer-1000-per-s", clusters, latency)
         for cluster in clusters:
-            run.show("once", cluster.name, "all", {"peak_mb": usage.megabytes(cluster.pids[0])})
+            run.show("once", cluster.name, "all", usage.memory(cluster.pids[0]))
         if run.kafka:
             artifact = f"-Dartifact=org.apache.kafka:kafka-tools:{tools.KAFKA_VERSION}"
             jars = run.kafka

@@ -254,20 +254,21 @@ impl Broker {
         let found = self.bench("produce", &[&["--seconds", "3"], arguments].concat())?;
         let number = |at: &str| found.pointer(at).and_then(Value::as_f64).unwrap_or(f64::NAN);
         println!(
-            "| {what} | {:.1} µs | {:.0} | {:.0} µs | {:.0} µs | {:.0} MB |",
+            "| {what} | {:.1} µs | {:.0} | {:.0} µs | {:.0} µs | {:.0} MB | {:.0} MB |",
             number("/broker/cpu_us_per_req"),
             number("/req_per_s"),
             number("/lat_us/p50"),
             number("/lat_us/p99"),
             number("/broker/rss_mb"),
+            number("/broker/rss_anon_mb"),
         );
         Ok(())
     }
 }
 
 fn brokers(ottla: &Path, dir: &Path) -> Outcome {
-    let heading = "broker CPU a request | requests/s | p50 | p99 | resident |";
-    println!("| partitions | {heading}\n|---|---|---|---|---|---|");
+    let heading = "broker CPU a request | requests/s | p50 | p99 | resident | anonymous |";
+    println!("| partitions | {heading}\n|---|---|---|---|---|---|---|");
     for partitions in [1, 16, 100, 1_000, 10_000, 20_000] {
         let home = dir.join("growth-broker");
         fs::create_dir_all(&home)?;
@@ -283,7 +284,7 @@ fn brokers(ottla: &Path, dir: &Path) -> Outcome {
         drop(broker);
         fs::remove_dir_all(home)?;
     }
-    println!("\n| connections | {heading}\n|---|---|---|---|---|---|");
+    println!("\n| connections | {heading}\n|---|---|---|---|---|---|---|");
     let home = dir.join("growth-broker");
     fs::create_dir_all(&home)?;
     let broker = Broker::start(ottla, &home)?;

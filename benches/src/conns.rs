@@ -13,7 +13,7 @@ use crate::histogram::as_f64;
 use crate::options::Common;
 use crate::report::Report;
 use crate::stop::Stop;
-use crate::usage::{Cpu, Memory, growth};
+use crate::usage::{Cpu, Memory, anonymous_growth, growth};
 
 /// Benchmark idle connections: the accept rate and the cost of each connection.
 ///
@@ -113,6 +113,9 @@ pub(crate) async fn run(
     if let Some(growth) = growth(memory, during) {
         report.number("rss_growth_mb", growth / 1e6);
         report.number("rss_per_conn_kb", growth / 1e3 / count);
+    }
+    if let Some(growth) = anonymous_growth(memory, during) {
+        report.number("rss_anon_growth_mb", growth / 1e6);
     }
     if let Some((before, after)) = cpu.zip(pid.and_then(Cpu::of)) {
         let microseconds = (after.total() - before.total()) * 1e6;

@@ -50,6 +50,9 @@ pub(crate) fn cell(result: &Value) -> String {
         }
     };
     some.extend(cost.map(|cost| format!("**{cost}**")));
+    if matches!(mode, "rss" | "startup") {
+        some.extend(anonymous_memory(result));
+    }
     let mut cell = some.join(", ");
     if disturbance(result) > 1.0 {
         cell.push('*');
@@ -145,6 +148,7 @@ const FIGURES: &[Figure] = &[
     ("rss_per_conn_kb", "memory", |n| format!("{} kB a connection", digits(n))),
     ("rss_per_partition_kb", "memory", |n| format!("{} kB a partition", digits(n))),
     ("rss_growth_mb", "memory", |n| format!("{} MB more", digits(n))),
+    ("rss_anon_growth_mb", "memory", |n| format!("{} MB more anonymous", digits(n))),
     ("idle_cpu_pct", "idle", |n| format!("{} % of a core", digits(n))),
     ("round_trip_cpu_us", "round", |n| format!("trip {} µs of CPU", digits(n))),
     ("receive_us_per_mb", "a", |n| format!("MB received {} µs", count(n))),
@@ -208,7 +212,13 @@ fn broker(result: &Value) -> Option<String> {
     with(&mut some, number(result, "/broker/cpu_pct"), |n| format!("{} % of a core", digits(n)));
     with(&mut some, number(result, "/broker/rss_mb"), |n| format!("{} MB resident", digits(n)));
     with(&mut some, number(result, "/broker/threads"), |n| format!("{n:.0} threads"));
+    some.extend(anonymous_memory(result));
     (!some.is_empty()).then(|| format!("broker {}", some.join(", ")))
+}
+
+/// The broker's resident memory without mapped files, whose pages the kernel can drop.
+fn anonymous_memory(result: &Value) -> Option<String> {
+    number(result, "/broker/rss_anon_mb").map(|n| format!("{} MB anonymous", digits(n)))
 }
 
 fn client(result: &Value) -> Option<String> {
@@ -315,5 +325,12 @@ mod tests {
             assert!(text.contains(word), "{text}");
         }
         assert_eq!(line(&json!({"error": "no", "msgs_per_s": 1.0})), "error no");
+    }
+
+    #[test]
+    fn anonymous_memory_follows_resident_memory() {
+        let result = json!({"mode": "rss", "broker": {"rss_mb": 44.5, "rss_anon_mb": 6.25}});
+        assert_eq!(cell(&result), "**44.5 MB resident**, 6.25 MB anonymous");
+        assert_eq!(lines(&result), ["broker      44.5 MB resident, 6.25 MB anonymous"]);
     }
 }

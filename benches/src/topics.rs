@@ -7,7 +7,7 @@ use crate::options::{Common, TopicOptions};
 use crate::produce::{ONE_EACH, RunTopic, one_each};
 use crate::report::Report;
 use crate::stop::Stop;
-use crate::usage::{Cpu, Memory, growth};
+use crate::usage::{Cpu, Memory, anonymous_growth, growth};
 use crate::wire::{Client, LATEST};
 
 /// Benchmark creating many partitions and writing the first batch to each.
@@ -68,10 +68,14 @@ async fn written(
     report.set("acked_msgs", sent);
     report.set("stored_msgs", stored);
     report.set("stored_ok", stored == sent);
-    if let Some(growth) = growth(memory, pid.and_then(Memory::of)) {
+    let filled = pid.and_then(Memory::of);
+    if let Some(growth) = growth(memory, filled) {
         report.number("rss_growth_mb", growth / 1e6);
         let partitions = as_f64(u64::try_from(count).unwrap_or(0)).max(1.0);
         report.number("rss_per_partition_kb", growth / 1e3 / partitions);
+    }
+    if let Some(growth) = anonymous_growth(memory, filled) {
+        report.number("rss_anon_growth_mb", growth / 1e6);
     }
     if let Some((before, after)) = cpu.zip(pid.and_then(Cpu::of)) {
         report.number("broker_cpu_s", after.total() - before.total());

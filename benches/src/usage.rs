@@ -94,6 +94,11 @@ pub(crate) fn growth(before: Option<Memory>, after: Option<Memory>) -> Option<f6
     Some(as_f64(after?.resident) - as_f64(before?.resident))
 }
 
+/// Returns the growth of anonymous memory in bytes, or `None` if a sample is missing.
+pub(crate) fn anonymous_growth(before: Option<Memory>, after: Option<Memory>) -> Option<f64> {
+    Some(as_f64(after?.anonymous) - as_f64(before?.anonymous))
+}
+
 /// Returns the machine's busy time and steal time, in seconds.
 pub(crate) fn machine() -> (f64, f64) {
     parse_machine(&fs::read_to_string("/proc/stat").unwrap_or_default(), tick())

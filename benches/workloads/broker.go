@@ -168,13 +168,13 @@ func (b *broker) cpuDuring(work func() error) (float64, error) {
 	return after - before, errors.Join(failure, err)
 }
 
-// peakMegabytes returns the highest resident memory of the broker's process since it started.
-func (b *broker) peakMegabytes() (float64, error) {
+// megabytes returns a memory figure from the broker's /proc/PID/status, such as VmHWM.
+func (b *broker) megabytes(field string) (float64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.pid))
 	if err != nil {
 		return 0, err
 	}
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, rest, _ := strings.Cut(string(status), field+":")
 	var kibibytes float64
 	_, err = fmt.Sscan(rest, &kibibytes)
 	return kibibytes * 1024 / 1e6, err

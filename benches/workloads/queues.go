@@ -184,8 +184,10 @@ func delayedRecords(ctx context.Context, b *broker, o options) (figures, error) 
 		for name, rank := range map[string]float64{"_p50_ms": 0.5, "_p99_ms": 0.99, "_max_ms": 1} {
 			measured[phase.name+name] = quantile(latencies, rank)
 		}
-		if measured[phase.name+"_peak_mb"], err = b.peakMegabytes(); err != nil {
-			return nil, err
+		for name, field := range map[string]string{"_peak_mb": "VmHWM", "_anon_mb": "RssAnon"} {
+			if measured[phase.name+name], err = b.megabytes(field); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return measured, q.check(ctx, step*probes)

@@ -220,6 +220,8 @@ const READING: &str = "
   request was due. `tail`: from when a record was due to when a consumer has it. `consume`:
   fetches of up to 1 MB a partition, or as much as the row says.
 - In bold what the broker spends: processor time a request or a megabyte, or memory.
+- Resident memory is `VmRSS`. Anonymous memory (`RssAnon`) is the part of it that is not a mapped
+  file, such as the program's code.
 - A star: meanwhile others used more than 25 % of a core, or the host of this machine took more
   than 5 % of one (`steal_pct`). The figures move with the machine's noise, also without a star.
 ";
