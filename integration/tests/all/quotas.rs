@@ -112,6 +112,7 @@ fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the client obeys its throttle time")]
 fn a_consumer_that_waits_out_its_throttle_times_is_served_beside_one_that_does_not() {
     let (broker, mut client) = start("--user ANONYMOUS", "consumer_byte_rate=100000");
     produce(&mut client);
@@ -141,6 +142,7 @@ fn a_consumer_that_waits_out_its_throttle_times_is_served_beside_one_that_does_n
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the client obeys its throttle time")]
 fn a_producer_that_hangs_up_leaves_its_share_to_the_others() {
     let (broker, mut client) = start("--client raw", "producer_byte_rate=100");
     assert_longest_pause(&mut client);
