@@ -135,7 +135,7 @@ fn a_poll_that_takes_longer_than_the_poll_interval_is_not_repeated() {
     for id in 0..16 {
         let (stream, head, _) = receive(&listener);
         assert!(head.starts_with(&format!("POST /{id} ")), "expected {id}: {head}");
-        // The server is slow.
+        #[expect(clippy::disallowed_methods, reason = "the server is slow")]
         std::thread::sleep(Duration::from_millis(500));
         respond(stream, "200 OK", "");
     }
