@@ -2,7 +2,7 @@
 //!
 //! The machine keeps a set of subjects that may be out of date, because a watch has fired or the
 //! metadata has changed. A round takes some of them, reads their znodes, and plans each against one
-//! image. Then it writes znodes, or executes one command; the subjects involved are planned again
+//! image. Then it writes znodes, and executes one command; the subjects involved are planned again
 //! until nothing is left to do. No plan depends on what the machine did before, so a new machine
 //! continues wherever another has stopped.
 
@@ -130,6 +130,9 @@ pub(crate) struct Bridge {
     view: View,
     /// The subject of each result that [`Self::on_done`] expects; none for a catch-up.
     pending: Vec<Subject>,
+    /// The command that follows the writes of its round. It does not wait for a round without
+    /// writes, because there is none while the metadata keeps changing.
+    next_command: Option<(Subject, Request)>,
     /// Rejected writes that are still to be reported.
     rejections: Vec<(Subject, String)>,
     warned: BTreeMap<Subject, String>,
@@ -155,6 +158,7 @@ impl Bridge {
             round: Vec::new(),
             view: View::default(),
             pending: Vec::new(),
+            next_command: None,
             rejections: Vec::new(),
             warned: BTreeMap::new(),
         }
@@ -217,6 +221,10 @@ impl Bridge {
             self.warn(subject, format!("ZooKeeper rejects a write: {reason}"), out);
         }
         loop {
+            if let Some((subject, request)) = self.next_command.take() {
+                self.pending.push(subject);
+                return Some(request);
+            }
             if self.round.is_empty() {
                 self.on_status(status.clone());
                 self.start_round(now);
@@ -420,7 +428,7 @@ impl Bridge {
         }
     }
 
-    /// Writes what the plans ask for, or else executes one of their commands.
+    /// Returns the writes that the plans ask for, and chooses one of their commands to go next.
     fn act(&mut self, plans: Vec<(Subject, Plan)>, after: Mark) -> Option<Request> {
         let fence =
             self.term.map(|it| Op::Check { path: CONTROLLER_EPOCH.into(), version: it.version });
@@ -436,7 +444,7 @@ impl Bridge {
         let mut next = None;
         for (subject, command) in commands {
             let may_go = unsettled.as_ref().is_none_or(|it| *it == subject);
-            if may_go && multis.is_empty() && next.is_none() {
+            if may_go && next.is_none() {
                 next = Some((subject, command));
             } else if may_go || unsettled.as_ref().is_none_or(|it| !self.deferred.contains(it)) {
                 self.dirty.insert(subject);
@@ -444,15 +452,12 @@ impl Bridge {
                 self.deferred.insert(subject);
             }
         }
-        if !multis.is_empty() {
-            return Some(Request::Write(multis));
-        }
-        let (subject, (change, zxids)) = next?;
-        let mark = Mark { tree: self.tree?, zxids, subject: subject.name(), topic: None };
-        let command = Box::new(Command { change, after, mark });
-        let request = Request::Execute { fence: fence?, command };
-        self.pending.push(subject);
-        Some(request)
+        self.next_command = next.and_then(|(subject, (change, zxids))| {
+            let mark = Mark { tree: self.tree?, zxids, subject: subject.name(), topic: None };
+            let command = Box::new(Command { change, after, mark });
+            Some((subject, Request::Execute { fence: fence?, command }))
+        });
+        (!multis.is_empty()).then_some(Request::Write(multis))
     }
 
     fn warn(&mut self, subject: Subject, text: String, out: &mut Vec<Output>) {

@@ -384,6 +384,20 @@ fn a_running_reassignment_stays_and_blocks_no_other_command() {
 }
 
 #[test]
+fn commands_are_executed_while_the_metadata_keeps_changing() {
+    let mut world = World::with_topic();
+    world.put("/brokers/topics/a", ONE);
+    world.put("/brokers/topics/z", ONE);
+    for change in 1..100 {
+        world.configure_by_client(retention(&format!("{change}00")));
+        world.step(0);
+    }
+    assert!(world.image.topic("a").is_some() && world.image.topic("z").is_some());
+    world.settle();
+    assert_eq!(world.executed, 3);
+}
+
+#[test]
 fn the_late_command_of_a_deposed_bridge_has_no_effect() {
     let mut world = World::new();
     world.put(TOPIC, ONE);
