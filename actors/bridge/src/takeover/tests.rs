@@ -121,6 +121,22 @@ fn topics_keep_their_ids_states_and_reassignments() {
 }
 
 #[test]
+fn an_original_replica_outside_the_isr_is_not_taken_for_a_new_one() {
+    let moved = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[2,3]}]}"#;
+    let since_2_4 = r#"{"partitions":{"0":[2,3,1]},"adding_replicas":{"0":[3]},
+        "removing_replicas":{"0":[1]}}"#;
+    let before_2_4 = r#"{"partitions":{"0":[2,3,1]}}"#;
+    let not_started = r#"{"partitions":{"0":[2,1]}}"#;
+    for (assignment, adding) in [(since_2_4, &[3][..]), (before_2_4, &[]), (not_started, &[3])] {
+        let kafka = Kafka::new().with("/brokers/topics/t", assignment);
+        let cluster = kafka.with("/admin/reassign_partitions", moved).import();
+        let partition = &cluster.topics[0].partitions[0];
+        assert_eq!((&partition.replicas, &partition.removing), (&ids(&[2, 3, 1]), &ids(&[1])));
+        assert_eq!(partition.adding, ids(adding), "{assignment}");
+    }
+}
+
+#[test]
 fn a_pending_deletion_is_completed_only_if_deletion_is_enabled() {
     let mut kafka = Kafka::new().with("/admin/delete_topics/t", "");
     assert_eq!(kafka.import().topics, []);

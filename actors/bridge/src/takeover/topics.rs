@@ -99,6 +99,10 @@ fn state(
 
 /// Continues the reassignment in `/admin`, which before Kafka 2.4 is its only record. No replica is
 /// dropped here: that happens once a leader has brought the new ones in sync.
+///
+/// An assigned replica counts as an original one unless the topic's znode says otherwise, as in
+/// Kafka's `ReplicaAssignment.reassignTo`. The ISR cannot tell, because it shrinks while Kafka
+/// stops, and a cancellation deletes every replica that counts as new.
 fn apply_reassignment(tree: &Snapshot, topics: &mut [KafkaTopic]) {
     for moved in tree.data(REASSIGNMENT).and_then(layout::parse_partitions).unwrap_or_default() {
         let topic = topics.binary_search_by(|it| (*it.name).cmp(&moved.topic)).ok();
@@ -109,11 +113,9 @@ fn apply_reassignment(tree: &Snapshot, topics: &mut [KafkaTopic]) {
         let without = |all: &[BrokerId], others: &[BrokerId]| -> Vec<BrokerId> {
             all.iter().copied().filter(|id| !others.contains(id)).collect()
         };
+        let original = without(&partition.replicas, &partition.adding);
         partition.removing = without(&partition.replicas, &target);
-        partition.adding = match partition.isr.is_empty() {
-            true => without(&target, &partition.replicas),
-            false => without(&target, &partition.isr),
-        };
         partition.replicas = target.into_iter().chain(partition.removing.clone()).collect();
+        partition.adding = without(&partition.replicas, &original);
     }
 }
