@@ -58,6 +58,24 @@ impl PartitionLog {
         self.write_epochs()
     }
 
+    /// Takes over the leader epochs and producers of `original`, whose local records this log has
+    /// copied. Those records say nothing about the ones that are only in the bucket.
+    pub(crate) fn inherit_tiered_history(&mut self, original: &Self) -> Result<(), StorageError> {
+        if original.log.config().tiered.is_none() || self.log.log_start_offset() == Offset::ZERO {
+            return Ok(());
+        }
+        let end = self.log.log_end_offset();
+        debug_assert_eq!(end, original.log.log_end_offset());
+        self.changed = true;
+        self.producers.clone_from(&original.producers);
+        if self.snapshots.remove(&end) {
+            self.log.delete_snapshot(end)?;
+        }
+        self.take_snapshot()?;
+        self.epochs.clone_from(&original.epochs);
+        self.write_epochs()
+    }
+
     /// Describes the log. `retention_ms` is that of both tiers.
     ///
     /// # Errors

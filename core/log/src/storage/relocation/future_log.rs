@@ -224,6 +224,7 @@ impl FutureLog {
         }
         self.log.advance_log_start(log.log().log_start_offset())?;
         self.log.inherit_compacted_end(log)?;
+        self.log.inherit_tiered_history(log)?;
         if let Some(job) = self.log.close(now)? {
             let upto = job.run()?;
             self.log.flushed(upto);

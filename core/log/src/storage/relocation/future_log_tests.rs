@@ -4,6 +4,7 @@
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::Bytes;
+use ottla_metadata::TieredRange;
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
 
@@ -46,11 +47,15 @@ fn dirs(disk: &CrashDisk) -> Vec<Arc<LogDir>> {
 }
 
 fn open(dir: &LogDir) -> PartitionLog {
+    open_with(dir, config())
+}
+
+fn open_with(dir: &LogDir, config: Arc<LogConfig>) -> PartitionLog {
     let open = OpenLog {
         env: dir.env().clone(),
         dir: &dir.partition_dir(&partition()),
         partition: partition(),
-        config: config(),
+        config,
         state: dir.state_of(&partition()),
         now: Tick::at(1),
         progress: &RecoveryProgress::default(),
@@ -141,6 +146,29 @@ fn offsets(log: &mut PartitionLog) -> Vec<i64> {
         }
     }
     offsets
+}
+
+#[test]
+fn a_moved_log_keeps_the_epochs_and_producers_of_its_tiered_records() {
+    for local_start in [Offset(6), Offset(8)] {
+        let disk = CrashDisk::new();
+        let dirs = dirs(&disk);
+        let tiered = Some(TieredRange { start: Offset::ZERO, end: local_start });
+        let config = Arc::new(LogConfig { tiered, retention_ms: -1, ..LogConfig::default() });
+        drop(original(&dirs[0], 2));
+        let mut log = open_with(&dirs[0], Arc::clone(&config));
+        append(&mut log, 1, 2..4);
+        log.advance_log_start(local_start).expect("advanced");
+        let mut copy = begin(&dirs[1], None);
+        catch_up(&mut copy, &mut log);
+        copy.promote(&mut log, &dirs[0], Some(Offset(8)), Tick::at(1)).expect("promoted");
+
+        let mut moved = open_with(&dirs[1], config);
+        moved.validate_state();
+        assert_eq!(moved.epoch_end_for_consumer(LeaderEpoch(0)), Some((LeaderEpoch(0), Offset(4))));
+        append(&mut moved, 1, 2..3);
+        assert_eq!(moved.log().log_end_offset(), Offset(8), "the retry is a duplicate");
+    }
 }
 
 #[test]
