@@ -273,6 +273,7 @@ def new_replica() -> None:
     ottla("reassign-partitions --execute --reassignment-json-file /dev/stdin", json.dumps(plan))
     wait_for_state("Replicas: 3,2\t")
     assert int(segments(3)[0].stem) >= 350
+    assert "are alike" in ottla("replica-verification --once --topic t")
     broker("kill", 2)
     wait_for_state("Leader: 3")
     assert offset("earliest") == 42

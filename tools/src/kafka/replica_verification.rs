@@ -1,16 +1,18 @@
 //! `kafka-replica-verification`: checks that all replicas of a partition hold the same records.
 //!
 //! Each replica of a compacted topic is cleaned at its own pace, so there only the batches that all
-//! replicas hold in the same stage of cleaning are compared.
+//! replicas hold in the same stage of cleaning are compared. Of a tiered topic, only the records
+//! that all replicas have on disk are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use ottla_client::Admin;
 use ottla_client::admin::{OffsetSpec, ReplicaRecords, ResourceKind};
+use ottla_client::{Admin, Route};
 use ottla_metadata::is_internal_topic;
+use ottla_metadata::reports::{HealthRequest, ReportedLog};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use ottla_wire::record::{Batch, BatchIter, verify_crc};
 use serde_json::json;
@@ -140,6 +142,9 @@ async fn verify(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
                 moved = if progress.next > before { Instant::now() } else { moved };
             }
         }
+        if skip_offloaded(&admin, &mut partitions).await {
+            moved = Instant::now();
+        }
         if reported.elapsed() > interval && output == Output::Table {
             report(&partitions, count, out)?;
             reported = Instant::now();
@@ -261,6 +266,35 @@ async fn read(
         }
     }
     found
+}
+
+/// Advances each tiered partition whose fetch has failed to the first offset that all its replicas
+/// have on disk, because a follower serves nothing from the bucket. Returns whether any advanced.
+async fn skip_offloaded(admin: &Admin, partitions: &mut Partitions) -> bool {
+    let failed = partitions.iter_mut().filter(|(_, it)| it.last_error.is_some());
+    let mut failed: Vec<_> = failed.collect();
+    let mut has_advanced = false;
+    for page in failed.chunks_mut(HealthRequest::MAX_PARTITIONS) {
+        let brokers: BTreeSet<_> = page.iter().flat_map(|(_, it)| &it.replicas).copied().collect();
+        let names = page.iter().map(|(at, _)| (at.topic.to_string(), at.partition));
+        let request = &HealthRequest::Logs(names.collect());
+        // Without a broker's report, the error of the fetch stands.
+        let reports = brokers.into_iter().map(|id| async move {
+            let response = admin.operation(Route::Broker(id), HealthRequest::TAG, request).await;
+            let logs: Vec<Option<ReportedLog>> = response.ok()?.ok()?;
+            Some(logs)
+        });
+        let reports = join_all(reports).await;
+        for (index, (at, progress)) in page.iter_mut().enumerate() {
+            let logs = reports.iter().flatten().filter_map(|logs| logs.get(index)?.as_ref());
+            let start = logs.filter(|it| it.is_tiered).map(|it| it.extent.start).max();
+            if let Some(start) = start.filter(|start| *start > progress.next) {
+                eprintln!("WARN {at} is tiered: its records below offset {start} are not compared");
+                (progress.next, progress.last_error, has_advanced) = (start, None, true);
+            }
+        }
+    }
+    has_advanced
 }
 
 /// Compares the batches that all replicas returned and advances `next` past them. Returns the
