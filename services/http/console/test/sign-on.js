@@ -32,7 +32,10 @@ const proxy = createServer((incoming, outgoing) => {
   incoming.pipe(forwarded.on("error", () => outgoing.destroy()));
 });
 const base = `${await listen(proxy)}/kafka`;
-const groups = Array.from({ length: 200 }, (_, n) => `department-${n}-of-a-company-with-long-names`);
+const groups = Array.from(
+  { length: 200 },
+  (_, n) => `department-${n}-of-a-company-with-long-names`,
+);
 const provider = await startProvider(`${base}/`, secret, groups);
 otherSites.push(provider.issuer);
 console.log(`issuer ${provider.issuer}`);
@@ -82,7 +85,8 @@ async function readFromEveryLeader() {
   assert.equal(new Set(partitions.map((/** @type {any} */ it) => it.leader)).size, nodes.length);
   await visit("topics/support");
   await see("support 0", "support 1", "support 2");
-  for (const _ of nodes) await assert.rejects(api("GET", "api/topics/sales-secrets/records"), /lacks/);
+  for (const _ of nodes)
+    await assert.rejects(api("GET", "api/topics/sales-secrets/records"), /lacks/);
   await logOut();
 }
 
@@ -123,4 +127,11 @@ async function usePasswordWhileProviderIsDown() {
   await see("Log out admin");
 }
 
-await run(cancelAtProvider, seeOwnTopics, readFromEveryLeader, takeGroupsFromIdToken, refuseWrongTokens, usePasswordWhileProviderIsDown);
+await run(
+  cancelAtProvider,
+  seeOwnTopics,
+  readFromEveryLeader,
+  takeGroupsFromIdToken,
+  refuseWrongTokens,
+  usePasswordWhileProviderIsDown,
+);
