@@ -89,7 +89,27 @@ impl Drop for LockFile {
         // Close the file while holding `HELD`. Otherwise another thread could lock the file first,
         // and this close would drop its `fcntl` lock.
         let mut held = HELD.lock();
-        self.file = None;
+        if let Some(file) = self.file.take() {
+            // A child process that is just starting shares the open file, so closing it would not
+            // release the `flock` lock.
+            _ = flock(&file, FlockOperation::NonBlockingUnlock);
+        }
         held.retain(|inode| *inode != self.inode);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_ends_although_a_child_process_has_inherited_its_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(".lock");
+        let file = OpenOptions::new().write(true).create_new(true).open(&path).unwrap();
+        assert!(lock(&file).unwrap());
+        let _inherited = file.try_clone().unwrap();
+        drop(LockFile { file: Some(file), inode: (0, 0), dir: dir.path().to_owned() });
+        assert!(take(&path).unwrap().is_some());
     }
 }
