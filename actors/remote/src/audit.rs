@@ -43,6 +43,8 @@ pub(crate) struct Audit {
     checkpoint: u64,
     /// The packs in use that the listing has yet to reach.
     unchecked: BTreeSet<PackId>,
+    /// The last pack in use that it has reached.
+    last_checked: Option<PackId>,
     /// The last key that it has seen.
     after: String,
     listed_keys: u64,
@@ -87,8 +89,12 @@ impl Audit {
             } else {
                 self.missing.insert(id);
             }
-            let report = id.damage_report();
-            if report == self.after || page.binary_search(&report).is_ok() {
+            let is_listed = |key: String| key == self.after || page.binary_search(&key).is_ok();
+            // A report of 0.3.0 looks like a pack that is not in use.
+            let is_previous_in_use = self.last_checked.replace(id) == Some(id.previous());
+            if is_listed(id.damage_report())
+                || (!is_previous_in_use && is_listed(id.previous().key()))
+            {
                 self.reported.insert(id);
             }
         }

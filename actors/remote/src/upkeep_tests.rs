@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_bucket::keys::{CheckpointId, PackId};
+use ottla_bucket::keys::CheckpointId;
 use ottla_bucket::merge::MergeLimits;
 use ottla_bucket::tiering;
 
@@ -179,8 +179,11 @@ fn the_audit_reads_only_the_packs_that_were_reported_as_damaged() {
         let cluster = Cluster::new(&store);
         let base = cluster.append(1, 1, &[]).await;
         let pack = base.logs[&key(0)].extents[0].batches.pack;
-        let previous = PackId { nonce: pack.nonce - 1, ..pack };
-        store.create(&previous.key(), Vec::new()).await.unwrap();
+        // The previous key belongs to another pack of the same upload.
+        let mut base = Catalog::clone(&base);
+        base.point.as_mut().unwrap().metadata.pack = pack.previous();
+        let base = Arc::new(base);
+        store.create(&pack.previous().key(), Vec::new()).await.unwrap();
         let audit = || cluster.bucket.audit(&base, cluster.retention(), true);
         let gets = cluster.bucket.stats().gets;
         audit().await.unwrap();
@@ -192,6 +195,21 @@ fn the_audit_reads_only_the_packs_that_were_reported_as_damaged() {
         assert_eq!(audit().await.unwrap().lost_packs, [pack].into());
         cluster.idle(30).await;
         assert!(!store.objects().contains_key(&pack.damage_report()));
+    });
+}
+
+#[test]
+fn the_audit_heeds_a_damage_report_of_0_3_0() {
+    simulate(1, async |store| {
+        let cluster = Cluster::new(&store);
+        let base = cluster.append(1, 1, &[]).await;
+        let pack = base.logs[&key(0)].extents[0].batches.pack;
+        store.delete(vec![pack.key()]).await.unwrap();
+        for key in [pack.previous().key(), pack.key()] {
+            store.create(&key, Vec::new()).await.unwrap();
+        }
+        let findings = cluster.bucket.audit(&base, cluster.retention(), true).await.unwrap();
+        assert_eq!(findings.lost_packs, [pack].into());
     });
 }
 

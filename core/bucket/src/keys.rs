@@ -49,7 +49,13 @@ impl PackId {
     /// every large upload has.
     #[must_use]
     pub fn damage_report(&self) -> String {
-        Self { nonce: self.nonce.wrapping_sub(1), ..*self }.key() + DAMAGE_SUFFIX
+        self.previous().key() + DAMAGE_SUFFIX
+    }
+
+    /// The id with the previous nonce. Releases up to 0.3.0 use its key for a damage report.
+    #[must_use]
+    pub fn previous(&self) -> Self {
+        Self { nonce: self.nonce.wrapping_sub(1), ..*self }
     }
 
     /// The inverse of [`Self::key`]. It ignores the suffix of a damage report, so that the report
