@@ -38,8 +38,9 @@ impl Fetcher {
     /// Continues the topic if it was recovered, and returns whether it was.
     ///
     /// The position may belong to a topic that had the name in between, so the group's recovered
-    /// offset replaces it. One that the application has chosen stays. The log may end earlier now,
-    /// which the validation for its new leader epoch finds.
+    /// offset replaces it. Without one, the metadata does not say which of the two topics is back,
+    /// and the lower of their positions skips nothing. The log may end earlier now, which the
+    /// validation for its new leader epoch finds.
     fn continue_recovered(&mut self, partition: &TopicPartition, metadata: &Metadata) -> bool {
         let version = self.new_version();
         let Some(state) = self.partitions.get_mut(partition) else { return false };
@@ -47,7 +48,15 @@ impl Fetcher {
             return false;
         }
         tracing::info!(%partition, "the topic was recovered");
-        state.reset(if state.follows_group { Phase::Committed } else { state.phase }, version);
+        let earlier = state.position_in_deleted.take().filter(|earlier| {
+            state.origin != Origin::Application
+                && state.valid_position().is_some_and(|it| it.offset > earlier.offset)
+        });
+        match earlier {
+            _ if state.follows_group => state.reset(Phase::Committed, version),
+            Some(position) => state.move_to(position, state.leader_epoch, version),
+            None => state.reset(state.phase, version),
+        }
         state.next_fetch = state.position.offset;
         (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
         self.discard_buffered(partition);
@@ -61,6 +70,7 @@ impl Fetcher {
         let version = self.new_version();
         self.fetched.retain(|fetched| fetched.partition != partition);
         let Some(state) = self.partitions.get_mut(&partition) else { return };
+        state.position_in_deleted = state.valid_position().filter(|_| state.origin == Origin::Log);
         let phase = match (state.valid_position(), state.origin) {
             (None, _) | (_, Origin::Application) => state.phase,
             (_, Origin::Group) => Phase::Committed,

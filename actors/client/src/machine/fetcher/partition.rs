@@ -117,6 +117,8 @@ pub(super) struct Partition {
     pub(super) origin: Origin,
     /// Whether reading began with a lookup of the group's offset, and no seek has followed.
     pub(super) follows_group: bool,
+    /// The position in the topic that had this name before, which may yet be recovered.
+    pub(super) position_in_deleted: Option<Position>,
     /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
@@ -148,6 +150,7 @@ impl Partition {
             topic_id: TopicId::nil(),
             origin: Origin::Log,
             follows_group: false,
+            position_in_deleted: None,
             leader_epoch: LeaderEpoch::NONE,
             high_watermark: Offset::NONE,
             last_stable: Offset::NONE,

@@ -485,6 +485,25 @@ fn a_recovered_topic_is_continued_up_to_its_restore_point() {
 }
 
 #[test]
+fn a_position_in_a_successor_skips_nothing_of_the_recovered_topic() {
+    let (old, successor) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
+    let (mut fetcher, id) = reading(ResetPolicy::Earliest, &old);
+    let response = fetched(0, vec![data(0, 0, Some(records(5, 1)))]);
+    fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
+    assert_eq!(taken(&mut fetcher, 1), [5]);
+
+    let (id, _) = the_lookup(&poll(&mut fetcher, 0, &successor));
+    fetcher.on_offsets(Tick::at(0), id, &offset(0, 0, 0), &mut Outputs::new());
+    let (id, _) = the_fetch(&poll(&mut fetcher, 0, &successor));
+    let response = fetched(0, vec![data(0, 0, Some(records(0, 8)))]);
+    fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
+    assert_eq!(taken(&mut fetcher, 8).len(), 8);
+
+    poll(&mut fetcher, 0, &metadata_of(3, &[(1, 1_001)]));
+    assert_eq!(fetcher.position(&tp(0)).map(|it| it.offset), Some(Offset(6)));
+}
+
+#[test]
 fn a_group_continues_a_recovered_topic_at_its_recovered_offset() {
     let mut fetcher = fetcher(ResetPolicy::Earliest);
     fetcher.assign(&set(&[0]), true);
