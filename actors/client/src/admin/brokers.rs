@@ -33,8 +33,8 @@ impl Admin {
         Ok(response)
     }
 
-    /// Refreshes the cached addresses if one of the `listed` brokers has moved. Requests with
-    /// [`Route::Broker`] would otherwise keep going to its old address.
+    /// Refreshes the cached addresses if one of the `listed` brokers has moved. A failed request
+    /// does that too, but none fails if another broker now has the old address.
     #[doc(hidden)]
     pub async fn follow_moved_brokers(
         &self,

@@ -94,11 +94,17 @@ pub(super) async fn call_with_retries(
         if !retriable {
             return response.map(|(response, _)| response);
         }
+        let is_unreachable =
+            matches!(response, Err(ClientError::Connect { .. } | ClientError::TimedOut));
         last.replace(match response {
             Err(error @ ClientError::Connect { .. }) => error,
             _ => ClientError::TimedOut,
         });
         cluster.invalidate(route);
+        if is_unreachable && matches!(route, Route::Broker(_)) {
+            // The broker may be back at another address. The next attempt repeats a failed refresh.
+            drop(cluster.refresh(Some(&[]), false).await);
+        }
         tokio::time::sleep(cluster.config().retry_backoff).await;
     }
 }
