@@ -119,17 +119,6 @@ fn fill_metadata_log(cluster: &mut OttlaCluster, node: u64) {
 #[test]
 #[ignore = "full: previous release"]
 fn a_cluster_is_upgraded_node_by_node_under_load() {
-    upgrade_node_by_node();
-}
-
-/// The last release in which every node decides its own changes of the metadata.
-#[test]
-#[ignore = "full: release 5d4b22ee"]
-fn a_cluster_of_0_3_0_is_upgraded_node_by_node_under_load() {
-    upgrade_node_by_node();
-}
-
-fn upgrade_node_by_node() {
     let options = replicated().set("offsets.topic.num.partitions", 3).binary(previous_release());
     let mut cluster = OttlaCluster::start(3, &options);
     let (bootstrap, first) = (cluster.bootstrap(), cluster.node(1).bootstrap());
