@@ -41,6 +41,9 @@ struct Before<'a> {
     elr: &'a [BrokerId],
     /// The unavailable replicas that a clean election needed.
     blocking: &'a [BrokerId],
+    /// Whether the change may have taken the leader out of service, in a topic that allows unclean
+    /// elections.
+    may_fail_over_uncleanly: bool,
 }
 
 /// The partitions to which one event applies.
@@ -106,7 +109,12 @@ impl Change<'_> {
                     continue;
                 };
                 let blocking = self.before.blocking_replicas(id, *index);
-                let before = Before { elr: self.before.elr(id, *index), blocking: &blocking };
+                let before = Before {
+                    elr: self.before.elr(id, *index),
+                    blocking: &blocking,
+                    may_fail_over_uncleanly: self.delta.changed_brokers.contains(&old.leader)
+                        && self.before.allows_unclean(id, *index),
+                };
                 let awaited = self.after.blocking_replicas(id, *index).into_iter();
                 // Only once a live replica has reported is it clear that another could lead.
                 let has_reports = |image: &MetadataImage| {
@@ -136,7 +144,7 @@ impl Change<'_> {
     ) -> Vec<Event> {
         let mut events = reassignment_events(old, new);
         // A replica that enters the ISR by being elected has not caught up with anything.
-        let is_elected = |id: BrokerId| id == new.leader && !may_join_and_lead(old, new);
+        let is_elected = |id: BrokerId| id == new.leader && !may_join_and_lead(old, new, before);
         let joined = new.isr.iter().filter(|id| !old.isr.contains(id) && !is_elected(**id));
         // Nor has an ELR member that returns to the ISR because the partition goes offline.
         let joined = joined.filter(|_| new.has_leader());
@@ -164,7 +172,7 @@ impl Change<'_> {
             return Event::LeaderChanged { reason: "replica recovery: it has the most recent log" };
         }
         let is_complete = old.isr.contains(&new.leader) || before.elr.contains(&new.leader);
-        if !is_complete && !may_join_and_lead(old, new) {
+        if !is_complete && !may_join_and_lead(old, new, before) {
             return Event::UncleanElection;
         }
         let is_preferred = new.replicas.first() == Some(&new.leader);
@@ -206,10 +214,12 @@ fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event>
 /// Whether a new leader from outside the ISR has caught up and joined it within the same entry.
 ///
 /// That happens when a reassignment completes and removes the leader, and when an ISR change and an
-/// election are committed together. An unclean election leaves its leader alone in the ISR.
-fn may_join_and_lead(old: &PartitionImage, new: &PartitionImage) -> bool {
-    let is_handover =
-        old.removing_replicas.contains(&old.leader) && !new.replicas.contains(&old.leader);
+/// election are committed together. An unclean election leaves its leader alone in the ISR, and can
+/// complete a reassignment too.
+fn may_join_and_lead(old: &PartitionImage, new: &PartitionImage, before: Before<'_>) -> bool {
+    let is_handover = old.removing_replicas.contains(&old.leader)
+        && !new.replicas.contains(&old.leader)
+        && !before.may_fail_over_uncleanly;
     is_handover || old.has_leader() && new.isr.len() > 1
 }
 
@@ -413,17 +423,22 @@ mod tests {
         let change = Change { before: &image, after: &image, delta: &delta };
         let (old, new) = (partition(&[1, 2], &[], &[]), partition(&[2, 1], &[], &[]));
         assert_eq!(change.leader_event(&old, &new, Before::default()), Event::UncleanElection);
-        let clean = change.leader_event(&old, &new, Before { elr: &ids(&[2]), blocking: &[] });
+        let clean =
+            change.leader_event(&old, &new, Before { elr: &ids(&[2]), ..Before::default() });
         assert!(matches!(clean, Event::LeaderChanged { .. }), "{clean:?}");
 
         let recovering = PartitionImage { leader: BrokerId(-1), isr: Vec::new(), ..old };
         let compared = change.leader_event(&recovering, &new, Before::default());
         assert!(matches!(compared, Event::LeaderChanged { .. }), "{compared:?}");
-        let forced = Before { elr: &[], blocking: &ids(&[1]) };
+        let forced = Before { blocking: &ids(&[1]), ..Before::default() };
         assert_eq!(change.leader_event(&recovering, &new, forced), Event::UncleanElection);
 
         let moving = PartitionImage { replicas: ids(&[3, 1]), ..partition(&[1], &[3], &[1]) };
         let handover = change.leader_event(&moving, &partition(&[3], &[], &[]), Before::default());
         assert_eq!(handover, Event::LeaderChanged { reason: "reassignment" });
+        let failed = Before { may_fail_over_uncleanly: true, ..Before::default() };
+        let events = change.events_of(&moving, &partition(&[3], &[], &[]), failed);
+        let removed = Event::IsrShrank { broker: BrokerId(1), reason: "reassignment" };
+        assert_eq!(events, [Event::ReassignmentCompleted, removed, Event::UncleanElection]);
     }
 }
