@@ -8,7 +8,7 @@ use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::random;
 
-use super::{Policy, Tenant};
+use super::{Exclusive, Policy, Tenant};
 use crate::check::tenants::TenantTopic;
 use crate::clients::one_of;
 use crate::disk::ROOT;
@@ -61,8 +61,10 @@ impl Tenant {
 
     /// Sets `unclean.leader.election.enable`, which elections must obey in every spelling. It is
     /// turned on only where no stale replica exists.
-    async fn change_elections(&self, topic: &TenantTopic) {
-        let value = if self.replicas == 1 { one_of(&["true", "false"]) } else { "false" };
+    async fn change_elections(&mut self, topic: &TenantTopic) {
+        let allows =
+            self.replicas == 1 && one_of(&[true, false]) && self.claim(Exclusive::UncleanElections);
+        let value = if allows { "true" } else { "false" };
         self.set(ResourceKind::Topic, &self.name, UNCLEAN_ELECTION, value).await;
         let image = Arc::clone(&self.env().observer.borrow().image);
         if let Some(text) = image.topic_config(&self.name).get(UNCLEAN_ELECTION)
@@ -71,6 +73,11 @@ impl Tenant {
         {
             self.env().add_violation(format!("elections ignore {UNCLEAN_ELECTION}={text}"));
         }
+    }
+
+    /// Whether the tenant may use `wanted`, which then rules out the other choice.
+    fn claim(&mut self, wanted: Exclusive) -> bool {
+        self.env().topology.brokers == 1 || *self.exclusive.get_or_insert(wanted) == wanted
     }
 
     async fn set(&self, kind: ResourceKind, name: &str, key: &str, value: &str) {
@@ -114,7 +121,10 @@ impl Tenant {
     }
 
     /// Moves the first partition to as many other brokers, or only reorders them.
-    async fn reassign(&self, topic: &TenantTopic) {
+    async fn reassign(&mut self, topic: &TenantTopic) {
+        if !self.claim(Exclusive::Reassignments) {
+            return;
+        }
         let mut target: Vec<_> = (1..=i32::from(self.env().topology.brokers)).collect();
         fastrand::Rng::with_seed(random()).shuffle(&mut target);
         target.truncate(self.replicas.into());

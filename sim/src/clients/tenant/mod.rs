@@ -41,6 +41,14 @@ enum Policy {
     CompactAndDelete,
 }
 
+/// What a tenant with one replica may use, but not together: an unclean election of a replica that
+/// is still being copied rightly loses records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exclusive {
+    UncleanElections,
+    Reassignments,
+}
+
 struct Tenant {
     clients: Clients,
     admin: Admin,
@@ -53,6 +61,8 @@ struct Tenant {
     deletion_in_doubt: i64,
     /// Whether the tenant's group has an acknowledged offset for the current topic.
     has_group_offset: bool,
+    /// What the tenant has used first.
+    exclusive: Option<Exclusive>,
 }
 
 impl Clients {
@@ -76,6 +86,7 @@ impl Clients {
             keeps_oldest_records: one_in(2),
             deletion_in_doubt: 0,
             has_group_offset: false,
+            exclusive: None,
             clients: self,
         };
         // retention and compaction need a topic that lasts
