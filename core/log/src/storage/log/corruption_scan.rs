@@ -138,12 +138,12 @@ impl Log {
         if !(is_routine && found.corruptions().is_empty() && segment.has_largest_of(&found)) {
             self.log_scan_result(at, &found);
         }
-        if let (true, Some(damage)) =
-            (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
-        {
-            return self.truncate_to(now, damage.from, TruncationReason::RecordsLost).map(drop);
+        let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
+        segment.adopt(found);
+        let damage = segment.corruptions().first().filter(|_| Bug::ReadTruncatesLog.is_planted());
+        if let Some(from) = damage.map(|it| it.from) {
+            self.truncate_to(now, from, TruncationReason::RecordsLost)?;
         }
-        self.closed.get_mut(at).unwrap_or(&mut self.active).adopt(found);
         Ok(())
     }
 
