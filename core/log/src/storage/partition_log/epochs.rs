@@ -130,11 +130,11 @@ impl PartitionLog {
     }
 
     /// Whether the epoch of `batch` is not above that of the next batch or, at the end of the log,
-    /// the latest one listed.
+    /// the latest one listed. Without a checkpoint, nothing speaks against the last batch.
     fn is_in_epoch_order(&mut self, batch: &Step) -> Result<bool, StorageError> {
         let next = self.log.batch_from(batch.last_offset.plus(1))?;
         let limit = next.map(|it| it.leader_epoch).or(self.epochs.latest_epoch());
-        Ok(Some(batch.leader_epoch) <= limit)
+        Ok(limit.is_none_or(|limit| batch.leader_epoch <= limit))
     }
 
     /// Replaces the epochs with those of the batches. The next append, or closing the log, writes

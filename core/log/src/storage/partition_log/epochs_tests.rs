@@ -74,6 +74,19 @@ fn a_leader_whose_checkpoint_starts_an_epoch_too_late_makes_a_divergent_follower
 }
 
 #[test]
+fn a_leader_without_a_checkpoint_knows_an_epoch_that_only_its_last_batch_has() {
+    for (epochs, expected) in [(&[0, 0, 1][..], &[(0, 0), (1, 2)][..]), (&[1], &[(1, 0)])] {
+        let disk = stopped_with(epochs, &[]);
+        disk.remove_file(&Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT)).unwrap();
+        let mut leader = start(&disk);
+        assert_eq!(listed(&leader), expected);
+        leader.begin_epoch(LeaderEpoch(4), true);
+        let (disk, mut follower) = log_of(epochs);
+        assert_eq!(catch_up(&dir(&disk), &mut leader, &mut follower), 0, "{epochs:?}");
+    }
+}
+
+#[test]
 fn a_follower_with_a_wrong_checkpoint_truncates_all_divergent_records() {
     let (_, mut leader) = log_of(&[0, 0, 0, 0, 0, 2]);
     let disk = stopped_with(&[0, 0, 1, 1, 1], &[(0, 0), (1, 4)]);
