@@ -69,7 +69,7 @@ fn a_mirror_of_the_previous_release_resumes_after_each_side_is_upgraded() {
     source.succeed(consume);
     copy.wait_for(describe, "orders 0 2 3");
     copy.wait_for(SETTINGS, "errors.deadletterqueue.topic.name=dlq.workers");
-    copy.wait_for("mirror promote old --dry-run", "up to 3 finished jobs may run again");
+    copy.wait_for("mirror promote old --dry-run", "Nothing prevents the promotion");
     copy.succeed("mirror delete old");
     copy.feed("produce orders", "rehearsal\n");
     copy.succeed(&format!("mirror create old --from {} --adopt --yes", source.0));
