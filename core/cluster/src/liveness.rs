@@ -263,9 +263,16 @@ impl Liveness {
 
     /// Whether `node` was heard within [`MIN_SESSION_MS`], not counting transfers.
     #[must_use]
-    pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
-        let contact = self.contacts.get(&node).filter(|it| it.heard_ms > it.refused_ms);
+    pub fn was_heard_recently(&self, now_ms: u64, node: BrokerId) -> bool {
+        let contact = self.contacts.get(&node).filter(|it| it.heard_ms > 0);
         contact.is_some_and(|it| now_ms < it.heard_ms + MIN_SESSION_MS + it.allowance_ms)
+    }
+
+    /// Whether `node` was heard recently, and has not refused a connection since.
+    #[must_use]
+    pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
+        self.was_heard_recently(now_ms, node)
+            && self.contacts.get(&node).is_some_and(|it| it.heard_ms > it.refused_ms)
     }
 
     /// Whether so many of `voters` refuse connections that the others cannot form a majority.

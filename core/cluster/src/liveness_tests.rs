@@ -110,6 +110,16 @@ fn one_live_process_holds_a_session() {
 }
 
 #[test]
+fn a_node_that_polls_is_heard_although_it_refuses_connections() {
+    let mut machine = machine();
+    assert!(machine.on_poll(START, FAILING, SECOND));
+    machine.on_refused(START + 1, FAILING);
+    assert!(!machine.is_responsive(START + 2, FAILING));
+    assert!(machine.was_heard_recently(START + 2, FAILING));
+    assert!(!machine.was_heard_recently(START + MIN_SESSION_MS, FAILING));
+}
+
+#[test]
 fn a_failover_is_pending_until_the_broker_is_fenced() {
     let (mut machine, image) = (machine(), three_brokers());
     machine.on_connection(START, FAILING, false);

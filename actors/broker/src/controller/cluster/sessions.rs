@@ -5,7 +5,7 @@
 //!          ◄── the next message; or nothing, after a short wait
 //! ```
 //!
-//! A session lasts while its connection is open and the observer is responsive, however long a
+//! A session lasts while its connection is open and the observer keeps polling, however long a
 //! round trip takes.
 
 use std::collections::BTreeMap;
@@ -101,7 +101,10 @@ impl ObserverSessions {
     pub(super) fn route(&self, node: BrokerId) -> Option<mpsc::Sender<PeerRequest>> {
         let sessions = self.sessions.lock();
         let session = sessions.get(&node).filter(|session| session.is_connected())?;
-        self.contacts.is_responsive(node).then(|| session.sender.clone())
+        // A refusal does not count: a voter that has lost the controller role polls, and refuses
+        // every connection that a message outside its session would open.
+        let is_live = self.contacts.update(|it, now_ms| it.was_heard_recently(now_ms, node));
+        is_live.then(|| session.sender.clone())
     }
 
     /// Records a poll and delivers its `response`. Returns `None` if another live process has the
