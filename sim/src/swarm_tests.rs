@@ -158,17 +158,17 @@ fn the_first_seeds_hold() {
 #[cfg(debug_assertions)]
 fn lead(bug: Bug) -> Option<(Fault, u64)> {
     Some(match bug {
-        Bug::UnusedEpochKept => (Fault::Elect, 327),
-        Bug::LogStartInherited => (Fault::Kill, 14),
+        Bug::UnusedEpochKept => (Fault::Elect, 14),
+        Bug::LogStartInherited => (Fault::Kill, 111),
         Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 61),
         Bug::ExpiredProducerRevived => (Fault::Kill, 186),
-        Bug::MoveOutlivesTopic => (Fault::Restart, 60),
+        Bug::MoveOutlivesTopic => (Fault::Restart, 154),
         Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
-        Bug::TimeIndexTrusted => (Fault::DamageIndexes, 731),
+        Bug::TimeIndexTrusted => (Fault::DamageIndexes, 109),
         Bug::BusyMemberNeverRejoins => (Fault::Power, 17),
         Bug::AsyncCommitRunsAhead => (Fault::Kill, 39),
         Bug::EvictedMemberCommits => (Fault::Restart, 65),
-        Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 387),
+        Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 418),
         Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 74),
         Bug::SuccessorRenewsSession => (Fault::Kill, 176),
         Bug::SettingParsedTwice => (Fault::Restart, 60),
