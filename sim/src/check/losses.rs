@@ -25,6 +25,9 @@ use crate::net::HostId;
 use crate::run_config::{MIN_ISR, RunConfig};
 use crate::topics::{self, DEAD_LETTERS, QUEUE, TOPIC, is_compacted};
 
+/// The position in a batch after its offset, length and leader epoch.
+const EPOCH_END: usize = 16;
+
 /// How a fault destroys data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
@@ -241,8 +244,10 @@ impl Losses {
             let mut cut = self.cuts.0.remove(replica).unwrap_or_default();
             let files = disk
                 .log_files(partition, |suffix| suffix.is_empty() || suffix.starts_with(".aside"));
-            let kept: BTreeSet<_> = files.iter().flat_map(SegmentFile::batches).collect();
-            cut.retain(|base, bytes| !kept.contains(&(*base, bytes.clone())));
+            // a merge may already have given the batches a new leader epoch
+            let kept = files.iter().flat_map(SegmentFile::batches);
+            let kept: BTreeSet<_> = kept.map(|(base, it)| (base, it.slice(EPOCH_END..))).collect();
+            cut.retain(|base, bytes| !kept.contains(&(*base, bytes.slice(EPOCH_END..))));
             if *partition.topic == *TOPIC {
                 cut = cut.split_off(&history.deleted_before(partition.partition));
             }
