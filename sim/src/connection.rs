@@ -40,6 +40,8 @@ impl Delay {
 pub(crate) struct Monitor {
     /// Whether the broker is shutting down or down, and so need not respond.
     pub(crate) is_down: AtomicBool,
+    /// Whether a disk fails, so that the broker may be unable to complete a response from a file.
+    pub(crate) has_broken_disk: AtomicBool,
     pub(crate) violations: Mutex<Vec<String>>,
 }
 
@@ -95,7 +97,9 @@ impl Connection {
             self.directions[0].ends.is_none() && !self.directions[1].reader_closed;
         let is_down = self.broken || self.monitor.is_down.load(Ordering::Relaxed);
         let open = self.wire.as_ref().map_or(0, Wire::pending);
-        if open > 0 && client_is_there && !is_down {
+        let has_failed_read = self.monitor.has_broken_disk.load(Ordering::Relaxed)
+            && self.wire.as_ref().is_some_and(Wire::is_within_response);
+        if open > 0 && client_is_there && !is_down && !has_failed_read {
             let [from, to] = self.hosts;
             let violation = format!(
                 "{}: node {to} closed a connection with {open} pending requests from host {from}",

@@ -158,6 +158,11 @@ impl Socket {
         self.monitor().is_down.store(false, Ordering::Relaxed);
     }
 
+    /// Allows or forbids this host's broker to close a connection in the middle of a response.
+    pub(crate) fn set_broken_disk(&self, is_broken: bool) {
+        self.monitor().has_broken_disk.store(is_broken, Ordering::Relaxed);
+    }
+
     /// Listens on `port` for a server that is not a broker.
     pub(crate) fn listen(&self, port: u16, backlog: mpsc::UnboundedSender<Accepted>) {
         self.net.state.lock().servers.insert((self.host_id, port), Service::Other(backlog));

@@ -60,6 +60,11 @@ impl Wire {
         violation
     }
 
+    /// Whether the broker has written only a part of a response.
+    pub(crate) fn is_within_response(&self) -> bool {
+        self.responses.left > 0 || !self.responses.head.is_empty()
+    }
+
     /// Returns the number of requests that the broker must answer before it closes the connection.
     pub(crate) fn pending(&self) -> usize {
         if self.has_unacknowledged_writes {

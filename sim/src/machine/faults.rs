@@ -99,9 +99,11 @@ impl Machine {
             }
             Fault::BrokenDisk => {
                 self.disk.set_broken(pick(self.dirs.iter().copied()));
+                self.net.set_broken_disk(true);
                 tokio::time::sleep(FAULT_DURATION).await;
                 self.stop_or_crash().await;
                 self.disk.set_broken(None);
+                self.net.set_broken_disk(false);
                 self.start().await
             }
             Fault::Rot => self.corrupt_segment().await.map_err(|error| error.to_string())?,
