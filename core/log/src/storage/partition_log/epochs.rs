@@ -121,7 +121,7 @@ impl PartitionLog {
         // If a later epoch is believed wrongly, a follower only fetches the batch again. If an
         // earlier one is, a follower may keep a divergent record, so that takes two batches.
         let is_later = Some(batch.leader_epoch) > self.epochs.epoch_for_offset(batch.last_offset);
-        if is_later && self.is_in_epoch_order(batch)? {
+        if is_later && self.is_in_epoch_order(batch, self.epochs.latest_epoch())? {
             return Ok(true);
         }
         let previous = self.log.batch_before(batch.base_offset)?;
@@ -130,10 +130,14 @@ impl PartitionLog {
     }
 
     /// Whether the epoch of `batch` is not above that of the next batch or, at the end of the log,
-    /// the latest one listed. Without a checkpoint, nothing speaks against the last batch.
-    fn is_in_epoch_order(&mut self, batch: &Step) -> Result<bool, StorageError> {
+    /// above `latest`.
+    fn is_in_epoch_order(
+        &mut self,
+        batch: &Step,
+        latest: Option<LeaderEpoch>,
+    ) -> Result<bool, StorageError> {
         let next = self.log.batch_from(batch.last_offset.plus(1))?;
-        let limit = next.map(|it| it.leader_epoch).or(self.epochs.latest_epoch());
+        let limit = next.map(|it| it.leader_epoch).or(latest);
         Ok(limit.is_none_or(|limit| batch.leader_epoch <= limit))
     }
 
@@ -181,11 +185,16 @@ impl PartitionLog {
         epoch: LeaderEpoch,
         mut from: Offset,
     ) -> Result<EpochChange, StorageError> {
+        // The refuted checkpoint is no evidence against the last batch. Only an epoch that this
+        // broker has begun as the leader is.
+        let begun = self.epochs.entries_from(self.log.log_end_offset()).first().map(|it| it.epoch);
         loop {
             let change = self.bisect_epoch_change(epoch, from)?;
             match change.next {
                 // That batch's epoch is corrupt.
-                Some(next) if !self.is_in_epoch_order(&next)? => from = next.last_offset.plus(1),
+                Some(next) if !self.is_in_epoch_order(&next, begun)? => {
+                    from = next.last_offset.plus(1);
+                }
                 _ => return Ok(change),
             }
         }

@@ -87,6 +87,20 @@ fn a_leader_without_a_checkpoint_knows_an_epoch_that_only_its_last_batch_has() {
 }
 
 #[test]
+fn a_leader_with_a_stale_checkpoint_knows_an_epoch_that_only_its_last_batch_has() {
+    for epochs in [&[0, 0, 1][..], &[0, 0, 1, 2], &[0, 0, 1, 1, 2]] {
+        for clean in [true, false] {
+            let config = LogConfig { replicated: true, ..LogConfig::default() };
+            let state = LogState { clean, ..LogState::default() };
+            let mut leader = open_with(&stopped_with(epochs, &[(0, 0)]), state, Arc::new(config));
+            leader.begin_epoch(LeaderEpoch(4), true);
+            let (disk, mut follower) = log_of(epochs);
+            assert_eq!(catch_up(&dir(&disk), &mut leader, &mut follower), 0, "{epochs:?}, {clean}");
+        }
+    }
+}
+
+#[test]
 fn a_follower_with_a_wrong_checkpoint_truncates_all_divergent_records() {
     let (_, mut leader) = log_of(&[0, 0, 0, 0, 0, 2]);
     let disk = stopped_with(&[0, 0, 1, 1, 1], &[(0, 0), (1, 4)]);
