@@ -223,6 +223,12 @@ fn a_voter_that_a_duplicate_has_replaced_rejoins() {
 
 #[test]
 #[ignore = "gate"]
+fn a_duplicate_of_the_active_controller_is_refused() {
+    startup::duplicate_of_the_leader().assert_holds();
+}
+
+#[test]
+#[ignore = "gate"]
 fn a_restored_voter_lets_the_others_elect_a_leader() {
     startup::election_with_restored_voter().assert_holds();
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join;
 use ottla_client::admin::NewTopic;
+use ottla_runtime::timeout;
 use ottla_wire::base::BrokerId;
 use tokio::time::{Instant, sleep};
 
@@ -138,6 +139,19 @@ pub(crate) fn replaced_voter() -> Scenario {
     // with a voter list, the leader would never look for the voter at another address
     .configured_for(Fault::BootstrapServers)
     .configured_for(Fault::SwappedNames)
+}
+
+/// A second process starts with the id of the active controller, and knows only bootstrap servers.
+pub(crate) fn duplicate_of_the_leader() -> Scenario {
+    Scenario::new(3, async |driver| {
+        let [leader, ..] = voters(driver).await?;
+        let mut duplicate = Machine::new(DUPLICATE, leader, &driver.cluster.env);
+        let started = timeout(TIMEOUT, duplicate.try_start()).await.transpose()?;
+        duplicate.discard().await;
+        require("the duplicate is refused", matches!(started, Some(Err(_))))?;
+        require("the leader stays", voters(driver).await?[0] == leader)
+    })
+    .configured_for(Fault::BootstrapServers)
 }
 
 /// All voters restart: one from a backup, one with a short log, and last the one with a whole log.

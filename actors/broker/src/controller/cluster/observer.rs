@@ -90,6 +90,8 @@ enum Next {
 enum Ended {
     Redirected(Address),
     Duplicate,
+    /// Another process with this node's id listens there.
+    SameId,
     /// The controller will not serve this node, for this reason.
     Rejected(&'static str),
     /// The connection failed, no leader is known there, or this node need not poll any more.
@@ -131,6 +133,7 @@ impl ObserverActor {
             && handles.is_dropped(&consensus)
             && consensus.members().is_voter();
         let polled = Arc::clone(&consensus);
+        let is_at_leader = matches!(next, Next::At(_));
         let polling = async move {
             let address = match next {
                 Next::At(address) => address,
@@ -142,7 +145,7 @@ impl ObserverActor {
             let renewed_ms = Some(consensus.lease_renewed_ms()).filter(|it| *it != lease_ms);
             actor.polled_lease_ms = renewed_ms.or(actor.polled_lease_ms);
             match ended {
-                Some((ended, address)) => actor.on_ended(ended, address, ctx),
+                Some((ended, address)) => actor.on_ended(ended, address, is_at_leader, ctx),
                 None => Self::poll_later(ctx, BACKOFF, Next::Elsewhere(None)),
             }
         }));
@@ -165,19 +168,27 @@ impl ObserverActor {
         PollIntent::Replicate
     }
 
-    fn on_ended(&self, ended: Ended, address: Address, ctx: &mut Context<Self>) {
+    fn on_ended(
+        &self,
+        ended: Ended,
+        address: Address,
+        is_at_leader: bool,
+        ctx: &mut Context<Self>,
+    ) {
+        // Only the leader can tell which of two processes with this id has the better claim, unless
+        // it is one of them.
+        if matches!(ended, Ended::Duplicate) || matches!(ended, Ended::SameId) && is_at_leader {
+            let status = &self.handles.status;
+            status.update(|it| it.on_duplicate(monotonic_ms(), Duplicate::HoldsSession));
+        }
         let (pause, next) = match ended {
             Ended::Redirected(leader) => (REDIRECT_BACKOFF, Next::At(leader)),
-            Ended::Duplicate => {
-                let status = &self.handles.status;
-                status.update(|it| it.on_duplicate(monotonic_ms(), Duplicate::HoldsSession));
-                (BACKOFF, Next::At(address))
-            }
+            Ended::Duplicate => (BACKOFF, Next::At(address)),
             Ended::Rejected(trouble) => {
                 tracing::warn!(%address, trouble, "a controller rejected this node");
                 (IDLE_INTERVAL, Next::Elsewhere(Some(address)))
             }
-            Ended::Closed => (BACKOFF, Next::Elsewhere(Some(address))),
+            Ended::SameId | Ended::Closed => (BACKOFF, Next::Elsewhere(Some(address))),
         };
         Self::poll_later(ctx, pause, next);
     }
@@ -227,9 +238,11 @@ impl ObserverHandles {
         let Ok(connection) = PeerConnection::open(&*self.transport, address).await else {
             return Ended::Closed;
         };
-        // Only the leader can tell which of two processes with this id has the better claim.
-        if connection.peer.as_ref().is_some_and(|peer| peer.node_id == self.identity.node_id) {
-            return Ended::Closed;
+        let own = &self.identity;
+        if let Some(peer) = connection.peer.as_ref().filter(|peer| peer.node_id == own.node_id) {
+            let is_duplicate =
+                peer.cluster_id == own.cluster_id && peer.incarnation_id != own.incarnation_id;
+            return if is_duplicate { Ended::SameId } else { Ended::Closed };
         }
         let mut poll = Poll { intent, response: None };
         let mut has_warned = false;
