@@ -177,6 +177,11 @@ impl Node {
         self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
 
+    /// How many unclean elections this process has reported as the active controller.
+    pub fn unclean_elections(&self) -> u64 {
+        self.controller.event_counts.totals().unclean_elections
+    }
+
     /// Waits until committed offsets may be read. For a `stable` read, this stops the coordinators
     /// that other brokers have taken over by now, because an outdated offset would make an
     /// exactly-once application process records again. Other reads wait only for an expired lease.

@@ -57,6 +57,8 @@ pub(crate) struct Observer {
     pub(crate) damaged: BTreeSet<HostId>,
     /// The node of each fault so far that may have removed records from a disk.
     pub(crate) disk_losses: Vec<HostId>,
+    /// The unclean elections that each process has reported, by its incarnation id.
+    unclean_elections: BTreeMap<u128, u64>,
     /// How often a node has completed its startup.
     pub(crate) starts: usize,
     /// The newest metadata that any node has had.
@@ -115,9 +117,16 @@ impl Observer {
         nodes.all(|node| node.image.load().topic_by_id(topic).is_some())
     }
 
+    /// How many unclean elections the controllers have reported so far.
+    pub(crate) fn unclean_elections(&mut self) -> u64 {
+        self.refresh();
+        self.unclean_elections.values().sum()
+    }
+
     /// Takes the newest metadata of any node.
     pub(crate) fn refresh(&mut self) {
         for node in self.running.values().chain(self.stopping.values()) {
+            self.unclean_elections.insert(node.incarnation_id.as_u128(), node.unclean_elections());
             let image = node.image.load_full();
             if image.offset() > self.image.offset() {
                 self.image = image;

@@ -26,14 +26,27 @@ pub(crate) struct TenantTopic {
     pub(crate) copies: usize,
     /// The length of the observer's list of disk losses before the topic was created.
     pub(crate) earlier_losses: usize,
+    /// The number of unclean elections before the topic first allowed them.
+    pub(crate) earlier_unclean_elections: Option<u64>,
     /// The values that were acknowledged and that nothing may have deleted, by offset.
     pub(crate) required: BTreeMap<i64, Bytes>,
 }
 
 impl TenantTopic {
     /// The nodes whose disks have lost data during the topic's life, once for each loss.
-    pub(crate) fn losses(&self, env: &Environment) -> Vec<HostId> {
+    fn losses(&self, env: &Environment) -> Vec<HostId> {
         env.observer.borrow().disk_losses[self.earlier_losses..].to_vec()
+    }
+
+    /// Whether an unclean election, which the controller has reported, may have lost records.
+    fn had_unclean_election(&self, env: &Environment) -> bool {
+        let earlier = self.earlier_unclean_elections;
+        earlier.is_some_and(|earlier| env.observer.borrow_mut().unclean_elections() > earlier)
+    }
+
+    /// Whether nothing has happened that may remove an acknowledged record from a replica.
+    pub(crate) fn is_intact(&self, env: &Environment) -> bool {
+        self.losses(env).is_empty() && !self.had_unclean_election(env)
     }
 
     /// Reports a violation unless each ISR member soon has all required records on its disk.
@@ -49,7 +62,7 @@ impl TenantTopic {
 
     fn check(&self, env: &Environment) -> Result<(), String> {
         let losses = self.losses(env);
-        if losses.len() >= self.copies {
+        if losses.len() >= self.copies || self.had_unclean_election(env) {
             return Ok(());
         }
         let mut observer = env.observer.borrow_mut();

@@ -8,7 +8,7 @@ use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::random;
 
-use super::{Exclusive, Policy, Tenant};
+use super::{Policy, Tenant};
 use crate::check::tenants::TenantTopic;
 use crate::clients::one_of;
 use crate::disk::ROOT;
@@ -60,11 +60,13 @@ impl Tenant {
     }
 
     /// Sets `unclean.leader.election.enable`, which elections must obey in every spelling. It is
-    /// turned on only where no stale replica exists.
-    async fn change_elections(&mut self, topic: &TenantTopic) {
-        let allows =
-            self.replicas == 1 && one_of(&[true, false]) && self.claim(Exclusive::UncleanElections);
-        let value = if allows { "true" } else { "false" };
+    /// turned on only with one replica, so that only the target of a reassignment can be stale.
+    async fn change_elections(&self, topic: &mut TenantTopic) {
+        let value = if self.replicas == 1 { one_of(&["true", "false"]) } else { "false" };
+        if value == "true" {
+            let earlier = self.env().observer.borrow_mut().unclean_elections();
+            topic.earlier_unclean_elections.get_or_insert(earlier);
+        }
         self.set(ResourceKind::Topic, &self.name, UNCLEAN_ELECTION, value).await;
         let image = Arc::clone(&self.env().observer.borrow().image);
         if let Some(text) = image.topic_config(&self.name).get(UNCLEAN_ELECTION)
@@ -73,11 +75,6 @@ impl Tenant {
         {
             self.env().add_violation(format!("elections ignore {UNCLEAN_ELECTION}={text}"));
         }
-    }
-
-    /// Whether the tenant may use `wanted`, which then rules out the other choice.
-    fn claim(&mut self, wanted: Exclusive) -> bool {
-        self.env().topology.brokers == 1 || *self.exclusive.get_or_insert(wanted) == wanted
     }
 
     async fn set(&self, kind: ResourceKind, name: &str, key: &str, value: &str) {
@@ -121,10 +118,7 @@ impl Tenant {
     }
 
     /// Moves the first partition to as many other brokers, or only reorders them.
-    async fn reassign(&mut self, topic: &TenantTopic) {
-        if !self.claim(Exclusive::Reassignments) {
-            return;
-        }
+    async fn reassign(&self, topic: &TenantTopic) {
         let mut target: Vec<_> = (1..=i32::from(self.env().topology.brokers)).collect();
         fastrand::Rng::with_seed(random()).shuffle(&mut target);
         target.truncate(self.replicas.into());
@@ -153,7 +147,7 @@ impl Tenant {
         if self.has_group_offset
             && let Ok(offsets) = self.admin.group_offsets(&self.name).await
             && !offsets.contains_key(&topic.partition)
-            && topic.losses(self.env()).is_empty()
+            && topic.is_intact(self.env())
         {
             self.env().add_violation(format!("{}: its group offset is lost", topic.partition));
         }

@@ -41,14 +41,6 @@ enum Policy {
     CompactAndDelete,
 }
 
-/// What a tenant with one replica may use, but not together: an unclean election of a replica that
-/// is still being copied rightly loses records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Exclusive {
-    UncleanElections,
-    Reassignments,
-}
-
 struct Tenant {
     clients: Clients,
     admin: Admin,
@@ -61,8 +53,6 @@ struct Tenant {
     deletion_in_doubt: i64,
     /// Whether the tenant's group has an acknowledged offset for the current topic.
     has_group_offset: bool,
-    /// What the tenant has used first.
-    exclusive: Option<Exclusive>,
 }
 
 impl Clients {
@@ -86,7 +76,6 @@ impl Clients {
             keeps_oldest_records: one_in(2),
             deletion_in_doubt: 0,
             has_group_offset: false,
-            exclusive: None,
             clients: self,
         };
         // retention and compaction need a topic that lasts
@@ -147,9 +136,14 @@ impl Tenant {
             drop(self.admin.create_topics(std::slice::from_ref(&new), false).await);
             if let Some(id) = self.current_id() {
                 self.env().log(format!("{} is created as {id}", self.name));
-                let partition = TopicPartition::new(self.name.as_str(), 0);
-                let required = BTreeMap::new();
-                return Some(TenantTopic { id, partition, copies, earlier_losses, required });
+                return Some(TenantTopic {
+                    id,
+                    partition: TopicPartition::new(self.name.as_str(), 0),
+                    copies,
+                    earlier_losses,
+                    earlier_unclean_elections: None,
+                    required: BTreeMap::new(),
+                });
             }
             pause(500).await;
         }

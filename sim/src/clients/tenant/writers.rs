@@ -102,9 +102,7 @@ impl Writers {
         let offset = self.send(tenant, topic, writer, now().wall_ms, &value, &value).await?;
         if offset >= tenant.deletion_in_doubt {
             // without a loss, each acknowledged offset is higher than those before it
-            if topic.required.range(offset..).next().is_some()
-                && topic.losses(tenant.env()).is_empty()
-            {
+            if topic.required.range(offset..).next().is_some() && topic.is_intact(tenant.env()) {
                 tenant
                     .env()
                     .add_violation(format!("{}: offset {offset} is reused", topic.partition));
@@ -141,7 +139,7 @@ impl Writers {
             self.attempts += 1;
             match self.attempt(tenant, topic, &request).await {
                 Attempt::Acknowledged(offset) => {
-                    if offset >= self.attempts && topic.losses(tenant.env()).is_empty() {
+                    if offset >= self.attempts && topic.is_intact(tenant.env()) {
                         let (partition, attempts) = (&topic.partition, self.attempts);
                         let what = format!("{partition}: offset {offset} after {attempts} writes");
                         tenant.env().add_violation(what);
@@ -150,7 +148,7 @@ impl Writers {
                     return Some(offset);
                 }
                 Attempt::Rejected(ResponseError::OutOfOrderSequenceNumber)
-                    if topic.losses(tenant.env()).is_empty() =>
+                    if topic.is_intact(tenant.env()) =>
                 {
                     tenant.env().add_violation(format!(
                         "{}: the next sequence {} of producer {} is rejected as out of order",
