@@ -7,6 +7,7 @@ use crate::upgrade::previous_release;
 
 const WORK: &str = "console-share-consumer --topic jobs --group workers --max-messages";
 const SETTINGS: &str = "configs --describe --group workers";
+const DRY_RUN: &str = "mirror promote old --dry-run";
 
 fn with_queues() -> OttlaOptions {
     options().set("share.coordinator.state.topic.num.partitions", 1)
@@ -46,6 +47,16 @@ fn finished_jobs_stay_finished_and_only_changed_settings_follow() {
 }
 
 #[test]
+#[ignore = "full: release 64f48a67"]
+fn a_source_that_hides_its_finished_jobs_is_noted_before_the_promotion() {
+    let brokers = [with_queues().binary(previous_release()).start(), with_queues().start()];
+    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    work_behind_a_delayed_job(&source);
+    copy.mirror(&source);
+    copy.wait_for(DRY_RUN, "up to 3 finished jobs may run again");
+}
+
+#[test]
 #[ignore = "full: previous release"]
 fn a_mirror_of_the_previous_release_resumes_after_each_side_is_upgraded() {
     let mut brokers = [(); 2].map(|()| with_queues().binary(previous_release()).start());
@@ -69,7 +80,9 @@ fn a_mirror_of_the_previous_release_resumes_after_each_side_is_upgraded() {
     source.succeed(consume);
     copy.wait_for(describe, "orders 0 2 3");
     copy.wait_for(SETTINGS, "errors.deadletterqueue.topic.name=dlq.workers");
-    copy.wait_for("mirror promote old --dry-run", "Nothing prevents the promotion");
+    copy.wait_for(DRY_RUN, "Nothing prevents the promotion");
+    let report = copy.succeed(DRY_RUN);
+    assert!(!report.contains("finished jobs"), "{report}");
     copy.succeed("mirror delete old");
     copy.feed("produce orders", "rehearsal\n");
     copy.succeed(&format!("mirror create old --from {} --adopt --yes", source.0));
