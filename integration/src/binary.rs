@@ -33,6 +33,15 @@ pub fn ottla() -> &'static Path {
     })
 }
 
+/// Keeps the variables that are meant for the tests from configuring the broker that `command` runs.
+pub fn hide_test_variables(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        if name == "RUST_LOG" || name.to_string_lossy().starts_with("OTTLA_") {
+            command.env_remove(name);
+        }
+    }
+}
+
 fn build() -> PathBuf {
     let profile = profile_dir();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));

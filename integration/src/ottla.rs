@@ -250,12 +250,7 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
     for (key, value) in &options.overrides {
         command.arg("--override").arg(format!("{key}={value}"));
     }
-    // These variables are meant for the tests and must not configure the broker.
-    for (name, _) in std::env::vars_os() {
-        if name == "RUST_LOG" || name.to_string_lossy().starts_with("OTTLA_") {
-            command.env_remove(name);
-        }
-    }
+    binary::hide_test_variables(&mut command);
     command.current_dir(dir);
     command.envs(options.environment.iter().map(|(key, value)| (key, value)));
     ChildProcess::start("ottla", &mut command, &dir.join("ottla.log")).expect("the binary runs")

@@ -9,12 +9,7 @@ use ottla_integration::{OttlaProcess, binary};
 
 fn command(dir: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(binary::ottla());
-    // These variables are only for the tests, and a broker would report them as unknown settings.
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("OTTLA_") {
-            command.env_remove(name);
-        }
-    }
+    binary::hide_test_variables(&mut command);
     command.args(words).env("XDG_CONFIG_HOME", dir);
     command
 }
