@@ -264,7 +264,7 @@ impl Liveness {
     /// Whether `node` was heard within [`MIN_SESSION_MS`], not counting transfers.
     #[must_use]
     pub fn was_heard_recently(&self, now_ms: u64, node: BrokerId) -> bool {
-        let contact = self.contacts.get(&node).filter(|it| it.heard_ms > 0);
+        let contact = self.contacts.get(&node).filter(|_| self.was_heard(node));
         contact.is_some_and(|it| now_ms < it.heard_ms + MIN_SESSION_MS + it.allowance_ms)
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiVersionsResponse;
 use ottla_client::{ByteStream, Tcp};
 use ottla_cluster::bootstrap::Location;
-use ottla_config::Settings;
+use ottla_config::{SecurityProtocol, Settings};
 use ottla_log::storage::ScratchDisk;
 use ottla_wire::codec::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use super::peer::ConnectError;
 use super::*;
@@ -111,6 +112,31 @@ fn a_slow_response_is_awaited_and_silence_is_not() {
         );
         assert!(connection.is_closed() && started.elapsed() < Duration::from_secs(3));
     });
+}
+
+#[actix::test]
+async fn a_node_that_polls_gets_its_messages_although_it_refuses_connections() {
+    let contacts = Arc::new(Contacts::new(BrokerId(1), Uuid::from_u128(1), 9_000));
+    let sessions = ObserverSessions::new(Arc::clone(&contacts));
+    let listener = Listener {
+        name: "CONTROLLER".to_owned(),
+        protocol: SecurityProtocol::Plaintext,
+        bound: ([10, 0, 0, 1], 9093).into(),
+        advertised_host: "one".to_owned(),
+        advertised_port: 9093,
+        max_connections: 1,
+    };
+    let connection = Arc::new(ConnectionInfo::new(listener.bound, Arc::new(listener)));
+    let sender = wire::Sender { node_id: BrokerId(2), incarnation_id: Uuid::from_u128(2) };
+    // A node that was heard at time 0 counts as never heard.
+    while ottla_runtime::monotonic_ms() == 0 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    assert!(sessions.on_poll(sender, &connection, None).is_some());
+    contacts.connect_failed(sender.node_id, io::ErrorKind::ConnectionRefused);
+    assert!(sessions.route(sender.node_id).is_some());
+    drop(connection);
+    assert!(sessions.route(sender.node_id).is_none());
 }
 
 #[actix::test]
