@@ -126,7 +126,9 @@ impl Machine {
                 Ok(())
             }
             Fault::Clock => {
-                self.env.world.skew(&self.clock, random().cast_signed() % SKEW_MS);
+                let skew_ms = random().cast_signed() % SKEW_MS;
+                self.env.log(format!("the clock of node {} is off by {skew_ms} ms", self.host_id));
+                self.env.world.skew(&self.clock, skew_ms);
                 Ok(())
             }
             Fault::Cut => {

@@ -105,6 +105,13 @@ impl Tenant {
         self.clients.done.get()
     }
 
+    /// Whether a broker may take an expired producer for an active one, after compaction has
+    /// removed its last batch. Without the producer snapshots, only the clock can tell them apart.
+    fn may_revive_producers(&self) -> bool {
+        let config = &self.env().config;
+        self.policy != Policy::Delete && config.damages_files && config.has_clock_skew
+    }
+
     /// The id of the topic that has the tenant's name now.
     fn current_id(&self) -> Option<TopicId> {
         let mut observer = self.env().observer.borrow_mut();

@@ -148,7 +148,7 @@ impl Writers {
                     return Some(offset);
                 }
                 Attempt::Rejected(ResponseError::OutOfOrderSequenceNumber)
-                    if topic.is_intact(tenant.env()) =>
+                    if topic.is_intact(tenant.env()) && !tenant.may_revive_producers() =>
                 {
                     tenant.env().add_violation(format!(
                         "{}: the next sequence {} of producer {} is rejected as out of order",
