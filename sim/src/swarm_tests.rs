@@ -170,8 +170,8 @@ fn lead(bug: Bug) -> Option<(Fault, u64)> {
         Bug::EvictedMemberCommits => (Fault::Restart, 65),
         Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 418),
         Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 74),
-        Bug::SuccessorRenewsSession => (Fault::Kill, 176),
-        Bug::SettingParsedTwice => (Fault::Restart, 60),
+        Bug::SuccessorRenewsSession => (Fault::Kill, 438),
+        Bug::SettingParsedTwice => (Fault::Restart, 388),
         _ => return None,
     })
 }
@@ -182,7 +182,12 @@ fn lead(bug: Bug) -> Option<(Fault, u64)> {
 #[ignore = "full"]
 fn planted_bugs_are_found_within_a_thousand_seeds() {
     for (bug, (fault, last_seed)) in BUGS.into_iter().filter_map(|bug| Some((bug, lead(bug)?))) {
-        let likely = (0..1_000).filter(|seed| Options::swarm(*seed).faults.contains(&fault));
+        let is_likely = |seed: &u64| match bug {
+            // Few runs end with the only outage that shows this bug.
+            Bug::SuccessorRenewsSession => outage(*seed) == Some(Outage::SlowStart),
+            _ => Options::swarm(*seed).faults.contains(&fault),
+        };
+        let likely = (0..1_000).filter(is_likely);
         let found = [last_seed].into_iter().chain(likely).find_map(|seed| {
             let plant = move || ottla_wire::base::plant(Some(bug));
             Some((seed, run_after(plant, seed, &Options::swarm(seed)).violations.pop()?))
