@@ -10,6 +10,8 @@ mod expression;
 mod formulas;
 #[path = "../../../services/inspect/src/records/header_row.rs"]
 mod header_row;
+#[path = "../../../services/inspect/src/records/preamble.rs"]
+mod preamble;
 #[path = "../../../services/inspect/src/records/prefilter.rs"]
 mod prefilter;
 #[path = "../../../services/inspect/src/records/rows.rs"]
@@ -43,7 +45,9 @@ fn search(filter: &str, value: &str) {
 }
 
 fuzz_target!(|file: &[u8]| {
-    if let Ok(mut table) = text::as_utf8(&mut &*file, None).and_then(|it| Table::open(it, None)) {
+    let mut input = file;
+    let table = text::as_utf8(&mut input, None).and_then(|it| Table::open(it, None, None));
+    if let Ok(mut table) = table {
         while let Ok(Some(_)) = table.next_row() {}
     }
     let Ok(text) = str::from_utf8(file) else { return };
