@@ -215,6 +215,37 @@ fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
 
 #[test]
 #[ignore = "gate"]
+fn a_copy_follows_a_new_key_whose_commit_waits_for_a_synchronous_standby() {
+    let mut rig = Rig::start();
+    let target = Database::start();
+    rig.db.sql("CREATE TABLE t (id int PRIMARY KEY, tag text); INSERT INTO t VALUES (1, 'a')");
+    rig.db.sql("ALTER SYSTEM SET synchronous_commit = local");
+    rig.db.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
+    rig.db.restart();
+    let [from, to] =
+        [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
+    let output = connect(&rig, &format!("postgres {from} --name shop --copy-to {to}"));
+    assert!(output.status.success(), "{output:?}");
+    let tags = "SELECT array_agg(tag ORDER BY tag) FROM t";
+    target.wait_for(tags, "{a}");
+    rig.db.wait_for("SELECT state FROM pg_stat_replication", "streaming");
+
+    let mut psql = rig.db.client("psql");
+    psql.arg("-Xqc").arg(
+        "SET synchronous_commit = on; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (tag);
+         INSERT INTO t VALUES (1, 'b')",
+    );
+    let _migration = ChildProcess::start("psql", &mut psql, &rig.db.dir().join("psql")).unwrap();
+    let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    rig.db.wait_for(&format!("SELECT count(*) {waiting}"), "1");
+    let commit = rig.db.sql("SELECT pg_current_wal_flush_lsn()");
+    rig.db.wait_for(&format!("SELECT sent_lsn >= '{commit}' FROM pg_stat_replication"), "t");
+    rig.db.sql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+    target.wait_for(tags, "{a,b}");
+}
+
+#[test]
+#[ignore = "gate"]
 fn a_copy_without_a_key_follows_an_enum_label_renamed_during_a_snapshot() {
     let rig = Rig::start();
     let target = Database::start();

@@ -2,9 +2,11 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ottla_connect::{Error, Result, Text};
 use pg_walstream::protocol::{ColumnData, LogicalReplicationMessage as Message, TupleData};
+use tokio::time::Instant;
 
 use super::catalog::{Attribute, Relation};
 use super::column::Cell;
@@ -18,6 +20,16 @@ use super::slot::EPOCH_MICROS;
 use super::state::{Coverage, Partial};
 use super::table::Table;
 use super::task::Task;
+
+/// Whether the transaction `$1` has run DDL, and has not ended yet for other sessions.
+const HIDES_DDL: &str = "
+    SELECT FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND virtualtransaction IN (
+        SELECT virtualtransaction FROM pg_locks
+        WHERE transactionid = $1::xid AND mode = 'ExclusiveLock')";
+/// How long to wait for such a transaction. It may in turn wait for this source, if
+/// `synchronous_standby_names` names that.
+const MAX_DDL_WAIT: Duration = Duration::from_secs(10);
+const DDL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 struct Known {
     relation: Relation,
@@ -47,6 +59,8 @@ pub(super) struct Decoder {
     described: Option<u32>,
     /// Whether the current change was sent before a restart. It still counts in its transaction.
     is_replay: bool,
+    /// The open transaction's id, until the catalog is known to show its DDL.
+    unconfirmed_xid: Option<u32>,
 }
 
 fn cells(tuple: &TupleData) -> Vec<Cell> {
@@ -66,6 +80,7 @@ impl Decoder {
             relations: BTreeMap::new(),
             described: None,
             is_replay: false,
+            unconfirmed_xid: None,
         }
     }
 
@@ -83,6 +98,7 @@ impl Decoder {
                 moment.micros = timestamp.saturating_add(EPOCH_MICROS);
                 (moment.xid, moment.commit_lsn) = (Some((*xid).into()), *final_lsn);
                 self.transaction = Some(Partial { commit_lsn: *final_lsn, changes: 0 });
+                self.unconfirmed_xid = Some(*xid);
                 position.history.commit_lsn = *final_lsn;
                 position.history.commit_time = Some(*timestamp);
             }
@@ -142,7 +158,27 @@ impl Decoder {
         }
     }
 
+    /// Waits until the catalog shows the DDL of the open transaction. A commit is streamed as soon
+    /// as it is flushed, and becomes visible later, especially with a synchronous standby.
+    async fn await_catalog(&mut self, task: &mut Task<'_>) -> Result<()> {
+        let Some(xid) = self.unconfirmed_xid.take() else { return Ok(()) };
+        let deadline = Instant::now() + MAX_DDL_WAIT;
+        while !task.db.query(HIDES_DDL, &[&xid.to_string()]).await?.is_empty() {
+            if Instant::now() >= deadline {
+                tracing::warn!(
+                    xid,
+                    "a committed migration still waits for a synchronous standby; sending its \
+                     changes, which a copy may not be able to apply"
+                );
+                break;
+            }
+            tokio::time::sleep(DDL_POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     async fn describe(&mut self, task: &mut Task<'_>, relation: Relation) -> Result<()> {
+        self.await_catalog(task).await?;
         let (settings, oid) = (task.settings, relation.oid);
         let table = match settings.captures(&relation.schema, &relation.name) {
             true => Some(Table::load(&mut task.db, &relation, settings).await?),
