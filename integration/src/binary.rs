@@ -33,7 +33,7 @@ pub fn ottla() -> &'static Path {
     })
 }
 
-/// Keeps the variables that are meant for the tests from configuring the broker that `command` runs.
+/// Keeps the variables of the tests from configuring the broker that `command` runs.
 pub fn hide_test_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name == "RUST_LOG" || name.to_string_lossy().starts_with("OTTLA_") {
