@@ -49,6 +49,8 @@ pub(crate) struct Environment {
     pub(crate) actions: RefCell<Vec<String>>,
     /// When the last disk call that a fault has made hang is certain to have returned.
     pub(crate) hangs_until: Cell<Option<Instant>>,
+    /// Whether a fault has damaged or removed a producer snapshot.
+    pub(crate) has_lost_snapshots: Cell<bool>,
     /// When a fault last hit a node or the network.
     disturbed_at: Cell<Option<Instant>>,
 }
@@ -80,6 +82,7 @@ impl Environment {
             topology,
             actions: RefCell::default(),
             hangs_until: Cell::default(),
+            has_lost_snapshots: Cell::default(),
             disturbed_at: Cell::default(),
         }
     }

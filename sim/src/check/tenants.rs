@@ -34,7 +34,7 @@ pub(crate) struct TenantTopic {
 
 impl TenantTopic {
     /// The nodes whose disks have lost data during the topic's life, once for each loss.
-    fn losses(&self, env: &Environment) -> Vec<HostId> {
+    pub(crate) fn losses(&self, env: &Environment) -> Vec<HostId> {
         env.observer.borrow().disk_losses[self.earlier_losses..].to_vec()
     }
 

@@ -41,6 +41,7 @@ impl Machine {
                 if rng.u8(..4) > 0 {
                     let what = damage(&self.disk, &path, entry_size, &mut rng)?;
                     self.env.log(format!("{what} {} on node {}", path.display(), self.host_id));
+                    self.env.has_lost_snapshots.update(|it| it || suffix == ".snapshot");
                 }
             }
         }

@@ -147,7 +147,7 @@ impl Tenant {
         if self.has_group_offset
             && let Ok(offsets) = self.admin.group_offsets(&self.name).await
             && !offsets.contains_key(&topic.partition)
-            && topic.is_intact(self.env())
+            && topic.losses(self.env()).is_empty()
         {
             self.env().add_violation(format!("{}: its group offset is lost", topic.partition));
         }

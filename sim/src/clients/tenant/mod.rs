@@ -108,8 +108,8 @@ impl Tenant {
     /// Whether a broker may take an expired producer for an active one, after compaction has
     /// removed its last batch. Without the producer snapshots, only the clock can tell them apart.
     fn may_revive_producers(&self) -> bool {
-        let config = &self.env().config;
-        self.policy != Policy::Delete && config.damages_files && config.has_clock_skew
+        let env = self.env();
+        self.policy != Policy::Delete && env.has_lost_snapshots.get() && env.config.has_clock_skew
     }
 
     /// The id of the topic that has the tenant's name now.
