@@ -153,25 +153,33 @@ fn the_first_seeds_hold() {
     }
 }
 
-/// A fault that narrows the search for `bug`, and the seed that last found it. The team's bugs have
-/// tests of their own, and the swarm has yet to find the others.
+/// What a run is likely to need in order to show a bug.
 #[cfg(debug_assertions)]
-fn lead(bug: Bug) -> Option<(Fault, u64)> {
+#[derive(Clone, Copy)]
+enum Lead {
+    Fault(Fault),
+    Outage(Outage),
+}
+
+/// What narrows the search for `bug`, and the seed that last found it. The team's bugs have tests
+/// of their own, and the swarm has yet to find the others.
+#[cfg(debug_assertions)]
+fn lead(bug: Bug) -> Option<(Lead, u64)> {
     Some(match bug {
-        Bug::UnusedEpochKept => (Fault::Elect, 14),
-        Bug::LogStartInherited => (Fault::Kill, 111),
-        Bug::CaughtUpFollowerIgnored => (Fault::DistantLink, 61),
-        Bug::ExpiredProducerRevived => (Fault::Kill, 186),
-        Bug::MoveOutlivesTopic => (Fault::Restart, 154),
-        Bug::OldMetadataApplied => (Fault::LoseMetadata, 972),
-        Bug::TimeIndexTrusted => (Fault::DamageIndexes, 109),
-        Bug::BusyMemberNeverRejoins => (Fault::Power, 17),
-        Bug::AsyncCommitRunsAhead => (Fault::Kill, 39),
-        Bug::EvictedMemberCommits => (Fault::Restart, 65),
-        Bug::SlowWriteReloadsCoordinator => (Fault::Cut, 418),
-        Bug::SelfFencedObserverPolls => (Fault::ControllerOnly, 74),
-        Bug::SuccessorRenewsSession => (Fault::Kill, 438),
-        Bug::SettingParsedTwice => (Fault::Restart, 388),
+        Bug::UnusedEpochKept => (Lead::Fault(Fault::Elect), 14),
+        Bug::LogStartInherited => (Lead::Fault(Fault::Kill), 111),
+        Bug::CaughtUpFollowerIgnored => (Lead::Fault(Fault::DistantLink), 61),
+        Bug::ExpiredProducerRevived => (Lead::Fault(Fault::Kill), 186),
+        Bug::MoveOutlivesTopic => (Lead::Fault(Fault::Restart), 154),
+        Bug::OldMetadataApplied => (Lead::Fault(Fault::LoseMetadata), 972),
+        Bug::TimeIndexTrusted => (Lead::Fault(Fault::DamageIndexes), 109),
+        Bug::BusyMemberNeverRejoins => (Lead::Fault(Fault::Power), 17),
+        Bug::AsyncCommitRunsAhead => (Lead::Fault(Fault::Kill), 39),
+        Bug::EvictedMemberCommits => (Lead::Fault(Fault::Restart), 65),
+        Bug::SlowWriteReloadsCoordinator => (Lead::Fault(Fault::Cut), 418),
+        Bug::SelfFencedObserverPolls => (Lead::Fault(Fault::ControllerOnly), 74),
+        Bug::SuccessorRenewsSession => (Lead::Outage(Outage::SlowStart), 438),
+        Bug::SettingParsedTwice => (Lead::Fault(Fault::Restart), 388),
         _ => return None,
     })
 }
@@ -181,11 +189,10 @@ fn lead(bug: Bug) -> Option<(Fault, u64)> {
 #[test]
 #[ignore = "full"]
 fn planted_bugs_are_found_within_a_thousand_seeds() {
-    for (bug, (fault, last_seed)) in BUGS.into_iter().filter_map(|bug| Some((bug, lead(bug)?))) {
-        let is_likely = |seed: &u64| match bug {
-            // Few runs end with the only outage that shows this bug.
-            Bug::SuccessorRenewsSession => outage(*seed) == Some(Outage::SlowStart),
-            _ => Options::swarm(*seed).faults.contains(&fault),
+    for (bug, (lead, last_seed)) in BUGS.into_iter().filter_map(|bug| Some((bug, lead(bug)?))) {
+        let is_likely = |seed: &u64| match lead {
+            Lead::Outage(it) => outage(*seed) == Some(it),
+            Lead::Fault(fault) => Options::swarm(*seed).faults.contains(&fault),
         };
         let likely = (0..1_000).filter(is_likely);
         let found = [last_seed].into_iter().chain(likely).find_map(|seed| {
