@@ -60,6 +60,15 @@ fn connect(rig: &Rig, arguments: &str) -> Output {
     command.args(["connect", "--url", &rig.rest.0]).args(arguments.split(' ')).output().unwrap()
 }
 
+/// Creates the connectors `shop` and `shop-copy`.
+#[track_caller]
+fn start_copy(rig: &Rig, target: &Database) {
+    let [from, to] =
+        [&rig.db, target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
+    let output = connect(rig, &format!("postgres {from} --name shop --copy-to {to}"));
+    assert!(output.status.success(), "{output:?}");
+}
+
 #[track_caller]
 fn verify(rig: &Rig, arguments: &str) -> Value {
     let output = connect(rig, &format!("verify --output json {arguments}"));
@@ -108,12 +117,7 @@ fn copy_through_everything(start: fn() -> Database, migrations_at_once: usize) {
          ADD zoned timetz DEFAULT '10:00+05:30', ADD flags varbit(9) DEFAULT '0010',
          ADD query tsquery DEFAULT 'a & b', ADD area polygon DEFAULT '((0,0),(1,1),(2,0))'",
     );
-    let [from, to] =
-        [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
-    under_load(&rig.db, || {
-        let output = connect(&rig, &format!("postgres {from} --name shop --copy-to {to}"));
-        assert!(output.status.success(), "{output:?}");
-    });
+    under_load(&rig.db, || start_copy(&rig, &target));
     assert_equal(&rig, &target, "the snapshot");
     for migrations in MIGRATIONS.chunks(migrations_at_once) {
         under_load(&rig.db, || migrations.iter().for_each(|it| _ = rig.db.sql(it)));
@@ -197,10 +201,7 @@ fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
     let rig = Rig::start();
     let target = Database::start();
     rig.db.sql("CREATE TABLE t (id int PRIMARY KEY, tag text); INSERT INTO t VALUES (1, 'a')");
-    let [from, to] =
-        [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
-    let output = connect(&rig, &format!("postgres {from} --name shop --copy-to {to}"));
-    assert!(output.status.success(), "{output:?}");
+    start_copy(&rig, &target);
     let tags = "SELECT array_agg(tag ORDER BY tag) FROM t";
     target.wait_for(tags, "{a}");
     // In one transaction, so that the table is gone when the source sees its change.
@@ -216,32 +217,40 @@ fn a_copy_follows_a_table_that_got_another_key_and_was_then_replaced() {
 #[test]
 #[ignore = "gate"]
 fn a_copy_follows_a_new_key_whose_commit_waits_for_a_synchronous_standby() {
-    let mut rig = Rig::start();
+    let rig = Rig::on(Database::start().with_absent_standby());
     let target = Database::start();
     rig.db.sql("CREATE TABLE t (id int PRIMARY KEY, tag text); INSERT INTO t VALUES (1, 'a')");
-    rig.db.sql("ALTER SYSTEM SET synchronous_commit = local");
-    rig.db.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
-    rig.db.restart();
-    let [from, to] =
-        [&rig.db, &target].map(|it| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port));
-    let output = connect(&rig, &format!("postgres {from} --name shop --copy-to {to}"));
-    assert!(output.status.success(), "{output:?}");
+    start_copy(&rig, &target);
     let tags = "SELECT array_agg(tag ORDER BY tag) FROM t";
     target.wait_for(tags, "{a}");
     rig.db.wait_for("SELECT state FROM pg_stat_replication", "streaming");
-
-    let mut psql = rig.db.client("psql");
-    psql.arg("-Xqc").arg(
-        "SET synchronous_commit = on; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (tag);
+    rig.db.commit_slowly(
+        "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (tag);
          INSERT INTO t VALUES (1, 'b')",
     );
-    let _migration = ChildProcess::start("psql", &mut psql, &rig.db.dir().join("psql")).unwrap();
-    let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
-    rig.db.wait_for(&format!("SELECT count(*) {waiting}"), "1");
-    let commit = rig.db.sql("SELECT pg_current_wal_flush_lsn()");
-    rig.db.wait_for(&format!("SELECT sent_lsn >= '{commit}' FROM pg_stat_replication"), "t");
-    rig.db.sql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
     target.wait_for(tags, "{a,b}");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_copy_without_a_key_follows_a_renamed_label_whose_commit_waits_for_a_synchronous_standby() {
+    let rig = Rig::on(Database::start().with_absent_standby());
+    let target = Database::start();
+    rig.db.sql(
+        "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (n int, mood mood DEFAULT 'sad');
+         ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1)",
+    );
+    rig.capture(&json!({}));
+    let mirror = with(replica(&target, "public", &["t"]), &json!({"schema.evolution": "full"}));
+    rig.rest.create("mirror", &mirror);
+    // After this change, `pgoutput` does not describe the table again.
+    rig.db.sql("INSERT INTO t VALUES (2)");
+    let rows = "SELECT string_agg(n || ' ' || mood, ', ' ORDER BY n) FROM t";
+    target.wait_for(rows, "1 sad, 2 sad");
+    rig.db.commit_slowly("ALTER TYPE mood RENAME VALUE 'sad' TO 'calm'; DELETE FROM t WHERE n = 1");
+    let task = || rig.rest.task("mirror").to_string();
+    eventually(|| target.sql(rows) == "2 calm" || task().contains("FAILED"));
+    assert_eq!(target.sql(rows), "2 calm", "{}", task());
 }
 
 #[test]

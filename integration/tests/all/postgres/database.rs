@@ -187,6 +187,32 @@ impl Database {
         );
     }
 
+    /// Names a synchronous standby that never connects. Only [`Self::commit_slowly`] waits for it.
+    pub(super) fn with_absent_standby(mut self) -> Self {
+        self.sql("ALTER SYSTEM SET synchronous_commit = local");
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = 'absent'");
+        self.restart();
+        self
+    }
+
+    /// Commits statements, which stay invisible until the source has passed them or waits for them.
+    pub(super) fn commit_slowly(&self, sql: &str) {
+        let mut psql = self.client("psql");
+        psql.args(["-Xqc", &format!("SET synchronous_commit = on; {sql}")]);
+        let _session = ChildProcess::start("psql", &mut psql, &self.dir().join("slow")).unwrap();
+        let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        self.wait_for(&format!("SELECT count(*) {waiting}"), "1");
+        let commit = self.sql("SELECT pg_current_wal_flush_lsn()");
+        let has_arrived = format!(
+            "SELECT write_lsn >= '{commit}' OR EXISTS (SELECT FROM pg_stat_activity
+                WHERE application_name = 'ottla' AND query LIKE '%virtualtransaction%')
+             FROM pg_stat_replication"
+        );
+        self.wait_for(&has_arrived, "t");
+        self.sql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+        self.wait_for(&format!("SELECT count(*) {waiting}"), "0");
+    }
+
     /// Runs statements in one transaction.
     #[track_caller]
     pub(super) fn sql(&self, sql: &str) -> String {

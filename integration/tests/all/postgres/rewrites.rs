@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::database::Database;
 use super::rig::Rig;
 
 #[test]
@@ -48,4 +49,24 @@ fn the_status_names_exactly_the_tables_that_changed_without_events() {
     for (name, .., is_named) in cases {
         assert_eq!(status.contains(&format!("public.{name} ")), is_named, "{name}: {status}");
     }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_truncate_of_a_root_that_waits_for_a_synchronous_standby_causes_no_warning() {
+    let rig = Rig::on(Database::start().with_absent_standby());
+    rig.db.sql(
+        "CREATE TABLE t (id int PRIMARY KEY, note text) PARTITION BY LIST (id);
+         CREATE TABLE t_1 PARTITION OF t DEFAULT; INSERT INTO t VALUES (1);
+         CREATE TABLE later (id int PRIMARY KEY); INSERT INTO later VALUES (1)",
+    );
+    rig.capture(&json!({ "publish.via.partition.root": true, "ottla.migration.mode": "warn" }));
+    // `pgoutput` describes the root only before its first truncate.
+    rig.db.sql("TRUNCATE t; INSERT INTO t VALUES (2)");
+    rig.assert_events("t", "r1 c2");
+    rig.db.commit_slowly("TRUNCATE t");
+    rig.db.sql("ALTER TABLE later ADD n int DEFAULT 1");
+    rig.assert_status("public.later ");
+    let status = rig.rest.task("source").to_string();
+    assert!(!status.contains("public.t "), "{status}");
 }

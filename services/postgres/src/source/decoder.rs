@@ -265,11 +265,11 @@ impl Decoder {
             if task.publication.via_root
                 && self.relations.get(oid).is_some_and(|it| it.table.is_some())
             {
-                let partitions = &mut task.state.partitions;
                 if let Some(partition) = partition {
-                    partitions.note_change(*oid, partition);
+                    task.state.partitions.note_change(*oid, partition);
                 } else if let ("t", Some(xid)) = (op, self.events.moment.xid) {
-                    Box::pin(partitions.note_truncate(&mut task.db, *oid, xid)).await?;
+                    Box::pin(self.await_catalog(task)).await?;
+                    Box::pin(task.state.partitions.note_truncate(&mut task.db, *oid, xid)).await?;
                 }
             }
             if task.settings.hides_columns()
@@ -336,9 +336,8 @@ impl Decoder {
             *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;
             // The value may be a renamed one, which other rows have too.
             known.is_compared = false;
-            // The label has been renamed since, and the copy's type may never have had it.
-            if is_copied
-                && unlisted(table).is_some()
+            // The label has been renamed since, or by a commit that the catalog does not show yet.
+            if unlisted(table).is_some()
                 && task.settings.follows_migrations(&relation.schema, &relation.name)
             {
                 task.state.invalidate(oid);
