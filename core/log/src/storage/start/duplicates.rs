@@ -28,8 +28,9 @@ pub(super) fn is_superseded(seen: &Inventory, log: &FoundLog) -> bool {
 
 /// Whether the broker replaced `log` while its directory `home` was offline. That happens when a
 /// replica is reassigned away and back: the broker cannot delete the old log, and creates the new
-/// one in another directory. The partition must have a leader and other replicas, because `log`
-/// may otherwise be the last copy.
+/// one in another directory. The partition must have other replicas, because `log` may otherwise be
+/// the only copy. It need not have a leader: the local metadata cannot show a later election until
+/// the broker starts, and that election may be waiting for this broker.
 pub(super) fn is_replaced(
     settings: &StartupSettings,
     seen: &Inventory,
@@ -51,7 +52,6 @@ pub(super) fn is_replaced(
     };
     had_failed(settings, metadata, home)
         && !is_assigned
-        && state.has_leader()
         && state.replicas.len() > 1
         && seen.dirs.iter().any(holds_successor)
 }

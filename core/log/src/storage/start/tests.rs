@@ -52,7 +52,7 @@ fn with_isr(topics: &[&[Uuid]], replicas: i32, in_sync: i32) -> MetadataScan {
                 recovery: None,
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
-                leader: BrokerId(1),
+                leader: BrokerId(if in_sync == 0 { -1 } else { 1 }),
                 leader_recovery_state: 0,
                 leader_epoch: LeaderEpoch(0),
                 partition_epoch: 0,
@@ -377,8 +377,9 @@ fn a_log_that_was_replaced_while_its_directory_was_offline_is_quarantined() {
     let dirs = || vec![home_of(dir("/a", A, &[(0, 0)])), dir("/b", B, &[(0, 0)])];
     let old =
         FoundLog { dir: "/b".into(), partition: partition(0, 0), topic_id: Some(topic_id(0)) };
-    for assigned in [A, Uuid::nil()] {
-        let known = registered(&replicated(&[&[assigned]], 2), 1, &[A]);
+    // With an empty ISR, the partition had no leader when the broker stopped.
+    for (assigned, in_sync) in [(A, 1), (Uuid::nil(), 1), (A, 0), (Uuid::nil(), 0)] {
+        let known = registered(&with_isr(&[&[assigned]], 2, in_sync), 1, &[A]);
         let plan = start(&asked(), dirs(), known.clone()).unwrap();
         assert_eq!(plan.quarantined().collect::<Vec<_>>(), [&old]);
         assert_eq!(plan.recreate, []);
