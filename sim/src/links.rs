@@ -65,6 +65,11 @@ impl Links {
         self.0.lock().blocked_until.insert((from, to), until);
     }
 
+    /// Returns the time at which the last network partition ends, if there has been any.
+    pub(crate) fn all_open_at(&self) -> Option<Instant> {
+        self.0.lock().blocked_until.values().max().copied()
+    }
+
     /// Holds what `broker` sends for replication until the given time. The quorum is not affected.
     pub(crate) fn stall_replication(&self, broker: HostId, until: Instant) {
         self.0.lock().replication_stalled_until.insert(broker, until);

@@ -62,6 +62,11 @@ pub(crate) async fn run(
         }
         if cluster.env.config.balances {
             wait_for_hung_calls(cluster).await;
+            // a cut outlasts its injection, and rightly makes a broker count as dead once a restart
+            // moves the controller behind it
+            if let Some(until) = cluster.env.net.links.all_open_at() {
+                sleep_until(until).await;
+            }
             Box::pin(balancer::verify(cluster)).await?;
         }
         Ok((verify(cluster).await?, backups))
