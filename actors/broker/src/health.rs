@@ -63,7 +63,7 @@ fn unserved(node: &Node, led: &[Led]) -> Vec<Led> {
     let is_current = |(at, epoch): &Led| {
         image.partition(&at.topic, at.partition).is_some_and(|it| it.leader_epoch == *epoch)
     };
-    let unserved = led.iter().filter(|(at, epoch)| !node.partitions.leads(at, *epoch));
+    let unserved = led.iter().filter(|(at, epoch)| !node.partitions.leads(&image, at, *epoch));
     unserved.filter(|it| is_current(it)).cloned().collect()
 }
 

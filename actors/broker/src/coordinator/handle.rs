@@ -99,6 +99,7 @@ impl<S: Service> Coordinators<S> {
 
     fn start(&self, host: &CoordinatorHost, index: i32, epoch: Arc<AtomicI32>) {
         let log = CoordinatorLog {
+            image: Arc::clone(&host.image),
             partitions: Arc::clone(&host.partitions),
             partition: TopicPartition::new(S::TOPIC, index),
             epoch,

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::runtime::{self, AppendResult, Chunk, Content};
 use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
 use ottla_log::storage::AppendOrigin;
+use ottla_metadata::MetadataImage;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicPartition};
 
@@ -23,6 +25,7 @@ const MAX_READ_BYTES: u32 = 4 << 20;
 /// none succeeds once another leader may have written to the log.
 #[derive(Clone)]
 pub(super) struct CoordinatorLog {
+    pub(super) image: Arc<ArcSwap<MetadataImage>>,
     pub(super) partitions: Arc<Partitions>,
     pub(super) partition: TopicPartition,
     /// The leader epoch, which the set of coordinators raises while the leadership goes on.
@@ -37,7 +40,7 @@ impl CoordinatorLog {
 
     /// Whether this broker still leads the partition in the epoch, and has not asked to stop.
     pub(super) fn is_led(&self) -> bool {
-        self.partitions.leads(&self.partition, self.epoch())
+        self.partitions.leads(&self.image.load(), &self.partition, self.epoch())
     }
 
     /// Appends one batch; calls `done` once the whole ISR has it, or the append has failed.

@@ -410,10 +410,23 @@ impl Partitions {
 
     /// Whether this broker leads a partition in `epoch`, and has done nothing that lets another
     /// broker take over before the metadata here shows it.
+    ///
+    /// `image` must be the published one, which is what the lease covers. The partitions learn of
+    /// it only after the previous image is applied, and that may wait for a hung log.
     #[must_use]
-    pub(crate) fn leads(&self, partition: &TopicPartition, epoch: LeaderEpoch) -> bool {
+    pub(crate) fn leads(
+        &self,
+        image: &MetadataImage,
+        partition: &TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> bool {
+        // If an epoch was skipped, another broker may have led in it.
+        let is_unbroken = image.partition(&partition.topic, partition.partition).is_none_or(|it| {
+            it.leader_epoch.0 <= epoch.0.saturating_add((it.leader == self.local).into())
+        });
         self.cells.get(partition).is_some_and(|cell| {
-            cell.writable_epoch.load(Ordering::Acquire) == epoch.0
+            is_unbroken
+                && cell.writable_epoch.load(Ordering::Acquire) == epoch.0
                 && !cell.offline.load(Ordering::Acquire)
                 && !(cell.dir.load().is_resigning() && cell.spec.load().leadership.isr.len() > 1)
         })

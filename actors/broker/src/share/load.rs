@@ -95,9 +95,10 @@ impl Loader {
         state.ranges.retain(|it| it.first < end);
         state.ranges.iter_mut().for_each(|it| it.last = it.last.min(end.plus(-1)));
         let (source, (reply, done)) = (self.source.clone(), ReplyPort::oneshot());
+        let image = Arc::clone(&self.persister.host().image);
         self.persister.change(
             vec![(self.key.clone(), StateChange::Reset(state.start_offset))],
-            move || source.partitions.leads(&source.partition, source.epoch),
+            move || source.partitions.leads(&image.load(), &source.partition, source.epoch),
             |it| reply.send(it),
         );
         done.await?;

@@ -1,5 +1,6 @@
 //! Tests that a coordinator answers only for a leadership that it can vouch for.
 
+use ottla_metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 use ottla_wire::base::{BrokerId, LeaderEpoch};
 
 use super::*;
@@ -16,6 +17,32 @@ impl Coordinated {
         spec.leadership.replicas = vec![BROKER, BrokerId(2)];
         spec.leadership.isr = isr.to_vec();
         self.rig.partitions.update(spec);
+    }
+
+    /// Publishes an image with this leadership, without applying it to the partition.
+    fn publish_leadership(&self, epoch: i32, leader: BrokerId) {
+        let topic_id = self.rig.partitions.topic_id(&Self::partition()).expect("hosted");
+        let records = [
+            MetadataRecord::Topic(TopicRecord { name: OFFSETS_TOPIC.into(), topic_id }),
+            MetadataRecord::Partition(PartitionRecord {
+                partition_id: 0,
+                topic_id,
+                replicas: vec![BROKER, BrokerId(2)],
+                isr: vec![leader],
+                elr: Vec::new(),
+                isr_exits: Vec::new(),
+                log_bounds: Vec::new(),
+                recovery: None,
+                removing_replicas: Vec::new(),
+                adding_replicas: Vec::new(),
+                leader,
+                leader_recovery_state: 0,
+                leader_epoch: LeaderEpoch(epoch),
+                partition_epoch: epoch,
+                directories: vec![uuid::Uuid::nil(); 2],
+            }),
+        ];
+        self.image.store(Arc::new(MetadataImage::default().apply(&records).expect("valid").0));
     }
 
     async fn fetch_error(&self) -> i16 {
@@ -39,6 +66,24 @@ fn a_coordinator_ends_with_its_leader_epoch() {
         coordinated.follow_leadership(1);
         assert_eq!(coordinated.committed(GROUP).await, Some(1));
         assert_eq!(coordinated.commit(GROUP, 3).await, 0);
+        assert!(coordinated.rig.close().await);
+    });
+}
+
+#[test]
+fn a_coordinator_is_silent_once_an_unapplied_image_shows_a_successor() {
+    run(async |path| {
+        let coordinated = Coordinated::on(path).await;
+        assert_eq!(coordinated.commit(GROUP, 1).await, 0);
+        coordinated.publish_leadership(1, BROKER);
+        assert_eq!(coordinated.fetch_error().await, 0, "nobody else has led");
+        coordinated.publish_leadership(1, BrokerId(2));
+        assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR);
+        coordinated.publish_leadership(2, BROKER);
+        assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR, "another led in between");
+        coordinated.set_leadership(2, &[BROKER]);
+        coordinated.follow_leadership(1);
+        assert_eq!(coordinated.committed(GROUP).await, Some(1));
         assert!(coordinated.rig.close().await);
     });
 }

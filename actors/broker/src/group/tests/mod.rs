@@ -10,6 +10,7 @@ mod versions;
 use std::path::Path;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
@@ -19,6 +20,7 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, OffsetCommitRequest};
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request, Response};
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, new_id};
 use ottla_wire::base::TopicPartition;
 pub(super) use ottla_wire::codec::text;
@@ -40,6 +42,7 @@ pub(super) struct Coordinated {
     pub(super) rig: Rig,
     pub(super) groups: GroupsHandle,
     pub(super) settings: Settings,
+    image: Arc<ArcSwap<MetadataImage>>,
 }
 
 impl Coordinated {
@@ -59,7 +62,7 @@ impl Coordinated {
         let mut settings = Settings::default();
         settings.group_initial_rebalance_delay_ms = 0;
         settings.group_min_session_timeout_ms = 100;
-        let coordinated = Self { rig, groups, settings };
+        let coordinated = Self { rig, groups, settings, image: Arc::default() };
         coordinated.follow_leadership(1);
         coordinated
     }
@@ -69,8 +72,8 @@ impl Coordinated {
         let host = CoordinatorHost {
             broker_id: crate::partition::testing::BROKER,
             settings: Arc::new(self.settings.clone()),
-            dynamic: Arc::new(arc_swap::ArcSwap::from_pointee(self.settings.clone())),
-            image: Arc::default(),
+            dynamic: Arc::new(ArcSwap::from_pointee(self.settings.clone())),
+            image: Arc::clone(&self.image),
             partitions: Arc::clone(&self.rig.partitions),
             supervisor: self.rig.supervisor.clone(),
             cluster: None,
