@@ -224,7 +224,10 @@ fn sort_logs(
             return Err(StartupConflict::Unknown { logs: unknown, metadata });
         }
         UnknownLogsPolicy::Refuse => {
-            plan.deleted_logs.extend(unknown.into_iter().filter(|log| is_superseded(seen, log)));
+            // A log without a topic id cannot wait for the cluster's metadata, in which its name
+            // may belong to a later topic.
+            let is_deleted = |log: &FoundLog| log.topic_id.is_none() || is_superseded(seen, log);
+            plan.deleted_logs.extend(unknown.into_iter().filter(is_deleted));
         }
         UnknownLogsPolicy::TakeIn => {
             if settings.has_peers && settings.forms_cluster && !unknown.is_empty() {
@@ -250,7 +253,8 @@ fn resumes_takeover(seen: &Inventory) -> bool {
 }
 
 /// Whether the node may have received a snapshot that lacks a topic, and stopped before it removed
-/// the topic's logs. They then stay until the broker reconciles them with the cluster's metadata.
+/// the topic's logs. Those with a topic id then stay until the broker reconciles them with the
+/// cluster's metadata.
 fn may_have_missed_deletions(seen: &Inventory) -> bool {
     let has_peers = |metadata: &MetadataScan| metadata.image.brokers().nth(1).is_some();
     seen.has_snapshot && seen.metadata.as_ref().is_some_and(has_peers)

@@ -195,6 +195,22 @@ fn a_deletion_that_a_snapshot_may_hide_does_not_stop_a_cluster_node() {
     }
 }
 
+#[test]
+fn a_log_without_a_topic_id_whose_deletion_a_snapshot_hides_is_not_left_to_a_later_topic() {
+    let mut home = home_of(dir("/a", A, &[(0, 0)]));
+    home.partitions.insert(partition(1, 0), None);
+    let known = registered(&registered(&metadata(&[&[A]]), 1, &[A]), 2, &[]);
+    let seen = Inventory {
+        dirs: vec![home],
+        metadata: Some(known),
+        has_snapshot: true,
+        ..Inventory::default()
+    };
+    let plan = decide(&asked(), &seen).unwrap();
+    let quarantined: Vec<_> = plan.quarantined().map(|log| log.partition.clone()).collect();
+    assert_eq!(quarantined, [partition(1, 0)]);
+}
+
 /// Adds the registration of a broker with these log directories.
 fn registered(known: &MetadataScan, broker: i32, log_dirs: &[Uuid]) -> MetadataScan {
     let record = MetadataRecord::RegisterBroker(RegisterBrokerRecord {
