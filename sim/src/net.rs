@@ -153,6 +153,11 @@ impl Socket {
         self.monitor().is_down.store(true, Ordering::Relaxed);
     }
 
+    /// Whether this host's broker may leave requests without a response.
+    pub(crate) fn is_marked_down(&self) -> bool {
+        self.monitor().is_down.load(Ordering::Relaxed)
+    }
+
     /// Demands a response to each request again.
     pub(crate) fn mark_up(&self) {
         self.monitor().is_down.store(false, Ordering::Relaxed);

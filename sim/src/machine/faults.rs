@@ -164,6 +164,7 @@ impl Machine {
     async fn panic_actors(&self) {
         let Some(broker) = &self.broker else { return };
         let mut actors = broker.node().supervisor.activities();
+        let has_hung = self.net.is_marked_down();
         // the requests of a connection that panics get no response
         self.net.mark_down();
         for _ in 0..=random() % 3 {
@@ -179,7 +180,9 @@ impl Machine {
             victim.probe();
         }
         tokio::time::sleep(PANIC_DELAY).await;
-        self.net.mark_up();
+        if !has_hung {
+            self.net.mark_up();
+        }
     }
 
     /// Starts moving some replicas to other log directories, so that later faults hit them
