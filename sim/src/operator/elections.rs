@@ -78,8 +78,19 @@ impl Operator<'_> {
                 shut_down(env, machine, how).await;
             };
             join(cut_power(first), cut_power(third)).await;
+            self.diverged = Some(partition);
         }
         self.bring_up(&mut machines).await
+    }
+
+    /// Waits until the divergent record of the last two elections is truncated. Until then, logs on
+    /// remounted volumes without the metadata cannot be told from snapshots that it supersedes.
+    pub(super) async fn await_truncation(&mut self) {
+        let Some(partition) = self.diverged.take() else { return };
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while self.three_in_sync(&partition).is_none() && Instant::now() < deadline {
+            sleep(PAUSE).await;
+        }
     }
 
     /// Lets the leader of a partition write a record that no follower gets for a moment.
