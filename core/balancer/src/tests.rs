@@ -9,7 +9,7 @@ use ottla_metadata::{
     ResourceType, TopicRecord, alter_isr, alter_partitions, apply_balancer_changes, decode_records,
     encode_records, fence_brokers, initial_balancer_mode, register_broker, upgrade_level,
 };
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, TopicId, TopicPartition};
 
 use super::*;
 
@@ -79,23 +79,11 @@ impl Rig {
             let replicas: Vec<_> =
                 brokers.iter().copied().cycle().skip(self.sizes.len()).take(3).collect();
             self.sizes.insert(TopicPartition::new(name, partition_id), *size);
-            self.apply([MetadataRecord::Partition(PartitionRecord {
-                partition_id,
+            self.apply([MetadataRecord::Partition(PartitionRecord::new(
                 topic_id,
-                leader: replicas[0],
-                isr: replicas.clone(),
+                partition_id,
                 replicas,
-                elr: Vec::new(),
-                isr_exits: Vec::new(),
-                log_bounds: Vec::new(),
-                removing_replicas: Vec::new(),
-                adding_replicas: Vec::new(),
-                leader_recovery_state: 0,
-                leader_epoch: LeaderEpoch(0),
-                partition_epoch: 0,
-                directories: Vec::new(),
-                recovery: None,
-            })]);
+            ))]);
         }
     }
 

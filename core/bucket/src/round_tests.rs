@@ -12,21 +12,8 @@ const KEY: LogKey = LogKey { topic_id: Uuid::from_u128(7), partition: 0 };
 fn image() -> MetadataImage {
     let topic = TopicRecord { name: "orders".into(), topic_id: KEY.topic_id };
     let partition = PartitionRecord {
-        partition_id: 0,
-        topic_id: KEY.topic_id,
-        replicas: vec![BrokerId(1), BrokerId(2)],
-        isr: vec![BrokerId(1), BrokerId(2)],
-        elr: Vec::new(),
-        isr_exits: Vec::new(),
-        log_bounds: Vec::new(),
-        recovery: None,
-        leader: BrokerId(1),
-        removing_replicas: Vec::new(),
-        adding_replicas: Vec::new(),
-        leader_recovery_state: 0,
         leader_epoch: LeaderEpoch(5),
-        partition_epoch: 0,
-        directories: Vec::new(),
+        ..PartitionRecord::new(KEY.topic_id, 0, vec![BrokerId(1), BrokerId(2)])
     };
     let records = [MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)];
     MetadataImage::default().apply(&records).unwrap().0

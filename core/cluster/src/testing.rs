@@ -44,21 +44,13 @@ pub(crate) fn three_brokers() -> MetadataImage {
 pub(crate) fn with_recovery(image: &MetadataImage) -> MetadataImage {
     let topic = TopicRecord { name: "t".into(), topic_id: FIRST };
     let partition = PartitionRecord {
-        partition_id: 0,
-        topic_id: FIRST,
-        replicas: vec![BrokerId(1)],
         isr: Vec::new(),
-        elr: Vec::new(),
-        isr_exits: Vec::new(),
-        log_bounds: Vec::new(),
-        removing_replicas: Vec::new(),
-        adding_replicas: Vec::new(),
         leader: BrokerId(-1),
-        leader_recovery_state: 0,
         leader_epoch: LeaderEpoch(1),
         partition_epoch: 1,
         directories: vec![Uuid::nil()],
         recovery: Some(ReplicaRecovery { awaited: vec![BrokerId(1)], ..Default::default() }),
+        ..PartitionRecord::new(FIRST, 0, vec![BrokerId(1)])
     };
     image.apply(&[MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)]).unwrap().0
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
+use ottla_wire::base::{BrokerId, TopicId};
 use uuid::Uuid;
 
 use super::ApiError;
@@ -71,21 +71,10 @@ pub(super) fn new_partition(
     };
     let directories = replicas.iter().map(|id| directory_of(image, *id)).collect();
     Ok(PartitionRecord {
-        partition_id,
-        topic_id,
-        replicas,
         isr,
-        elr: Vec::new(),
-        isr_exits: Vec::new(),
-        log_bounds: Vec::new(),
-        recovery: None,
-        removing_replicas: Vec::new(),
-        adding_replicas: Vec::new(),
         leader,
-        leader_recovery_state: 0,
-        leader_epoch: LeaderEpoch(0),
-        partition_epoch: 0,
         directories,
+        ..PartitionRecord::new(topic_id, partition_id, replicas)
     })
 }
 

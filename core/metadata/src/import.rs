@@ -176,23 +176,12 @@ pub fn import_metadata(
             losses.pending.insert(TopicPartition::new(topic.name.clone(), partition_id));
             let before = topic.partitions.get(&partition_id).copied().unwrap_or(LeaderEpoch::NONE);
             records.push(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: vec![broker],
-                isr: vec![broker],
-                elr: Vec::new(),
-                isr_exits: Vec::new(),
-                log_bounds: Vec::new(),
-                recovery: None,
-                removing_replicas: Vec::new(),
-                adding_replicas: Vec::new(),
                 // A broker that was fenced meanwhile is elected when it registers again.
                 leader: if is_fenced { BrokerId(-1) } else { broker },
-                leader_recovery_state: 0,
                 // Bump the epoch so that new records are not mistaken for an earlier leader's.
                 leader_epoch: LeaderEpoch(before.0.saturating_add(1)),
-                partition_epoch: 0,
                 directories: vec![Uuid::nil()],
+                ..PartitionRecord::new(topic_id, partition_id, vec![broker])
             }));
         }
     }

@@ -214,6 +214,30 @@ pub struct PartitionRecord {
     pub recovery: Option<ReplicaRecovery>,
 }
 
+impl PartitionRecord {
+    /// A new partition with all `replicas` in the ISR, the first as its leader, and no directories.
+    #[must_use]
+    pub fn new(topic_id: TopicId, partition_id: i32, replicas: Vec<BrokerId>) -> Self {
+        Self {
+            partition_id,
+            topic_id,
+            leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
+            isr: replicas.clone(),
+            replicas,
+            elr: Vec::new(),
+            isr_exits: Vec::new(),
+            log_bounds: Vec::new(),
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            leader_recovery_state: 0,
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: 0,
+            directories: Vec::new(),
+            recovery: None,
+        }
+    }
+}
+
 /// When a replica that is now outside the ISR left it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrExit {

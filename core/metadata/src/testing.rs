@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
+use ottla_wire::base::{BrokerId, TopicId};
 use uuid::Uuid;
 
 use super::*;
@@ -34,24 +34,7 @@ pub(super) fn bytes(hex: &str) -> Vec<u8> {
 
 /// A partition with all of `brokers` in the ISR and the first as leader.
 pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> PartitionRecord {
-    let replicas = ids(brokers);
-    PartitionRecord {
-        partition_id,
-        topic_id,
-        isr: replicas.clone(),
-        elr: Vec::new(),
-        isr_exits: Vec::new(),
-        log_bounds: Vec::new(),
-        recovery: None,
-        leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
-        replicas,
-        removing_replicas: Vec::new(),
-        adding_replicas: Vec::new(),
-        leader_recovery_state: 0,
-        leader_epoch: LeaderEpoch(0),
-        partition_epoch: 0,
-        directories: Vec::new(),
-    }
+    PartitionRecord::new(topic_id, partition_id, ids(brokers))
 }
 
 /// Config rules with just one list, `cleanup.policy`, and the numbers `retention.ms` and

@@ -369,21 +369,13 @@ mod tests {
         let topic_id = TopicId::from_u128(7);
         let reports = vec![ReplicaReport { replica: BrokerId(1), log: None }];
         let recovering = PartitionRecord {
-            partition_id: 0,
-            topic_id,
-            replicas: ids(&[1, 2]),
             isr: Vec::new(),
-            elr: Vec::new(),
-            isr_exits: Vec::new(),
-            log_bounds: Vec::new(),
-            removing_replicas: Vec::new(),
-            adding_replicas: Vec::new(),
             leader: BrokerId(-1),
-            leader_recovery_state: 0,
             leader_epoch: LeaderEpoch(1),
             partition_epoch: 1,
             directories: vec![uuid::Uuid::nil(); 2],
             recovery: Some(ReplicaRecovery { awaited: ids(&[2]), reports, ..Default::default() }),
+            ..PartitionRecord::new(topic_id, 0, ids(&[1, 2]))
         };
         let topic = MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id });
         let records =

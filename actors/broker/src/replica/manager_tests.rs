@@ -17,7 +17,7 @@ use ottla_metadata::{
     read_incremental,
 };
 use ottla_runtime::{Child, LastResort, ReplyPort, tell};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
+use ottla_wire::base::{BrokerId, TopicPartition};
 use tempfile::TempDir;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -405,21 +405,8 @@ async fn a_snapshot_quarantines_the_logs_of_topics_that_it_lacks() {
         MetadataRecord::RemoveTopic { topic_id: id("reused") },
         MetadataRecord::Topic(TopicRecord { name: "reused".into(), topic_id }),
         MetadataRecord::Partition(PartitionRecord {
-            partition_id: 0,
-            topic_id,
-            replicas: vec![node.broker_id],
-            isr: vec![node.broker_id],
-            elr: Vec::new(),
-            isr_exits: Vec::new(),
-            log_bounds: Vec::new(),
-            recovery: None,
-            removing_replicas: Vec::new(),
-            adding_replicas: Vec::new(),
-            leader: node.broker_id,
-            leader_recovery_state: 0,
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: 0,
             directories: vec![uuid::Uuid::nil()],
+            ..PartitionRecord::new(topic_id, 0, vec![node.broker_id])
         }),
     ];
     let snapshot = before.apply(&records).unwrap().0.at(before.offset().plus(9), before.epoch());

@@ -25,21 +25,12 @@ impl Coordinated {
         let records = [
             MetadataRecord::Topic(TopicRecord { name: OFFSETS_TOPIC.into(), topic_id }),
             MetadataRecord::Partition(PartitionRecord {
-                partition_id: 0,
-                topic_id,
-                replicas: vec![BROKER, BrokerId(2)],
                 isr: vec![leader],
-                elr: Vec::new(),
-                isr_exits: Vec::new(),
-                log_bounds: Vec::new(),
-                recovery: None,
-                removing_replicas: Vec::new(),
-                adding_replicas: Vec::new(),
                 leader,
-                leader_recovery_state: 0,
                 leader_epoch: LeaderEpoch(epoch),
                 partition_epoch: epoch,
                 directories: vec![uuid::Uuid::nil(); 2],
+                ..PartitionRecord::new(topic_id, 0, vec![BROKER, BrokerId(2)])
             }),
         ];
         self.image.store(Arc::new(MetadataImage::default().apply(&records).expect("valid").0));

@@ -42,23 +42,16 @@ fn with_isr(topics: &[&[Uuid]], replicas: i32, in_sync: i32) -> MetadataScan {
         records.push(MetadataRecord::Topic(TopicRecord { name, topic_id }));
         for (partition_id, directory) in (0..).zip(*directories) {
             records.push(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas: (1..=replicas).map(BrokerId).collect(),
                 isr: (1..=in_sync).map(BrokerId).collect(),
-                elr: Vec::new(),
-                isr_exits: Vec::new(),
-                log_bounds: Vec::new(),
-                recovery: None,
-                removing_replicas: Vec::new(),
-                adding_replicas: Vec::new(),
                 leader: BrokerId(if in_sync == 0 { -1 } else { 1 }),
-                leader_recovery_state: 0,
-                leader_epoch: LeaderEpoch(0),
-                partition_epoch: 0,
                 directories: (1..=replicas)
                     .map(|id| if id == 1 { *directory } else { Uuid::nil() })
                     .collect(),
+                ..PartitionRecord::new(
+                    topic_id,
+                    partition_id,
+                    (1..=replicas).map(BrokerId).collect(),
+                )
             }));
         }
     }
