@@ -420,9 +420,10 @@ impl Partitions {
         partition: &TopicPartition,
         epoch: LeaderEpoch,
     ) -> bool {
-        // If an epoch was skipped, another broker may have led in it.
         let is_unbroken = image.partition(&partition.topic, partition.partition).is_none_or(|it| {
-            it.leader_epoch.0 <= epoch.0.saturating_add((it.leader == self.local).into())
+            // If an epoch was skipped, another broker may have led in it.
+            let is_next = it.leader_epoch.0 == epoch.0.saturating_add(1);
+            it.leader_epoch <= epoch || is_next && it.leader == self.local
         });
         self.cells.get(partition).is_some_and(|cell| {
             is_unbroken
