@@ -69,7 +69,7 @@ impl SegmentFile {
     }
 
     /// The offset after the last batch, also if a damaged header precedes it.
-    pub(crate) fn end(&self) -> i64 {
+    fn end(&self) -> i64 {
         let end_of = |bytes: &[u8]| {
             let mut batches = BatchIter::new(bytes);
             batches.try_fold(self.base, |_, batch| Some(batch.ok()?.header.next_offset().0))

@@ -131,11 +131,6 @@ impl Operator<'_> {
                 let last = disk.segment_files(&partition).pop().filter(|it| !it.content.is_empty());
                 let Some(mut file) = last.filter(|_| self.rng.bool()) else { continue };
                 self.cut(broker, disk, &mut file)?;
-                // Half a batch that no other replica has would stay, and be reported to consumers.
-                if self.log_ends(&partition).into_iter().all(|end| end <= Some(file.end())) {
-                    let whole = file.batches().iter().map(|(_, batch)| batch.len()).sum();
-                    self.cut_to(whole, broker, disk, &mut file)?;
-                }
                 damaged.push(Damaged { partition, file });
             }
             Ok(())
@@ -153,16 +148,6 @@ impl Operator<'_> {
             let kept = batches.iter().take(self.rng.usize(..batches.len().max(1)));
             length = kept.map(|(_, batch)| batch.len()).sum();
         }
-        self.cut_to(length, broker, disk, file)
-    }
-
-    fn cut_to(
-        &self,
-        length: usize,
-        broker: HostId,
-        disk: &SimDisk,
-        file: &mut SegmentFile,
-    ) -> io::Result<()> {
         file.content.truncate(length);
         self.env.log(format!("cut {} to {length} bytes on node {broker}", file.path.display()));
         disk.take(&file.path)?;
@@ -197,8 +182,7 @@ impl Operator<'_> {
     fn pick_segments(&mut self, partitions: Vec<TopicPartition>, disk: &SimDisk) -> Vec<Damaged> {
         let mut picked = Vec::new();
         for partition in self.shuffled(partitions) {
-            let files = disk.segment_files(&partition);
-            let end = self.log_ends(&partition).into_iter().min().flatten();
+            let (files, end) = (disk.segment_files(&partition), self.lowest_log_end(&partition));
             let closed = files.windows(2).filter(|pair| {
                 pair[0].path.parent() == pair[1].path.parent() && Some(pair[1].base) <= end
             });
@@ -210,12 +194,12 @@ impl Operator<'_> {
         picked.into_iter().filter(|it| !it.is_empty()).take(MAX_PARTITIONS).flatten().collect()
     }
 
-    /// The log end offset of each replica, if it has a log.
-    fn log_ends(&self, partition: &TopicPartition) -> Vec<Option<i64>> {
+    fn lowest_log_end(&self, partition: &TopicPartition) -> Option<i64> {
         let observer = self.env.observer.borrow();
-        let image = observer.image.partition(&partition.topic, partition.partition);
-        let replicas = image.iter().flat_map(|it| &it.replicas);
-        replicas.map(|id| observer.disks.get(&machine_of(*id)?)?.log_end(partition)).collect()
+        let replicas = &observer.image.partition(&partition.topic, partition.partition)?.replicas;
+        let ends =
+            replicas.iter().map(|id| observer.disks.get(&machine_of(*id)?)?.log_end(partition));
+        ends.min().flatten()
     }
 
     async fn await_repair(&self, broker: HostId, damaged: &[Damaged]) -> Done {

@@ -91,9 +91,10 @@ pub(super) async fn attempt(
         if Some(damage.offsets.start) < repair.misfit_end {
             continue;
         }
+        let is_reported = !damage.awaits_repair && !damage.is_uncommitted;
         match repair.sources.fetch(&plan.wanted(damage)).await {
-            // A follower that has passed the lost range must not make it look repaired.
-            Answer::Supplied(supply) if !damage.awaits_repair && !supply.has_records() => {}
+            // A follower that has passed committed records must not make their loss look repaired.
+            Answer::Supplied(supply) if is_reported && !supply.has_records() => {}
             Answer::Supplied(supply) => {
                 let lost = plan.wanted(damage).lost_with(&supply);
                 if let Some(outcome) =

@@ -62,7 +62,7 @@ impl DamagedLogs {
         let known = || before.iter().flat_map(|it| &it.damage);
         let mut new =
             log.damage.iter().filter(|it| known().all(|k| k.offsets.end != it.offsets.end));
-        if let Some(Damage { offsets, cause, awaits_repair }) = new.next() {
+        if let Some(Damage { offsets, cause, awaits_repair, .. }) = new.next() {
             let ranges = 1 + new.count() as u64;
             state.found += ranges;
             if *awaits_repair {

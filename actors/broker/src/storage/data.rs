@@ -130,7 +130,7 @@ impl StorageActor {
                 let records = (!slice.is_empty()).then_some(slice).or_else(|| {
                     let slot =
                         self.slots.get_mut(log).filter(|_| plan.is_follower && start < limit)?;
-                    slot.log.filler_for_lost(start)
+                    slot.log.filler_for_lost(start, true)
                 });
                 let more = records.is_some() && (short || older);
                 reply.send(Ok(ReadOutcome {
@@ -148,9 +148,9 @@ impl StorageActor {
             }
             Err(error @ StorageError::Damaged { next, .. }) => {
                 self.publish_damage(log);
-                let slot = self.slots.get_mut(log).filter(|_| plan.is_follower);
+                let slot = self.slots.get_mut(log);
                 if let records @ Some(_) =
-                    slot.and_then(|slot| slot.log.filler_for_lost(next.plus(-1)))
+                    slot.and_then(|slot| slot.log.filler_for_lost(next.plus(-1), plan.is_follower))
                 {
                     return reply.send(Ok(ReadOutcome {
                         records,

@@ -136,19 +136,26 @@ impl StorageActor {
         if let Some(lost) = slot.take_unreported_loss().filter(|_| msg.is_replicated) {
             self.dir.damaged().note_loss(slot.log.log().partition(), lost);
         }
-        let flush =
-            match slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
-                Ok(None) => return,
-                Ok(Some(info)) => {
-                    let reply = ReplyPort::new(drop);
-                    let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
-                    slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
-                }
-                Err(error) => {
-                    self.read_failed(msg.log, error);
-                    return;
-                }
-            };
+        // A leader that is alone in the ISR has already moved its high watermark past a lost tail.
+        let committed = self
+            .dir
+            .log_dir()
+            .checkpoint(Checkpoint::HighWatermark, slot.log.log().partition())
+            .unwrap_or_default();
+        let marked =
+            slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch, committed));
+        let flush = match marked {
+            Ok(None) => return,
+            Ok(Some(info)) => {
+                let reply = ReplyPort::new(drop);
+                let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
+                slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
+            }
+            Err(error) => {
+                self.read_failed(msg.log, error);
+                return;
+            }
+        };
         self.sweep.touched(msg.log, slot);
         self.handles.used(msg.log, &mut self.slots);
         if flush {

@@ -115,13 +115,30 @@ fn a_follower_passes_the_tail_that_its_leader_has_lost_too() {
         it
     });
     leader.log.begin_epoch(LeaderEpoch(1), true);
-    assert!(leader.log.filler_for_lost(Offset(7)).is_none());
-    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1)).unwrap();
+    assert!(leader.log.filler_for_lost(Offset(7), true).is_none());
+    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Offset(8)).unwrap();
+    assert!(leader.log.filler_for_lost(Offset(7), false).is_none(), "a consumer skips a loss");
     follow(&mut follower, &mut leader);
     assert_eq!(follower.end(), 7);
-    let filler = leader.log.filler_for_lost(Offset(7)).unwrap().read_to_vec().unwrap();
+    let filler = leader.log.filler_for_lost(Offset(7), true).unwrap().read_to_vec().unwrap();
     follower.log.append_as_follower(follower.now, &filler).unwrap();
     follow(&mut follower, &mut leader);
     assert_eq!(follower.end(), leader.end());
     assert_eq!(follower.log.epochs().entries(), leader.log.epochs().entries());
+}
+
+#[test]
+fn a_torn_tail_that_was_never_committed_becomes_a_gap_on_the_leader_too() {
+    let [mut leader, mut follower] = [replica(), replica()];
+    cut(&leader, 5, segment(&leader, 5).len() - 7);
+    leader.reopen(synced_to(8));
+    truncate(&mut follower, Offset(7));
+    leader.log.begin_epoch(LeaderEpoch(1), true);
+    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Offset(7)).unwrap();
+    let filler = leader.log.filler_for_lost(Offset(7), false).unwrap().read_to_vec().unwrap();
+    follower.log.append_as_follower(follower.now, &filler).unwrap();
+    follow(&mut follower, &mut leader);
+    repair(&mut leader, &mut follower);
+    assert!(damaged_offsets(&leader).is_empty());
+    assert_eq!(stored(&leader), stored(&follower));
 }

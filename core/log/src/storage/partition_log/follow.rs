@@ -197,6 +197,7 @@ impl PartitionLog {
         &mut self,
         now: Tick,
         epoch: LeaderEpoch,
+        high_watermark: Offset,
     ) -> Result<Option<AppendInfo>, StorageError> {
         let Some(lost_from) = self.log.lost_tail_start() else { return Ok(None) };
         let at = self.log.log_end_offset();
@@ -207,7 +208,7 @@ impl PartitionLog {
         let written = self.write_batches(now, &[IoSlice::new(&bytes)], &[meta], epoch, at)?;
         // The lost offsets now belong to this epoch, so no other replica's records fit there.
         for damage in self.log.damage().iter().filter(|it| it.offsets.start >= lost_from) {
-            self.log.abandon(damage);
+            self.log.abandon(damage, high_watermark);
         }
         Ok(Some(AppendInfo {
             first_offset: at,

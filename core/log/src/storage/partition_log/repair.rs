@@ -77,15 +77,18 @@ impl PartitionLog {
     }
 
     /// See `Log::abandon`.
-    pub fn abandon(&mut self, damage: &Damage) {
-        self.log.abandon(damage);
+    pub fn abandon(&mut self, damage: &Damage, high_watermark: Offset) {
+        self.log.abandon(damage, high_watermark);
     }
 
-    /// What a follower gets for the damaged range that holds `offset`, if no replica has it: an
-    /// empty batch at its last offset. Without one it would never reach the later records.
+    /// What a reader gets for the damaged range that holds `offset`, if no replica has it: an empty
+    /// batch at its last offset. Without one a follower would never reach the later records. Other
+    /// readers get one only for uncommitted records, so that they notice the loss of any others.
     #[must_use]
-    pub fn filler_for_lost(&self, offset: Offset) -> Option<LogSlice> {
-        let mut lost = self.log.damage().into_iter().filter(|it| !it.awaits_repair);
+    pub fn filler_for_lost(&self, offset: Offset, is_follower: bool) -> Option<LogSlice> {
+        let may_skip =
+            |it: &Damage| if is_follower { !it.awaits_repair } else { it.is_uncommitted };
+        let mut lost = self.log.damage().into_iter().filter(may_skip);
         let last = lost.find(|it| it.offsets.contains(&offset))?.offsets.end.plus(-1);
         let epoch = self.epochs.epoch_for_offset(last).unwrap_or(LeaderEpoch::NONE);
         Some(LogSlice::in_memory(BatchBuilder::new().build(last, epoch, Compression::None), last))

@@ -19,7 +19,7 @@ mod splice;
 mod verify;
 mod wanted;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -51,6 +51,16 @@ pub struct Damage {
     pub cause: DamageCause,
     /// Whether another replica may have the records.
     pub awaits_repair: bool,
+    /// Whether no other replica has the records, and they were above the high watermark then.
+    /// Nobody was promised them, so the range is an ordinary gap for all readers.
+    pub is_uncommitted: bool,
+}
+
+impl Damage {
+    /// A range that is withheld until the other replicas have been asked for it.
+    const fn suspected(offsets: Range<Offset>, cause: DamageCause) -> Self {
+        Self { offsets, cause, awaits_repair: true, is_uncommitted: false }
+    }
 }
 
 /// Why a range of a log cannot be served.
@@ -79,8 +89,9 @@ pub(super) struct DamageState {
     suspected: Vec<Damage>,
     /// The base offsets of the segments whose leader epochs are accepted as they are.
     accepted: BTreeSet<Offset>,
-    /// The ends of the corrupt ranges that no other replica has.
-    abandoned: BTreeSet<Offset>,
+    /// The ends of the corrupt ranges that no other replica has, each with the high watermark at
+    /// the time when that was found.
+    abandoned: BTreeMap<Offset, Offset>,
 }
 
 impl Log {
@@ -92,9 +103,13 @@ impl Log {
         let corrupt = segments.flat_map(|(at, segment)| {
             segment.corruptions().iter().map(move |it| {
                 let end = it.next.unwrap_or_else(|| self.end_of(at));
-                let awaits_repair = is_replicated && !self.damage.abandoned.contains(&end);
-                let cause = DamageCause::Corrupt(it.problem);
-                Damage { offsets: it.from..end, cause, awaits_repair }
+                let high_watermark = self.damage.abandoned.get(&end).filter(|_| is_replicated);
+                Damage {
+                    offsets: it.from..end,
+                    cause: DamageCause::Corrupt(it.problem),
+                    awaits_repair: is_replicated && high_watermark.is_none(),
+                    is_uncommitted: high_watermark.is_some_and(|mark| *mark <= it.from),
+                }
             })
         });
         let suspected = self.damage.suspected.iter().filter(|_| is_replicated).cloned();
@@ -143,7 +158,7 @@ impl Log {
     }
 
     /// Records that no other replica has the damaged range, so that readers stop waiting for it.
-    pub(crate) fn abandon(&mut self, damage: &Damage) {
+    pub(crate) fn abandon(&mut self, damage: &Damage, high_watermark: Offset) {
         if !self.damage().contains(damage) {
             return;
         }
@@ -152,7 +167,7 @@ impl Log {
             self.damage.suspected.retain(|it| it.offsets.end != end);
             self.damage.accepted.insert(base);
         } else {
-            self.damage.abandoned.insert(end);
+            self.damage.abandoned.insert(end, high_watermark);
         }
     }
 
@@ -161,7 +176,7 @@ impl Log {
         let segment =
             self.segment_base(offsets.start)..self.end_of(self.segment_for(offsets.start));
         self.forget_suspicions(&segment);
-        self.damage.suspected.push(Damage { offsets, cause, awaits_repair: true });
+        self.damage.suspected.push(Damage::suspected(offsets, cause));
     }
 
     /// Forgets what was suspected of `offsets`, which now hold other bytes.

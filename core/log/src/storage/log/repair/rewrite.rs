@@ -569,7 +569,7 @@ impl SegmentRewrite {
                     {
                         let (offsets, cause) =
                             (self.next..it.header.next_offset(), DamageCause::LeaderEpoch);
-                        self.suspected = Some(Damage { offsets, cause, awaits_repair: true });
+                        self.suspected = Some(Damage::suspected(offsets, cause));
                     }
                     Some(Part::Batch(it)) if !run.is_empty() && it.position != run.end => break,
                     Some(Part::Batch(it)) => {
