@@ -66,31 +66,14 @@ impl Operator<'_> {
                 }
             };
             try_join(start(env, first), commit).await?;
-            let remounts = self.rng.bool();
+            let how = if self.rng.bool() { Shutdown::LoseTail } else { Shutdown::Power };
             let cut_power = async |machine: &mut Held<'_>| {
                 machine.disk().write_back();
-                // only the metadata log can show that a remounted volume is not a snapshot
-                let disk = machine.disk();
-                let is_dated = disk
-                    .log_dirs(&partition)
-                    .any(|log| log.parent().is_some_and(|dir| disk.has_metadata(dir)));
-                let how = if remounts && is_dated { Shutdown::LoseTail } else { Shutdown::Power };
                 shut_down(env, machine, how).await;
             };
             join(cut_power(first), cut_power(third)).await;
-            self.diverged = Some(partition);
         }
         self.bring_up(&mut machines).await
-    }
-
-    /// Waits until the divergent record of the last two elections is truncated. Until then, logs on
-    /// remounted volumes without the metadata cannot be told from snapshots that it supersedes.
-    pub(super) async fn await_truncation(&mut self) {
-        let Some(partition) = self.diverged.take() else { return };
-        let deadline = Instant::now() + STEP_TIMEOUT;
-        while self.three_in_sync(&partition).is_none() && Instant::now() < deadline {
-            sleep(PAUSE).await;
-        }
     }
 
     /// Lets the leader of a partition write a record that no follower gets for a moment.

@@ -58,8 +58,6 @@ pub(crate) struct Operator<'a> {
     has_used_spare: bool,
     /// Whether the procedures are the only faults of the run.
     acts_alone: bool,
-    /// The partition in which two elections have last left a replica with a divergent record.
-    diverged: Option<TopicPartition>,
 }
 
 impl<'a> Operator<'a> {
@@ -72,7 +70,6 @@ impl<'a> Operator<'a> {
             backups: BTreeMap::new(),
             has_used_spare: false,
             acts_alone: false,
-            diverged: None,
         }
     }
 

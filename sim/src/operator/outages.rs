@@ -100,7 +100,6 @@ impl Operator<'_> {
 
     /// Kills one, two or all nodes. One, two or all of those lose their unsynced data.
     pub(super) async fn lose_tails(&mut self) -> Done {
-        self.await_truncation().await;
         let first = self.any_broker();
         let mut members = self.members_from(first);
         members.truncate(self.one_of(&[1, 2, usize::MAX, usize::MAX]));

@@ -222,7 +222,14 @@ fn open_blocking(
     let mut dirs = Vec::new();
     let mut failed = None;
     for path in &settings.log_dirs {
-        let opened = LogDir::open(Arc::clone(disk), path, &owner, fresh_id(), clock.now());
+        let opened = LogDir::open_with_metadata_dir(
+            Arc::clone(disk),
+            path,
+            &plan.metadata_dir,
+            &owner,
+            fresh_id(),
+            clock.now(),
+        );
         match opened.map_err(|error| with_space(&**disk, path, error)) {
             Ok(mut dir) => {
                 dir.enable_space_guard(free_space_rules(settings));
@@ -332,9 +339,9 @@ fn discard_metadata(disk: &dyn Disk, home: &Path) -> Result<(), StorageError> {
     JoiningMark::of(&path).set_if_new(disk)
 }
 
-/// Rewrites the `partition.metadata` files that a power loss has taken, from the node's own
-/// metadata, which is as old as its logs. The image by which the logs are opened is the cluster's,
-/// in which their names may belong to later topics.
+/// Rewrites the lost `partition.metadata` files of logs that an earlier release has created, from
+/// the node's own metadata. The image by which the logs are opened is the cluster's, in which their
+/// names may belong to later topics.
 fn restore_topic_ids(seen: &Inventory, broker: BrokerId, dirs: &[LogDir]) {
     let Some(metadata) = &seen.metadata else { return };
     if metadata.fault.is_some() || metadata.is_joining {

@@ -83,6 +83,28 @@ impl Site {
         broker.stop().await;
     }
 
+    /// Leaves broker 2 without metadata, as if it had just begun to copy it.
+    fn interrupt_copy_of_metadata(&self) {
+        let path = self.dir.path().join("__cluster_metadata-0");
+        std::fs::remove_dir_all(&path).unwrap();
+        std::fs::create_dir(&path).unwrap();
+        std::fs::write(path.join("joining"), "").unwrap();
+    }
+
+    /// Creates the topic again, starts broker 2, and checks that it has set the old log aside.
+    async fn assert_later_topic_starts_empty(self) {
+        Self::create_topic(&self.controller, "t", &[1, 2]).await;
+        let broker = self.start_broker().await;
+        let entries = std::fs::read_dir(self.dir.path()).unwrap();
+        let mut names = entries.map(|entry| entry.unwrap().file_name());
+        assert!(
+            names.any(|name| name.to_string_lossy().starts_with("t-0.")),
+            "the log was adopted"
+        );
+        broker.stop().await;
+        self.controller.stop().await;
+    }
+
     /// Starts broker 2 again, and returns the end of its log.
     async fn log_end_after_restart(self) -> Offset {
         let broker = self.start_broker().await;
@@ -112,10 +134,7 @@ async fn a_corrupt_metadata_log_is_copied_again_and_the_logs_stay() {
 async fn an_interrupted_copy_of_the_metadata_is_resumed() {
     let site = Site::start().await;
     site.fill().await;
-    let path = site.dir.path().join("__cluster_metadata-0");
-    std::fs::remove_dir_all(&path).unwrap();
-    std::fs::create_dir(&path).unwrap();
-    std::fs::write(path.join("joining"), "").unwrap();
+    site.interrupt_copy_of_metadata();
     assert_eq!(site.log_end_after_restart().await, Offset(3));
 }
 
@@ -124,13 +143,18 @@ async fn a_log_that_has_lost_its_topic_id_is_not_taken_for_a_later_topics() {
     let site = Site::start().await;
     site.fill().await;
     std::fs::remove_file(site.dir.path().join("t-0/partition.metadata")).unwrap();
-    Site::create_topic(&site.controller, "t", &[1, 2]).await;
-    let broker = site.start_broker().await;
-    let entries = std::fs::read_dir(site.dir.path()).unwrap();
-    let mut names = entries.map(|entry| entry.unwrap().file_name());
-    assert!(names.any(|name| name.to_string_lossy().starts_with("t-0.")), "the log was adopted");
-    broker.stop().await;
-    site.controller.stop().await;
+    site.assert_later_topic_starts_empty().await;
+}
+
+#[actix::test]
+async fn a_log_keeps_its_topic_id_through_a_power_loss_without_the_metadata() {
+    let site = Site::start().await;
+    site.fill().await;
+    std::fs::write(site.dir.path().join("t-0/partition.metadata"), "").unwrap();
+    std::fs::remove_file(site.dir.path().join(".kafka_cleanshutdown")).unwrap();
+    std::fs::write(site.dir.path().join(".boot"), "an earlier boot").unwrap();
+    site.interrupt_copy_of_metadata();
+    site.assert_later_topic_starts_empty().await;
 }
 
 #[actix::test]

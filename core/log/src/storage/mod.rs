@@ -10,6 +10,7 @@
 //!   .boot                                   kernel boot id when the directory was last used
 //!   meta.properties                         the owning cluster and node
 //!   ottla.directories                       the path of each log directory at the last start
+//!   ottla.generation                        recognises a rollback, if the metadata is elsewhere
 //!   ottla.incarnation                       the registered process that last used it (clusters)
 //!   ottla.log-start-offsets                 a copy of their checkpoint, to recognise corruption
 //!   ottla.reserve                           space released for broker writes on a full disk
@@ -30,6 +31,7 @@
 //!     00000000000000000042.damaged          marks a segment until its repair is complete
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
+//!     ottla.topic-id.<id>                     empty; keeps that id through a power loss
 //!     ottla.segments                        the segments, to recognise a lost one
 //!     ottla.txn-checksums                   the checksums of the transaction indexes
 //!     ottla.expired                         the tombstones and markers that compaction removed

@@ -49,6 +49,8 @@ pub(crate) const FUTURE_DIR: &str = "-future";
 pub(crate) const STRAY_DIR: &str = "-stray";
 /// The file with a topic's id.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
+/// The prefix of the empty file whose name repeats a topic's id.
+pub(crate) const TOPIC_ID_MARK: &str = "ottla.topic-id.";
 /// The file with the leader epochs' start offsets.
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// The file that lists a log's closed segments.

@@ -467,3 +467,20 @@ fn a_new_log_inherits_no_checkpoint_whichever_write_fails_first() {
         }
     }
 }
+
+#[test]
+fn records_that_survive_a_power_loss_keep_their_topic_id() {
+    let topic_id = Uuid::from_u128(9);
+    for seed in 0..100 {
+        let disk = CrashDisk::new();
+        let log = open_data(&disk).partition_dir(&TopicPartition::new("t", 0));
+        create_dir_durably(&disk, &log).unwrap();
+        write_partition_metadata(&disk, &log, topic_id).unwrap();
+        layout::write_new(&disk, &log.join("00000000000000000000.log"), b"records").unwrap();
+        let disk = disk.restart(Survival::Random(seed));
+        drop(open_data(&disk));
+        if has_segments(&disk, &log).unwrap() {
+            assert_eq!(read_partition_metadata(&disk, &log).unwrap(), Some(topic_id), "{seed}");
+        }
+    }
+}

@@ -5,6 +5,7 @@ use std::path::Path;
 use ottla_wire::base::Bug;
 
 use super::boot::{self, BootRecord};
+use super::generation::{Age, Generation};
 use super::trust::{Evidence, LastWriter, Trust};
 use super::{CLEAN_SHUTDOWN, DirOrigin, LogDir, incarnation, layout};
 use crate::storage::error::exists;
@@ -12,7 +13,12 @@ use crate::storage::{Disk, StorageError, expired, names};
 
 impl Evidence {
     /// Reads the evidence in `dir`, and changes no file.
-    pub(super) fn read(disk: &dyn Disk, dir: &Path, has_logs: bool) -> Result<Self, StorageError> {
+    pub(super) fn read(
+        disk: &dyn Disk,
+        dir: &Path,
+        has_logs: bool,
+        generation: Option<&Generation>,
+    ) -> Result<Self, StorageError> {
         let has = |name| exists(disk, &dir.join(name));
         let has_clean_marker = has(CLEAN_SHUTDOWN)?;
         let has_metadata_log = has(names::METADATA_LOG_DIR)?;
@@ -21,9 +27,11 @@ impl Evidence {
         let is_takeover = DirOrigin::of(disk, dir) == DirOrigin::Takeover;
         // This comes after all that can fail, because only the first read shows a remount.
         let (incarnation, last_writer) = incarnation::read(disk, dir);
+        let age = generation.zip(incarnation).map(|(it, last)| it.age(disk, last.id));
         Ok(Self {
             boot: BootRecord::read(disk, dir),
             incarnation,
+            age: age.unwrap_or(Age::Unknown),
             last_writer: if is_takeover { LastWriter::Kafka } else { last_writer },
             has_clean_marker,
             has_logs,
@@ -51,6 +59,9 @@ impl LogDir {
         }
         if trust.is_disturbed || found.boot == BootRecord::Failed {
             boot::evict_cached_files(disk, dir);
+        }
+        if trust.page_loss.is_some() {
+            self.restore_partition_metadata()?;
         }
         if found.has_clean_marker {
             // A later crash must not pass for a clean shutdown.
@@ -82,6 +93,20 @@ impl LogDir {
         if !trust.has_abort_journals && (!found.has_unclosed_logs() || make_durable()) {
             // After a failure, the next start tries again.
             drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
+        }
+        Ok(())
+    }
+
+    /// Rewrites the `partition.metadata` files whose contents a power loss has taken.
+    fn restore_partition_metadata(&self) -> Result<(), StorageError> {
+        let disk = &*self.env.disk;
+        for partition in &self.partitions {
+            let dir = self.partition_dir(partition);
+            if layout::read_partition_metadata(disk, &dir)?.is_none()
+                && let Some(topic_id) = layout::read_topic_id_mark(disk, &dir)
+            {
+                layout::write_partition_metadata(disk, &dir, topic_id)?;
+            }
         }
         Ok(())
     }

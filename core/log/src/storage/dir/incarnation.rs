@@ -96,7 +96,9 @@ impl LogDir {
     /// # Errors
     /// Fails if the file cannot be written. The next start then distrusts the directory.
     pub fn record_incarnation(&self, id: Uuid) -> Result<(), StorageError> {
-        self.write_incarnation(*self.incarnation.get_or_init(|| id), RUNNING)
+        let id = *self.incarnation.get_or_init(|| id);
+        self.advance_generation()?;
+        self.write_incarnation(id, RUNNING)
     }
 
     /// Removes the record, so that the directory stays suspect until a process has registered, even

@@ -7,7 +7,7 @@ use ottla_wire::base::TopicId;
 
 use super::meta::{base64_uuid, parse_base64_uuid};
 use crate::storage::error_class::is_bad_sector;
-use crate::storage::names::{self, FileKind, PARTITION_METADATA};
+use crate::storage::names::{self, FileKind, PARTITION_METADATA, TOPIC_ID_MARK};
 use crate::storage::{Disk, OpenMode, StorageError};
 
 /// Replaces a file atomically, so that a reader or a crash sees either the old or the new content:
@@ -116,14 +116,34 @@ pub(super) fn checkpoint_entries<'a>(
 /// version: 0
 /// topic_id: kteH49QzS3qKPk6pUjnFVA
 /// ```
+///
+/// A later topic of the same name would adopt records that outlast the id, but an fsync here would
+/// make the creation of a partition many times slower. So the name of an empty file repeats the id:
+/// a directory's entries reach the disk in order, and the segments are created later.
 pub fn write_partition_metadata(
     disk: &dyn Disk,
     partition_dir: &Path,
     topic: TopicId,
 ) -> Result<(), StorageError> {
-    let text = format!("version: 0\ntopic_id: {}", base64_uuid(topic));
+    let id = base64_uuid(topic);
+    let text = format!("version: 0\ntopic_id: {id}");
     // A torn file fails to parse and is treated as missing.
-    write_new(disk, &partition_dir.join(PARTITION_METADATA), text.as_bytes())
+    write_new(disk, &partition_dir.join(PARTITION_METADATA), text.as_bytes())?;
+    let mark = partition_dir.join(format!("{TOPIC_ID_MARK}{id}"));
+    let created = disk.open(&mark, OpenMode::Create);
+    created.map(drop).map_err(|error| StorageError::io("create", &mark, error))
+}
+
+/// The topic id of a log whose `partition.metadata` has lost its contents. The mark does not count
+/// without that file, which an operator deletes to give the log to another topic.
+pub(in crate::storage) fn read_topic_id_mark(
+    disk: &dyn Disk,
+    partition_dir: &Path,
+) -> Option<TopicId> {
+    let files = disk.list(partition_dir).ok()?;
+    let has_file = files.iter().any(|file| file.name == PARTITION_METADATA);
+    let mut ids = files.iter().filter_map(|file| file.name.strip_prefix(TOPIC_ID_MARK));
+    ids.next().filter(|_| has_file && ids.next().is_none()).and_then(parse_base64_uuid)
 }
 
 /// Reads the topic id from a partition's `partition.metadata`; `None` if the file is missing or

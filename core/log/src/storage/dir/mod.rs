@@ -6,6 +6,7 @@ mod checkpoint;
 mod cleaner;
 mod epochs;
 mod evidence;
+mod generation;
 mod incarnation;
 mod layout;
 mod meta;
@@ -29,8 +30,11 @@ pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
+use generation::Generation;
 pub use incarnation::{Incarnation, RunState};
-pub(super) use layout::{has_segments, read_text, write_atomically, write_unsynced};
+pub(super) use layout::{
+    has_segments, read_text, read_topic_id_mark, write_atomically, write_unsynced,
+};
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
@@ -79,6 +83,7 @@ pub struct LogDir {
     unrecorded_boot_id: Mutex<Option<String>>,
     /// The incarnation id of this process, once it has registered with a cluster.
     incarnation: OnceLock<Uuid>,
+    generation: Option<Generation>,
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
@@ -184,6 +189,18 @@ impl LogDir {
         fresh_id: Uuid,
         now: Tick,
     ) -> Result<Self, StorageError> {
+        Self::open_with_metadata_dir(disk, path, path, owner, fresh_id, now)
+    }
+
+    /// Like [`Self::open`], for a broker whose metadata log is in `metadata_dir`.
+    pub fn open_with_metadata_dir(
+        disk: Arc<dyn Disk>,
+        path: &Path,
+        metadata_dir: &Path,
+        owner: &Owner,
+        fresh_id: Uuid,
+        now: Tick,
+    ) -> Result<Self, StorageError> {
         create_dir_durably(&*disk, path)
             .map_err(|error| StorageError::io("create directory", path, error))?;
         let lock_path = path.join(LOCK);
@@ -192,7 +209,9 @@ impl LogDir {
         let lock = lock.ok_or_else(|| StorageError::Locked { dir: path.to_owned() })?;
         let meta = meta::load_or_create(&*disk, path, owner, fresh_id, now.wall_ms)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
-        let evidence = Evidence::read(&*disk, path, !partitions.is_empty())?;
+        let generation =
+            (metadata_dir != path).then(|| Generation::new(path, meta.directory_id, metadata_dir));
+        let evidence = Evidence::read(&*disk, path, !partitions.is_empty(), generation.as_ref())?;
         let trust = Trust::of(evidence);
         let boot_id = disk.boot_id().unwrap_or_else(|| boot::UNKNOWN.to_owned());
         let is_boot_recorded = evidence.boot == BootRecord::Same && trust.page_loss.is_none();
@@ -217,6 +236,7 @@ impl LogDir {
             trust,
             unrecorded_boot_id: Mutex::new((!is_boot_recorded).then_some(boot_id)),
             incarnation: OnceLock::new(),
+            generation,
             name_owners: NameOwners::probe(&*disk, path, &partitions)?,
             env: LogEnv { disk, health },
             path: path.to_owned(),
@@ -420,8 +440,12 @@ impl LogDir {
         let _alone = self.writing.lock();
         self.keep_incarnation_cached();
         let settled = self.checkpoints.lock().deleted_and_unlisted();
+        let has_changed = !settled.is_empty() || self.checkpoints.lock().changed.contains(&true);
         for which in Checkpoint::ALL {
             self.write_if_changed(which)?;
+        }
+        if has_changed {
+            self.advance_generation()?;
         }
         self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
         if self.unopened.lock().is_empty() {
@@ -510,7 +534,9 @@ impl LogDir {
         // The batch that contains the offset is removed as a whole.
         let end = log.verified_truncated_end(offset)?;
         self.lower_checkpoints(log, end)?;
-        log.truncate_to(now, end, cause)
+        let is_truncated = log.truncate_to(now, end, cause)?;
+        self.advance_generation()?;
+        Ok(is_truncated)
     }
 
     /// Empties a log and restarts it at `offset`. Like [`LogDir::truncate`], it first lowers the
@@ -523,7 +549,8 @@ impl LogDir {
         cause: Truncation,
     ) -> Result<(), StorageError> {
         self.lower_checkpoints(log, Offset::ZERO)?;
-        log.truncate_fully(now, offset, cause)
+        log.truncate_fully(now, offset, cause)?;
+        self.advance_generation()
     }
 
     fn lower_checkpoints(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {

@@ -8,6 +8,7 @@ use ottla_metadata::LogCondition;
 use ottla_wire::base::Bug;
 
 use super::boot::BootRecord;
+use super::generation::Age;
 use super::incarnation::{Incarnation, RunState};
 
 /// What the files of a log directory show about its last use.
@@ -16,6 +17,8 @@ pub(super) struct Evidence {
     pub(super) boot: BootRecord,
     /// `ottla.incarnation`, which only the nodes of a cluster write.
     pub(super) incarnation: Option<Incarnation>,
+    /// What `ottla.generation` shows about a directory without the metadata log.
+    pub(super) age: Age,
     pub(super) last_writer: LastWriter,
     pub(super) has_clean_marker: bool,
     pub(super) has_logs: bool,
@@ -46,13 +49,13 @@ pub(super) enum Continuity {
     Undisturbed,
     /// They are the same files, but a reboot or a disk failure may have taken unsynced writes.
     Interrupted,
-    /// Their volume was detached, or restored from a snapshot. It also holds the metadata log,
-    /// which shows their age until this process writes to it.
+    /// Their volume was detached, or restored from a snapshot. They are no older than the metadata
+    /// log, which therefore shows their age until this process writes to it.
     Remounted,
-    /// The same for a volume without the metadata log, so they may be from any moment of that
-    /// process's run.
+    /// The same for a volume with neither the metadata log nor a generation, so they may be from
+    /// any moment of that process's run.
     MaybeCopied,
-    /// They were copied file by file.
+    /// They were copied file by file, or rolled back to an earlier generation.
     Copied,
 }
 
@@ -121,14 +124,15 @@ impl Evidence {
 
 impl Trust {
     pub(super) fn of(evidence: Evidence) -> Self {
-        let Evidence { boot, incarnation, last_writer, has_clean_marker: was_clean, .. } = evidence;
+        let Evidence { boot, incarnation, age, last_writer, has_clean_marker: was_clean, .. } =
+            evidence;
         let continuity = match incarnation {
             None => Continuity::Undisturbed,
-            Some(last) if !last.is_original => Continuity::Copied,
+            Some(last) if !last.is_original || age == Age::RolledBack => Continuity::Copied,
             Some(last) if last.state == RunState::Interrupted => Continuity::Interrupted,
             Some(last) if last.was_cached => Continuity::Undisturbed,
             Some(_) if boot.has_changed() => Continuity::Interrupted,
-            Some(_) if evidence.has_metadata_log => Continuity::Remounted,
+            Some(_) if evidence.has_metadata_log || age == Age::Current => Continuity::Remounted,
             Some(_) => Continuity::MaybeCopied,
         };
         let is_disturbed = continuity != Continuity::Undisturbed

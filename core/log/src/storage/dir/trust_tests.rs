@@ -12,7 +12,11 @@ fn all_evidence() -> Vec<Evidence> {
     for boot in [Missing, Same, Rebooted, Failed] {
         for last_writer in [Unknown, Kafka, EarlierRelease, CurrentRelease] {
             for state in states.into_iter().map(Some).chain([None]) {
-                all.extend((0..1 << 7).map(|flags| evidence(boot, last_writer, state, flags)));
+                for age in [Age::Unknown, Age::Current, Age::RolledBack] {
+                    all.extend(
+                        (0..1 << 7).map(|flags| evidence(boot, last_writer, state, age, flags)),
+                    );
+                }
             }
         }
     }
@@ -23,6 +27,7 @@ fn evidence(
     boot: BootRecord,
     last_writer: LastWriter,
     state: Option<RunState>,
+    age: Age,
     flags: u8,
 ) -> Evidence {
     let flag = |bit: u8| flags & (1 << bit) != 0;
@@ -31,6 +36,7 @@ fn evidence(
     Evidence {
         boot,
         last_writer,
+        age,
         incarnation: state.map(incarnation),
         has_clean_marker: flag(2),
         has_logs: flag(3),
@@ -44,7 +50,7 @@ fn evidence(
 fn documented_condition(evidence: Evidence) -> LogCondition {
     let has_rebooted = evidence.boot.has_changed();
     let last = |test: fn(Incarnation) -> bool| evidence.incarnation.is_some_and(test);
-    let is_copy = last(|it| !it.is_original);
+    let is_copy = last(|it| !it.is_original) || last(|_| true) && evidence.age == Age::RolledBack;
     let has_stopped = last(|it| it.state == RunState::Stopped);
     let lost_cache = last(|it| it.state == RunState::Running && !it.was_cached);
     let is_unreported = last(|it| it.state == RunState::Interrupted) || lost_cache && has_rebooted;
@@ -53,7 +59,7 @@ fn documented_condition(evidence: Evidence) -> LogCondition {
         (evidence.has_clean_marker, Intact),
         (is_copy && (has_rebooted || !has_stopped), Restored),
         (has_rebooted, Incomplete),
-        (lost_cache && evidence.has_metadata_log, Incomplete),
+        (lost_cache && (evidence.has_metadata_log || evidence.age == Age::Current), Incomplete),
         (lost_cache, MaybeRestored),
     ];
     rows.into_iter().find(|(applies, _)| *applies).map_or(Crashed, |(_, condition)| condition)

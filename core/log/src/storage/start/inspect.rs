@@ -12,6 +12,7 @@ use super::{
 use crate::partition::decode_snapshot;
 use crate::storage::dir::{
     CLEAN_SHUTDOWN, LOCK, check_not_restoring, has_segments, read_checkpoint, read_move_target,
+    read_topic_id_mark,
 };
 use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
@@ -161,8 +162,9 @@ fn dir(
     seen.has_metadata = has_metadata(disk, path);
     for entry in entries.iter().filter(|entry| entry.is_dir) {
         if let DirKind::Partition(partition) = names::classify_dir(&entry.name) {
-            let id = read_partition_metadata(disk, &path.join(&entry.name)).unwrap_or_default();
-            seen.partitions.insert(partition, id);
+            let log = path.join(&entry.name);
+            let id = read_partition_metadata(disk, &log).unwrap_or_default();
+            seen.partitions.insert(partition, id.or_else(|| read_topic_id_mark(disk, &log)));
         }
     }
     // A malformed checkpoint is ignored, as it is when the directory is opened.
