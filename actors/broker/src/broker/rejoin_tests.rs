@@ -147,12 +147,10 @@ async fn a_log_that_has_lost_its_topic_id_is_not_taken_for_a_later_topics() {
 }
 
 #[actix::test]
-async fn a_log_keeps_its_topic_id_through_a_power_loss_without_the_metadata() {
+async fn an_emptied_topic_id_file_is_not_left_to_a_later_topic_although_the_metadata_is_lost() {
     let site = Site::start().await;
     site.fill().await;
     std::fs::write(site.dir.path().join("t-0/partition.metadata"), "").unwrap();
-    std::fs::remove_file(site.dir.path().join(".kafka_cleanshutdown")).unwrap();
-    std::fs::write(site.dir.path().join(".boot"), "an earlier boot").unwrap();
     site.interrupt_copy_of_metadata();
     site.assert_later_topic_starts_empty().await;
 }

@@ -137,11 +137,8 @@ impl StorageActor {
             self.dir.damaged().note_loss(slot.log.log().partition(), lost);
         }
         // A leader that is alone in the ISR has already moved its high watermark past a lost tail.
-        let committed = self
-            .dir
-            .log_dir()
-            .checkpoint(Checkpoint::HighWatermark, slot.log.log().partition())
-            .unwrap_or_default();
+        let partition = slot.log.log().partition();
+        let committed = self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, partition);
         let marked =
             slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch, committed));
         let flush = match marked {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use actix::Addr;
 use ottla_log::storage::{
     Checkpoint, LogDir, OpenLog, PartitionLog, ReplaceError, StorageError, read_partition_metadata,
-    write_partition_metadata,
+    read_topic_id_mark, write_partition_metadata,
 };
 use ottla_runtime::{InFlight, blocking, new_id, now, tell};
 use ottla_wire::base::{Bug, Offset};
@@ -267,7 +267,8 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     let path = log_dir.partition_dir(&spec.partition);
     let disk = &*log_dir.env().disk;
     let mut exists = log_dir.has_partition_dir(&spec.partition)?;
-    let found = if exists { read_partition_metadata(disk, &path)? } else { None };
+    let stored = if exists { read_partition_metadata(disk, &path)? } else { None };
+    let found = if exists { stored.or_else(|| read_topic_id_mark(disk, &path)) } else { None };
     if let Some(other) = found.filter(|found| *found != spec.topic_id) {
         // The log belongs to an earlier topic of the same name: this broker missed its deletion, or
         // a power loss undid its removal.
@@ -306,7 +307,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     if let Some(high_watermark) = log_dir.checkpoint(Checkpoint::HighWatermark, &spec.partition) {
         log.load_unreplicated(open.now, high_watermark)?;
     }
-    if found != Some(spec.topic_id) && !spec.topic_id.is_nil() {
+    if stored != Some(spec.topic_id) && !spec.topic_id.is_nil() {
         write_partition_metadata(&*open.env.disk, &path, spec.topic_id)?;
     }
     Ok(log)

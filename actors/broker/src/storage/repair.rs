@@ -114,7 +114,7 @@ impl StorageActor {
                 }
             }
             RepairStep::Abandon(damage) => {
-                slot.log.abandon(&damage, slot.high_watermark.get().unwrap_or(damage.offsets.end));
+                slot.log.abandon(&damage);
                 self.publish_damage(id);
             }
             RepairStep::Install(install) => self.offload(id, OffloadTask::Install(install)),

@@ -116,7 +116,7 @@ fn a_follower_passes_the_tail_that_its_leader_has_lost_too() {
     });
     leader.log.begin_epoch(LeaderEpoch(1), true);
     assert!(leader.log.filler_for_lost(Offset(7), true).is_none());
-    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Offset(8)).unwrap();
+    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Some(Offset(8))).unwrap();
     assert!(leader.log.filler_for_lost(Offset(7), false).is_none(), "a consumer skips a loss");
     follow(&mut follower, &mut leader);
     assert_eq!(follower.end(), 7);
@@ -134,7 +134,7 @@ fn a_torn_tail_that_was_never_committed_becomes_a_gap_on_the_leader_too() {
     leader.reopen(synced_to(8));
     truncate(&mut follower, Offset(7));
     leader.log.begin_epoch(LeaderEpoch(1), true);
-    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Offset(7)).unwrap();
+    leader.log.mark_lost_tail(leader.now, LeaderEpoch(1), Some(Offset(7))).unwrap();
     let filler = leader.log.filler_for_lost(Offset(7), false).unwrap().read_to_vec().unwrap();
     follower.log.append_as_follower(follower.now, &filler).unwrap();
     follow(&mut follower, &mut leader);

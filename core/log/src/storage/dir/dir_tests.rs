@@ -478,9 +478,8 @@ fn records_that_survive_a_power_loss_keep_their_topic_id() {
         write_partition_metadata(&disk, &log, topic_id).unwrap();
         layout::write_new(&disk, &log.join("00000000000000000000.log"), b"records").unwrap();
         let disk = disk.restart(Survival::Random(seed));
-        drop(open_data(&disk));
         if has_segments(&disk, &log).unwrap() {
-            assert_eq!(read_partition_metadata(&disk, &log).unwrap(), Some(topic_id), "{seed}");
+            assert_eq!(read_topic_id_mark(&disk, &log), Some(topic_id), "seed {seed}");
         }
     }
 }

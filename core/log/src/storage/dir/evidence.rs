@@ -27,7 +27,7 @@ impl Evidence {
         let is_takeover = DirOrigin::of(disk, dir) == DirOrigin::Takeover;
         // This comes after all that can fail, because only the first read shows a remount.
         let (incarnation, last_writer) = incarnation::read(disk, dir);
-        let age = generation.zip(incarnation).map(|(it, last)| it.age(disk, last.id));
+        let age = generation.zip(incarnation).map(|(it, last)| it.age(last.id));
         Ok(Self {
             boot: BootRecord::read(disk, dir),
             incarnation,
@@ -60,9 +60,6 @@ impl LogDir {
         if trust.is_disturbed || found.boot == BootRecord::Failed {
             boot::evict_cached_files(disk, dir);
         }
-        if trust.page_loss.is_some() {
-            self.restore_partition_metadata()?;
-        }
         if found.has_clean_marker {
             // A later crash must not pass for a clean shutdown.
             let marker = dir.join(CLEAN_SHUTDOWN);
@@ -93,20 +90,6 @@ impl LogDir {
         if !trust.has_abort_journals && (!found.has_unclosed_logs() || make_durable()) {
             // After a failure, the next start tries again.
             drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
-        }
-        Ok(())
-    }
-
-    /// Rewrites the `partition.metadata` files whose contents a power loss has taken.
-    fn restore_partition_metadata(&self) -> Result<(), StorageError> {
-        let disk = &*self.env.disk;
-        for partition in &self.partitions {
-            let dir = self.partition_dir(partition);
-            if layout::read_partition_metadata(disk, &dir)?.is_none()
-                && let Some(topic_id) = layout::read_topic_id_mark(disk, &dir)
-            {
-                layout::write_partition_metadata(disk, &dir, topic_id)?;
-            }
         }
         Ok(())
     }

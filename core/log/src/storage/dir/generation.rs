@@ -11,6 +11,7 @@
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -36,6 +37,8 @@ pub(super) enum Age {
 /// The generation of a log directory that does not hold the metadata log.
 #[derive(Debug)]
 pub(super) struct Generation {
+    /// The disk without this directory's reserve, which would be of no use to another volume.
+    disk: Arc<dyn Disk>,
     own: PathBuf,
     copy: PathBuf,
     /// The number that this process has last written. It is locked while the files are written.
@@ -43,15 +46,20 @@ pub(super) struct Generation {
 }
 
 impl Generation {
-    pub(super) fn new(dir: &Path, directory_id: Uuid, metadata_dir: &Path) -> Self {
+    pub(super) fn new(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        directory_id: Uuid,
+        metadata_dir: &Path,
+    ) -> Self {
         let copy = metadata_dir.join(format!("{FILE}.{}", base64_uuid(directory_id)));
-        Self { own: dir.join(FILE), copy, number: Mutex::new(0) }
+        Self { disk: Arc::clone(disk), own: dir.join(FILE), copy, number: Mutex::new(0) }
     }
 
     /// Compares the numbers that the process `incarnation` has left.
-    pub(super) fn age(&self, disk: &dyn Disk, incarnation: Uuid) -> Age {
+    pub(super) fn age(&self, incarnation: Uuid) -> Age {
         let read = |path| {
-            let text = layout::read_text(disk, path, MAX_FILE).ok()?;
+            let text = layout::read_text(&*self.disk, path, MAX_FILE).ok()?;
             let (id, number) = text.strip_suffix('\n')?.split_once(' ')?;
             number.parse::<u64>().ok().filter(|_| parse_base64_uuid(id) == Some(incarnation))
         };
@@ -73,8 +81,8 @@ impl LogDir {
         *number += 1;
         let text = format!("{} {:020}\n", base64_uuid(*id), *number);
         let write = |path: &Path| match *number {
-            1 => layout::write_atomically(&*self.env.disk, path, text.as_bytes()),
-            _ => overwrite(&*self.env.disk, path, &text),
+            1 => layout::write_atomically(&*generation.disk, path, text.as_bytes()),
+            _ => overwrite(&*generation.disk, path, &text),
         };
         if let Err(error) = write(&generation.own) {
             return self.env.health.handle_error(error).ignore_if_transient();
@@ -98,8 +106,6 @@ fn overwrite(disk: &dyn Disk, path: &Path, line: &str) -> Result<(), StorageErro
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use ottla_metadata::LogCondition::{self, Incomplete, MaybeRestored, Restored};
     use ottla_wire::base::{Offset, Tick, TopicPartition};
 

@@ -136,10 +136,8 @@ pub fn write_partition_metadata(
 
 /// The topic id of a log whose `partition.metadata` has lost its contents. The mark does not count
 /// without that file, which an operator deletes to give the log to another topic.
-pub(in crate::storage) fn read_topic_id_mark(
-    disk: &dyn Disk,
-    partition_dir: &Path,
-) -> Option<TopicId> {
+#[must_use]
+pub fn read_topic_id_mark(disk: &dyn Disk, partition_dir: &Path) -> Option<TopicId> {
     let files = disk.list(partition_dir).ok()?;
     let has_file = files.iter().any(|file| file.name == PARTITION_METADATA);
     let mut ids = files.iter().filter_map(|file| file.name.strip_prefix(TOPIC_ID_MARK));

@@ -32,10 +32,8 @@ pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
 pub use incarnation::{Incarnation, RunState};
-pub(super) use layout::{
-    has_segments, read_text, read_topic_id_mark, write_atomically, write_unsynced,
-};
-pub use layout::{read_partition_metadata, write_partition_metadata};
+pub(super) use layout::{has_segments, read_text, write_atomically, write_unsynced};
+pub use layout::{read_partition_metadata, read_topic_id_mark, write_partition_metadata};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
@@ -209,8 +207,8 @@ impl LogDir {
         let lock = lock.ok_or_else(|| StorageError::Locked { dir: path.to_owned() })?;
         let meta = meta::load_or_create(&*disk, path, owner, fresh_id, now.wall_ms)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
-        let generation =
-            (metadata_dir != path).then(|| Generation::new(path, meta.directory_id, metadata_dir));
+        let generation = (metadata_dir != path)
+            .then(|| Generation::new(&disk, path, meta.directory_id, metadata_dir));
         let evidence = Evidence::read(&*disk, path, !partitions.is_empty(), generation.as_ref())?;
         let trust = Trust::of(evidence);
         let boot_id = disk.boot_id().unwrap_or_else(|| boot::UNKNOWN.to_owned());

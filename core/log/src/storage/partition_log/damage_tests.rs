@@ -412,7 +412,7 @@ fn retention_waits_for_the_repair_of_a_batch_of_unknown_age() {
     it.retain();
     assert_eq!(it.log.log().log_start_offset(), Offset(0));
     let damage = it.log.log().damage();
-    it.log.abandon(&damage[0], it.end());
+    it.log.abandon(&damage[0]);
     it.retain();
     assert_eq!(it.log.log().log_start_offset(), it.end());
 }

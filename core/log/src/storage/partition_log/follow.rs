@@ -197,7 +197,7 @@ impl PartitionLog {
         &mut self,
         now: Tick,
         epoch: LeaderEpoch,
-        high_watermark: Offset,
+        high_watermark: Option<Offset>,
     ) -> Result<Option<AppendInfo>, StorageError> {
         let Some(lost_from) = self.log.lost_tail_start() else { return Ok(None) };
         let at = self.log.log_end_offset();
@@ -207,9 +207,7 @@ impl PartitionLog {
             BatchMeta { size, base_offset: at, last_offset: at, max_timestamp: NO_TIMESTAMP };
         let written = self.write_batches(now, &[IoSlice::new(&bytes)], &[meta], epoch, at)?;
         // The lost offsets now belong to this epoch, so no other replica's records fit there.
-        for damage in self.log.damage().iter().filter(|it| it.offsets.start >= lost_from) {
-            self.log.abandon(damage, high_watermark);
-        }
+        self.log.abandon_tail(lost_from, high_watermark);
         Ok(Some(AppendInfo {
             first_offset: at,
             last_offset: at,

@@ -182,12 +182,10 @@ fn followers_reach_an_end_that_was_lost() {
 
     let (now, epoch) = (Tick::at(1), LeaderEpoch(2));
     leader.begin_epoch(epoch, true);
-    let mark = leader
-        .mark_lost_tail(now, epoch, Offset::ZERO)
-        .expect("written")
-        .expect("the tail was lost");
+    let mark =
+        leader.mark_lost_tail(now, epoch, None).expect("written").expect("the tail was lost");
     assert_eq!((mark.first_offset, mark.log_end), (Offset(9), Offset(10)));
-    assert_eq!(leader.mark_lost_tail(now, epoch, Offset::ZERO).expect("nothing to do"), None);
+    assert_eq!(leader.mark_lost_tail(now, epoch, None).expect("nothing to do"), None);
     catch_up(&dir(&disk), &mut leader, &mut follower);
     assert_eq!(follower.log().log_end_offset(), Offset(10));
     assert_eq!(follower.last_epoch(), Some(epoch));

@@ -290,8 +290,8 @@ fn claim(metadata: Option<&MetadataScan>, log: &FoundLog) -> Claim {
     let Some(metadata) = metadata else { return Claim::None };
     let FoundLog { partition, topic_id, .. } = log;
     let topic = metadata.image.topic(&partition.topic);
-    // A log without a topic id is matched by topic name, because `partition.metadata` is not synced
-    // on creation and a crash may have lost it.
+    // A log without a topic id is matched by topic name. Older Kafkas write none, and a power loss
+    // under an earlier release may have taken it.
     let same = topic.filter(|topic| topic_id.is_none_or(|id| id == topic.id));
     let index = usize::try_from(partition.partition).unwrap_or(usize::MAX);
     match same {

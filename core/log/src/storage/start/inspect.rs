@@ -12,7 +12,6 @@ use super::{
 use crate::partition::decode_snapshot;
 use crate::storage::dir::{
     CLEAN_SHUTDOWN, LOCK, check_not_restoring, has_segments, read_checkpoint, read_move_target,
-    read_topic_id_mark,
 };
 use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
@@ -20,7 +19,7 @@ use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::segment::Walk;
 use crate::storage::{
     Checkpoint, DirEntry, DirOrigin, Disk, LogDir, MetadataScan, OpenMode, StorageError,
-    read_leader_epochs, read_partition_metadata,
+    read_leader_epochs, read_partition_metadata, read_topic_id_mark,
 };
 
 /// The file that identifies a log directory.

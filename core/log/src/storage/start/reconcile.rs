@@ -15,7 +15,7 @@ use super::inspect::inspect_metadata;
 use super::{FoundLog, UnknownLogsPolicy};
 use crate::storage::dir::has_segments;
 use crate::storage::names::{self, DirKind};
-use crate::storage::{Disk, LogDir, StorageError, read_partition_metadata};
+use crate::storage::{Disk, LogDir, StorageError, read_partition_metadata, read_topic_id_mark};
 
 /// What to do with a log that no running replica uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Reconciler<'_> {
     #[must_use]
     pub fn judge(&self, log: &FoundLog, last_epoch: LeaderEpoch) -> Disposition {
         let FoundLog { partition, topic_id, .. } = log;
-        // A crash may have lost `partition.metadata`; such a log is matched by name.
+        // A log of Kafka or of an earlier release may have no topic id, and is matched by name.
         let topic = self.image.topic(&partition.topic);
         let is_same_topic = topic.is_some_and(|topic| topic_id.is_none_or(|id| id == topic.id));
         let known = self.image.partition(&partition.topic, partition.partition);
@@ -93,7 +93,8 @@ pub fn unused_logs(
             continue;
         }
         let home = path.join(&entry.name);
-        let topic_id = read_partition_metadata(disk, &home)?;
+        let topic_id =
+            read_partition_metadata(disk, &home)?.or_else(|| read_topic_id_mark(disk, &home));
         // Other directories can be named like a partition, such as `backup-2024`.
         if topic_id.is_some() || has_segments(disk, &home).unwrap_or(false) {
             logs.push(FoundLog { dir: path.to_owned(), partition, topic_id });

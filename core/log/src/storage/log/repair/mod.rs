@@ -19,7 +19,7 @@ mod splice;
 mod verify;
 mod wanted;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -51,8 +51,8 @@ pub struct Damage {
     pub cause: DamageCause,
     /// Whether another replica may have the records.
     pub awaits_repair: bool,
-    /// Whether no other replica has the records, and they were above the high watermark then.
-    /// Nobody was promised them, so the range is an ordinary gap for all readers.
+    /// Whether the range is a lost tail above the high watermark, over which this replica has begun
+    /// a leader epoch. Its producers write it again, so it is an ordinary gap for all readers.
     pub is_uncommitted: bool,
 }
 
@@ -89,9 +89,10 @@ pub(super) struct DamageState {
     suspected: Vec<Damage>,
     /// The base offsets of the segments whose leader epochs are accepted as they are.
     accepted: BTreeSet<Offset>,
-    /// The ends of the corrupt ranges that no other replica has, each with the high watermark at
-    /// the time when that was found.
-    abandoned: BTreeMap<Offset, Offset>,
+    /// The ends of the corrupt ranges that no other replica has.
+    abandoned: BTreeSet<Offset>,
+    /// Those of these ranges that are [uncommitted](Damage::is_uncommitted).
+    uncommitted: Vec<Range<Offset>>,
 }
 
 impl Log {
@@ -103,13 +104,10 @@ impl Log {
         let corrupt = segments.flat_map(|(at, segment)| {
             segment.corruptions().iter().map(move |it| {
                 let end = it.next.unwrap_or_else(|| self.end_of(at));
-                let high_watermark = self.damage.abandoned.get(&end).filter(|_| is_replicated);
-                Damage {
-                    offsets: it.from..end,
-                    cause: DamageCause::Corrupt(it.problem),
-                    awaits_repair: is_replicated && high_watermark.is_none(),
-                    is_uncommitted: high_watermark.is_some_and(|mark| *mark <= it.from),
-                }
+                let awaits_repair = is_replicated && !self.damage.abandoned.contains(&end);
+                let cause = DamageCause::Corrupt(it.problem);
+                let is_uncommitted = self.damage.uncommitted.contains(&(it.from..end));
+                Damage { offsets: it.from..end, cause, awaits_repair, is_uncommitted }
             })
         });
         let suspected = self.damage.suspected.iter().filter(|_| is_replicated).cloned();
@@ -158,7 +156,7 @@ impl Log {
     }
 
     /// Records that no other replica has the damaged range, so that readers stop waiting for it.
-    pub(crate) fn abandon(&mut self, damage: &Damage, high_watermark: Offset) {
+    pub(crate) fn abandon(&mut self, damage: &Damage) {
         if !self.damage().contains(damage) {
             return;
         }
@@ -167,7 +165,17 @@ impl Log {
             self.damage.suspected.retain(|it| it.offsets.end != end);
             self.damage.accepted.insert(base);
         } else {
-            self.damage.abandoned.insert(end, high_watermark);
+            self.damage.abandoned.insert(end);
+        }
+    }
+
+    /// Abandons the damage from `start` on, where a new leader has found the tail of its log lost.
+    pub(crate) fn abandon_tail(&mut self, start: Offset, high_watermark: Option<Offset>) {
+        for damage in self.damage().into_iter().filter(|it| it.offsets.start >= start) {
+            self.abandon(&damage);
+            if high_watermark.is_some_and(|mark| mark <= damage.offsets.start) {
+                self.damage.uncommitted.push(damage.offsets);
+            }
         }
     }
 
