@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use actix::{AsyncContext, Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition, LogCommand};
@@ -84,11 +85,11 @@ pub(crate) struct ShrinkIsr(pub(crate) u64);
 #[rtype(result = "()")]
 pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 
-/// Sent by a periodic task of the broker to the partition actor: the metadata lease has expired
-/// (true), so another broker may be the leader, or it was renewed (false).
+/// Sent by a periodic task of the broker to the partition actor: the metadata lease has expired, so
+/// another broker may be the leader, or it was renewed.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct LeaseExpired(pub(super) bool);
+pub(super) struct LeaseChanged;
 
 /// Sent by a replica fetcher to the partition actor: apply a command, such as an append or a
 /// truncation, to this follower's log. Replies when it is done and, if the topic's flush settings
@@ -229,11 +230,20 @@ impl Handler<FollowerAbsent> for PartitionActor {
     }
 }
 
-impl Handler<LeaseExpired> for PartitionActor {
+impl PartitionActor {
+    /// Tells the state machine whether the broker has its lease. A new leadership does not show
+    /// that: a broker that catches up with the metadata applies outdated ones on the way.
+    pub(super) fn check_lease(&mut self) {
+        let is_expired = self.cell.is_lease_expired.load(Ordering::SeqCst);
+        self.machine.set_lease_expired(is_expired, &mut self.out);
+    }
+}
+
+impl Handler<LeaseChanged> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: LeaseExpired, ctx: &mut Context<Self>) {
-        self.machine.set_lease_expired(msg.0, &mut self.out);
+    fn handle(&mut self, _: LeaseChanged, ctx: &mut Context<Self>) {
+        self.check_lease();
         self.run(ctx);
     }
 }

@@ -306,6 +306,7 @@ impl Handler<SpecChanged> for PartitionActor {
         self.schema_checks.is_on = spec.schemas.is_some();
         let epoch = self.machine.leader_epoch();
         self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
+        self.check_lease();
         if epoch != self.machine.leader_epoch() || !self.machine.serves() {
             self.reset_verifications();
         }

@@ -45,7 +45,6 @@ mod transaction_tests;
 mod wait;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use actix::{Actor, Addr, Context};
 pub(crate) use extent::SALVAGE_REPLICA_ID;
@@ -159,11 +158,9 @@ impl PartitionActor {
         let spec = cell.spec.load();
         let leadership = spec.leadership.clone();
         let mut machine = PartitionMachine::new(local, leadership, spec.rules, DEFAULT_MAX_WAITERS);
-        let mut out = Vec::new();
         if let Some(proposal) = &isr_proposal {
             machine.resume_isr_change(proposal);
         }
-        machine.set_lease_expired(cell.is_lease_expired.load(Ordering::SeqCst), &mut out);
         let schema_checks = SchemaChecks::new(validation, spec.schemas.is_some());
         drop(spec);
         let high_watermark = Arc::clone(&cell.high_watermark);
@@ -174,7 +171,7 @@ impl PartitionActor {
             cell,
             core,
             machine,
-            out,
+            out: Vec::new(),
             published: None,
             woken: Vec::new(),
             has_woken_readers: false,

@@ -16,7 +16,7 @@ use ottla_runtime::{
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
-use super::following::{IsrProposalCompleted, LeaseExpired};
+use super::following::{IsrProposalCompleted, LeaseChanged};
 use super::gate::{ClosedGate, WriteGate};
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
@@ -160,6 +160,7 @@ pub struct Partitions {
     gate: Arc<WriteGate>,
     /// Whether retention waits for the backup.
     keeps_unsaved: AtomicBool,
+    is_lease_expired: Arc<AtomicBool>,
     proposals: IsrProposals,
     relocations: Relocations,
     /// The work that closes or removes the logs of partitions that are no longer hosted.
@@ -186,6 +187,7 @@ impl Partitions {
             offline: Arc::default(),
             gate: Arc::default(),
             keeps_unsaved: AtomicBool::new(false),
+            is_lease_expired: Arc::default(),
             proposals,
             relocations,
             removals: InFlight::default(),
@@ -341,6 +343,7 @@ impl Partitions {
                 Arc::clone(dir),
                 Arc::clone(&self.gate),
                 Arc::clone(&self.tier),
+                Arc::clone(&self.is_lease_expired),
             ));
             if self.keeps_unsaved.load(Ordering::Acquire) {
                 cell.high_watermark.holds.allow_retention_below(Offset::ZERO);
@@ -390,14 +393,14 @@ impl Partitions {
     /// Tells the partitions that the metadata lease has expired or was renewed. One without other
     /// replicas needs no lease, but it may have had some when the lease expired.
     pub(crate) fn set_lease_expired(&self, is_expired: bool) {
+        self.is_lease_expired.store(is_expired, Ordering::SeqCst);
         for partition in self.list() {
             let Some(cell) = self.cell(&partition) else { continue };
             if is_expired && !cell.spec.load().leadership.is_replicated() {
                 continue;
             }
-            cell.is_lease_expired.store(is_expired, Ordering::SeqCst);
             if let Some(route) = self.route(&partition) {
-                tell(&route.addr, LeaseExpired(is_expired));
+                tell(&route.addr, LeaseChanged);
             }
         }
     }

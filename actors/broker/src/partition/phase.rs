@@ -106,6 +106,7 @@ impl PartitionActor {
             self.phase = Phase::Open(log);
             self.machine.set_unstable_offsets(unstable);
             self.machine.on_attached(bounds, &mut self.out);
+            self.check_lease();
         }
         // The settings may have changed since the storage actor last got them.
         self.configure_log(&spec);

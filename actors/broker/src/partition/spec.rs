@@ -238,8 +238,8 @@ pub(super) struct PartitionCell {
     pub(super) writable_epoch: AtomicI32,
     /// The leader's last ISR proposal, until the controller has responded.
     pub(super) isr_proposal: Mutex<Option<IsrProposal>>,
-    /// What the partition was last told about the broker's metadata lease.
-    pub(super) is_lease_expired: AtomicBool,
+    /// Whether the broker's metadata lease has expired; shared by all partitions.
+    pub(super) is_lease_expired: Arc<AtomicBool>,
 }
 
 impl PartitionCell {
@@ -248,6 +248,7 @@ impl PartitionCell {
         dir: Arc<StorageDir>,
         gate: Arc<WriteGate>,
         tier: Arc<TierHandle>,
+        is_lease_expired: Arc<AtomicBool>,
     ) -> Self {
         Self {
             topic_id: spec.topic_id,
@@ -261,7 +262,7 @@ impl PartitionCell {
             tier,
             writable_epoch: AtomicI32::new(-1),
             isr_proposal: Mutex::default(),
-            is_lease_expired: AtomicBool::new(false),
+            is_lease_expired,
         }
     }
 }

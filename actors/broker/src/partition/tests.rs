@@ -498,6 +498,23 @@ fn retention_deletes_segments_and_readers_see_the_new_start() {
 }
 
 #[actix::test]
+async fn no_leadership_that_arrives_without_the_lease_accepts_writes() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let (rig, mut spec) = (Rig::real(dir.path()), spec("t", 0));
+    spec.leadership.replicas.push(BrokerId(2));
+    spec.leadership.isr.clone_from(&spec.leadership.replicas);
+    rig.partitions.set_lease_expired(true);
+    rig.open(spec.clone()).await;
+    assert!(rig.append(&spec.partition, 1, batch(1)).await.is_err(), "a new partition");
+    spec.leadership.epoch.0 += 1;
+    rig.partitions.update(spec.clone());
+    assert!(rig.append(&spec.partition, 1, batch(1)).await.is_err(), "a new leader epoch");
+    rig.partitions.set_lease_expired(false);
+    assert!(rig.append(&spec.partition, 1, batch(1)).await.is_ok());
+    rig.close().await;
+}
+
+#[actix::test]
 async fn a_renewed_lease_reaches_a_partition_that_has_lost_its_other_replicas() {
     let dir = tempfile::TempDir::new().unwrap();
     let (rig, alone) = (Rig::real(dir.path()), spec("t", 0));

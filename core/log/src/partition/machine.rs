@@ -503,7 +503,6 @@ impl<A, W> PartitionMachine<A, W> {
             leadership.epoch > self.leadership.epoch || leadership.leader != self.leadership.leader;
         self.leadership = leadership;
         if is_new {
-            self.lease_expired = false;
             self.role = Role::of(self.local, &self.leadership);
             self.begin_leading();
             self.release_all(self.not_leader(), out);
