@@ -161,6 +161,12 @@ impl Change<'_> {
         } else if old.leader != new.leader {
             events.push(self.leader_event(old, new, before));
         }
+        // The same entry can fence the winner of an unclean election, which stays in the ISR.
+        let was_complete = |id: &BrokerId| old.isr.contains(id) || before.elr.contains(id);
+        let is_isr_replaced = !new.isr.is_empty() && !new.isr.iter().any(was_complete);
+        if !new.has_leader() && is_isr_replaced && before.may_fail_over_uncleanly {
+            events.push(Event::UncleanElection);
+        }
         events
     }
 
@@ -232,6 +238,9 @@ fn is_reverted(old: &PartitionImage, new: &PartitionImage) -> bool {
 fn detail(event: Event, old: &PartitionImage, new: &PartitionImage) -> String {
     let list = |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     match event {
+        Event::UncleanElection if !new.has_leader() => {
+            format!("={}->{}", old.leader, list(&new.isr))
+        }
         Event::IsrExpanded { .. } | Event::IsrShrank { .. } => format!("=[{}]", list(&new.isr)),
         Event::LeaderChanged { .. } | Event::UncleanElection if old.has_leader() => {
             format!("={}->{}", old.leader, new.leader)
@@ -432,5 +441,8 @@ mod tests {
         let events = change.events_of(&moving, &partition(&[3], &[], &[]), failed);
         let removed = Event::IsrShrank { broker: BrokerId(1), reason: "reassignment" };
         assert_eq!(events, [Event::ReassignmentCompleted, removed, Event::UncleanElection]);
+        let fenced = PartitionImage { leader: BrokerId(-1), ..partition(&[3], &[], &[]) };
+        let events = change.events_of(&moving, &fenced, failed);
+        assert!(events.ends_with(&[Event::Offline, Event::UncleanElection]), "{events:?}");
     }
 }
