@@ -613,6 +613,13 @@ impl ProducerStates {
         batches.map(|it| it.last_offset).min()
     }
 
+    /// The offset after the last batch of any expired producer. No batch below it is recent.
+    pub(crate) fn expired_end(&self, now_ms: i64) -> Offset {
+        let expired = self.producers.values().filter(|state| self.expired(state, now_ms));
+        let ends = expired.filter_map(|state| Some(state.last_batch()?.last_offset.plus(1)));
+        ends.max().unwrap_or(Offset::ZERO)
+    }
+
     /// Removes one producer, if it has expired.
     pub(crate) fn remove_if_expired(&mut self, id: ProducerId, now_ms: i64) {
         if self.producers.get(&id).is_some_and(|state| self.expired(state, now_ms)) {

@@ -105,8 +105,26 @@ fn a_copy_keeps_the_producer_of_a_late_write_and_revives_no_expired_one() {
     for (_, batch) in &batches {
         copy.log.append_copied(leader.now, batch, leader.log.late_writes_start()).unwrap();
     }
+    assert_eq!(copy.log.late_writes_start(), leader.log.late_writes_start());
     assert_eq!(copy.log.expire_producers(leader.now), 0);
     assert_eq!(copy.log.producers().iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
+fn the_old_batches_of_a_late_writer_do_not_revive_a_producer_that_wrote_after_them() {
+    const TWO_DAYS_MS: u64 = 172_800_000;
+    let mut old = Fixture::new();
+    [1, 2, 1].into_iter().for_each(|producer| old.write_idempotent(producer, "a=1"));
+    let batches = old.batches();
+    let mut leader = Fixture::new();
+    leader.append(&batches[0].1);
+    leader.append(&batches[1].1);
+    leader.wait(TWO_DAYS_MS);
+    leader.append(&batches[2].1);
+    for expired in [1, 0] {
+        assert_eq!(leader.log.expire_producers(leader.now), expired);
+        assert_eq!(leader.log.late_writes_start(), Offset(2));
+    }
 }
 
 /// A log that a pass has left as it was, and the state with which a start then opens it.

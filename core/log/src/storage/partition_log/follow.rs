@@ -86,6 +86,9 @@ impl PartitionLog {
             run.push(&batch);
         }
         self.write_run(now, records, late_writes_start, &mut run, &mut done)?;
+        // This log may be copied in turn, before it has looked for late writes itself.
+        let copied_end = late_writes_start.min(self.log.log_end_offset());
+        self.late_writes_start = self.late_writes_start.max(copied_end);
         Ok(done)
     }
 

@@ -212,7 +212,10 @@ impl PartitionLog {
 
     fn find_late_writes(&mut self, now: Tick) {
         let first = self.producers.first_late_write(now.wall_ms);
-        self.late_writes_start = first.unwrap_or(self.log.log_end_offset());
+        // The retained batches of a late writer may be older than those of an expired producer.
+        let old_end = self.producers.expired_end(now.wall_ms).max(self.late_writes_start);
+        let end = self.log.log_end_offset();
+        self.late_writes_start = first.unwrap_or(end).max(old_end).min(end);
     }
 
     /// The offset from which batches may have been written recently despite old timestamps. Below
