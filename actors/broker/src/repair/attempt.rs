@@ -96,7 +96,9 @@ pub(super) async fn attempt(
             // A follower that has passed committed records must not make their loss look repaired.
             Answer::Supplied(supply) if is_reported && !supply.has_records() => {}
             Answer::Supplied(supply) => {
-                let lost = plan.wanted(damage).lost_with(&supply);
+                // The loss of a tail was reported when its replica became the leader.
+                let lost =
+                    plan.wanted(damage).lost_with(&supply).filter(|_| !damage.is_uncommitted);
                 if let Some(outcome) =
                     repair.try_sources(damage, lost, || plan.rewrite(damage)).await
                 {

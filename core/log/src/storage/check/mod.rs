@@ -127,11 +127,13 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
         }
     }
     let has_meta = entries.iter().any(|entry| entry.name == "meta.properties");
-    if !has_meta && !logs.is_empty() {
+    // A separate `metadata.log.dir` has neither that file nor a clean shutdown marker.
+    let is_log_dir = has_meta || logs.values().any(|log| !log.ends_with(METADATA_LOG_DIR));
+    if !has_meta && is_log_dir {
         checked.add(Severity::Warning, path, FindingKind::NoMeta);
     }
     let clean = entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN);
-    if !clean && !in_use && !logs.is_empty() {
+    if is_log_dir && !clean && !in_use && !logs.is_empty() {
         checked.add(Severity::Note, path, FindingKind::Unclean);
     }
     let partition = TopicPartition::new("", 0);

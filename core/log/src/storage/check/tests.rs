@@ -263,3 +263,13 @@ fn corruption_torn_tails_and_gaps_are_distinguished() {
     assert_eq!(found, [damaged, missing, torn]);
     assert_eq!(file.len().unwrap(), len - 1);
 }
+
+#[test]
+fn only_a_separate_metadata_directory_needs_no_meta_properties() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join(METADATA_LOG_DIR)).unwrap();
+    assert!(check_dir(&RealDisk, dir.path()).findings.is_empty());
+    std::fs::create_dir(dir.path().join("t-0")).unwrap();
+    let findings = check_dir(&RealDisk, dir.path()).findings;
+    assert!(findings.iter().any(|it| matches!(it.kind, FindingKind::NoMeta)));
+}

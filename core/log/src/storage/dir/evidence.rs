@@ -53,6 +53,13 @@ impl LogDir {
     pub(super) fn record_start(&self, found: Evidence) -> Result<(), StorageError> {
         let disk = &*self.env.disk;
         let Self { trust, path: dir, .. } = self;
+        if found.age == Age::RolledBack {
+            tracing::warn!(
+                dir = %dir.display(),
+                "the log directory is older than the metadata log, as after the restore of a \
+                 snapshot. Missing records are fetched from other replicas"
+            );
+        }
         if trust.is_disturbed && !Bug::BootIdTrusted.is_planted() {
             // Reading `ottla.incarnation` has cached it, so the next start would see no remount.
             boot::record_failure(disk, dir);
