@@ -173,7 +173,9 @@ impl Log {
     pub(crate) fn abandon_tail(&mut self, start: Offset, high_watermark: Option<Offset>) {
         for damage in self.damage().into_iter().filter(|it| it.offsets.start >= start) {
             self.abandon(&damage);
-            if high_watermark.is_some_and(|mark| mark <= damage.offsets.start) {
+            // An only replica commits each record at once, whatever its checkpoint says.
+            let is_above = high_watermark.is_some_and(|mark| mark <= damage.offsets.start);
+            if is_above && self.config.replicated {
                 self.damage.uncommitted.push(damage.offsets);
             }
         }
