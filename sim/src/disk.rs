@@ -111,7 +111,8 @@ struct RemainingSpace {
 impl SimDisk {
     pub(crate) fn new(trace: Trace) -> Self {
         Self {
-            disk: CrashDisk::new(),
+            // retention takes the age of a segment without readable timestamps from its file
+            disk: CrashDisk::dated(crate::START_TIME.wall_ms),
             full: Arc::default(),
             is_nearly_full: Arc::default(),
             is_metadata_full: Arc::default(),

@@ -60,6 +60,8 @@ pub(crate) struct History {
     confirmed_deleted: BTreeMap<Partition, i64>,
     /// The records that a fault destroyed, with the partition and offset that they had.
     destroyed: BTreeSet<(RecordId, Partition, i64)>,
+    /// The base offsets of the batches whose only copy a fault destroyed before they were committed.
+    allowed_gaps: BTreeSet<(Partition, i64)>,
     /// Whether a fault destroyed records of `__consumer_offsets`.
     pub(crate) commits_destroyed: bool,
     /// The findings that are violations unless a destroyed record explains them. They are judged at
@@ -165,6 +167,11 @@ impl History {
                 self.destroyed.extend(id.map(|id| (id, partition, offset)));
             }
         }
+    }
+
+    /// Allows a gap that begins at `offset`, without excusing the loss of any record.
+    pub(crate) fn allow_gap(&mut self, partition: Partition, offset: i64) {
+        self.allowed_gaps.insert((partition, offset));
     }
 
     /// Excuses the loss of offset commits.
@@ -286,7 +293,10 @@ impl History {
                 self.observe(partition, *offset, value.clone());
             }
             // a log that knows of its lost tail does not reuse those offsets
-            let is_destroyed = |at| self.destroyed.iter().any(|it| (it.1, it.2) == (partition, at));
+            let is_destroyed = |at| {
+                self.allowed_gaps.contains(&(partition, at))
+                    || self.destroyed.iter().any(|it| (it.1, it.2) == (partition, at))
+            };
             let mut gaps = log.windows(2).filter(|pair| pair[1].0 != pair[0].0 + 1);
             if let Some(gap) = gaps.find(|pair| !is_destroyed(pair[0].0 + 1)) {
                 self.add_violation(format!(

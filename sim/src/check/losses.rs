@@ -290,6 +290,8 @@ impl Losses {
                 let verdict = review.judge(batch, risk);
                 if verdict == Verdict::Excused {
                     excused.push(batch.clone());
+                } else if verdict == Verdict::Unreplicated && *partition.topic == *TOPIC {
+                    env.history.borrow_mut().allow_gap(partition.partition, batch.base);
                 }
                 verdict == Verdict::AtRisk
             });
@@ -341,6 +343,9 @@ enum Verdict {
     AtRisk,
     /// The cluster may lose the batch.
     Excused,
+    /// Faults have destroyed every copy, but there were fewer than an acknowledged batch has. Its
+    /// offsets may be skipped, and its loss is a violation if it was acknowledged or consumed.
+    Unreplicated,
     /// The faults so far do not excuse a loss: all replicas have the batch, or brokers removed it.
     NotExcused,
 }
@@ -357,10 +362,10 @@ impl Review {
             // holders that are no longer replicas were dropped on the operator's request
             let mut earlier = risk.holders.iter().flatten();
             let was_removed = earlier.any(|id| self.replicas.contains_key(id));
-            return if self.may_lose && !was_removed {
-                Verdict::Excused
-            } else {
-                Verdict::NotExcused
+            return match (was_removed, self.may_lose) {
+                (true, _) => Verdict::NotExcused,
+                (false, true) => Verdict::Excused,
+                (false, false) => Verdict::Unreplicated,
             };
         }
         risk.holders = Some(holders);
@@ -405,7 +410,7 @@ mod tests {
     fn a_batch_is_excused_only_if_faults_destroyed_every_copy() {
         assert_eq!(review(&[]).judge(&batch(), &mut Risk::default()), Verdict::Excused);
         let too_few_faults = Review { may_lose: false, ..review(&[]) };
-        assert_eq!(too_few_faults.judge(&batch(), &mut Risk::default()), Verdict::NotExcused);
+        assert_eq!(too_few_faults.judge(&batch(), &mut Risk::default()), Verdict::Unreplicated);
 
         let mut risk = Risk::default();
         assert_eq!(review(&[3]).judge(&batch(), &mut risk), Verdict::AtRisk);

@@ -26,13 +26,21 @@ impl Machine {
                 self.overrides.push((key, value.to_owned()));
             }
         }
-        if let StartError::LogDir(StorageError::Refused(conflict)) = refusal
-            && let StartupConflict::Twofold { partition, first, second, current } = &**conflict
-        {
-            let other = if current.as_ref() == Some(second) { first } else { second };
-            let other = other.join(partition.dir_name());
-            self.env.log(format!("remove {} on node {}", other.display(), self.host_id));
-            self.change_files(Loss::Files, |disk| disk.remove_dir(&other))?;
+        let StartError::LogDir(StorageError::Refused(conflict)) = refusal else { return Ok(()) };
+        let unwanted = match &**conflict {
+            StartupConflict::Twofold { partition, first, second, current } => {
+                let other = if current.as_ref() == Some(second) { first } else { second };
+                vec![other.join(partition.dir_name())]
+            }
+            // the other logs of this start are still to be imported, so no override helps
+            StartupConflict::Namesakes { logs } => {
+                logs.iter().map(|log| log.dir.join(log.partition.dir_name())).collect()
+            }
+            _ => Vec::new(),
+        };
+        for log in unwanted {
+            self.env.log(format!("remove {} on node {}", log.display(), self.host_id));
+            self.change_files(Loss::Files, |disk| disk.remove_dir(&log))?;
         }
         Ok(())
     }

@@ -93,7 +93,10 @@ impl Variation {
             variation.session_ms = [4_000, 9_000][rng.usize(..2)];
         }
         if chance(rng, 40) {
-            variation.entries_per_snapshot = Some(rng.u64(10..100));
+            // a request has a quarter as many entries; with a long round trip, fewer than 16 of
+            // them would carry less than the clients write
+            let least = if options.faults.contains(&Fault::DistantLink) { 64 } else { 0 };
+            variation.entries_per_snapshot = Some(rng.u64(10..100).max(least));
         }
         // with a long round trip, a small window would carry less than the clients write
         if !options.faults.contains(&Fault::DistantLink) && chance(rng, 25) {

@@ -149,6 +149,7 @@ impl Tenant {
                     copies,
                     earlier_losses,
                     earlier_unclean_elections: None,
+                    has_failed_deletion: false,
                     required: BTreeMap::new(),
                 });
             }

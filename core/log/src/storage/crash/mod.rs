@@ -63,6 +63,12 @@ impl CrashDisk {
         Self::default()
     }
 
+    /// An empty disk whose files all count as written at `wall_ms`, instead of at time 0.
+    #[must_use]
+    pub fn dated(wall_ms: i64) -> Self {
+        Self { state: Arc::new(Mutex::new(State { file_time_ms: wall_ms, ..State::default() })) }
+    }
+
     /// The number of mutating or syncing calls so far.
     #[must_use]
     pub fn calls(&self) -> u64 {
@@ -150,9 +156,17 @@ impl CrashDisk {
         let tree = state.tree.survive(survival, &mut rng);
         let boots = state.boots + u64::from(survival != Survival::Written);
         let uncached = if boots == state.boots { state.uncached.clone() } else { tree.inodes() };
-        let file_copies = state.file_copies;
+        let (file_copies, file_time_ms) = (state.file_copies, state.file_time_ms);
         let bad_sectors = state.bad_sectors.clone();
-        let state = State { tree, boots, file_copies, uncached, bad_sectors, ..State::default() };
+        let state = State {
+            tree,
+            boots,
+            file_copies,
+            file_time_ms,
+            uncached,
+            bad_sectors,
+            ..State::default()
+        };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -276,7 +290,8 @@ impl Disk for CrashDisk {
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {
-        self.inspect(|tree| Ok(tree.stat(path)))
+        let time_ms = self.state.lock().file_time_ms;
+        self.inspect(|tree| Ok(tree.stat(path, time_ms)))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {

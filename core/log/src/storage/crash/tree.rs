@@ -25,6 +25,8 @@ pub(super) struct State {
     pub(super) boots: u64,
     /// Whether the kernel reports no boot id.
     pub(super) hides_boot_id: bool,
+    /// The time at which every file counts as written, since the disk has no clock.
+    pub(super) file_time_ms: i64,
     /// How often the files were copied to make this disk.
     pub(super) file_copies: u64,
     /// The files that have not been read or written since the page cache was emptied.
@@ -262,14 +264,14 @@ impl Tree {
         Ok(data.live.iter().map(entry).collect())
     }
 
-    pub(super) fn stat(&self, path: &Path) -> Option<FileStat> {
+    pub(super) fn stat(&self, path: &Path, time_ms: i64) -> Option<FileStat> {
         let is_dir = self.is_dir(path);
         let len = match self.file(path) {
             Some(inode) => self.content(inode).len() as u64,
             None if is_dir => 0,
             None => return None,
         };
-        Some(FileStat { len, allocated: len, created_ms: 0, modified_ms: 0, is_dir })
+        Some(FileStat { len, allocated: len, created_ms: time_ms, modified_ms: time_ms, is_dir })
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
