@@ -29,6 +29,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use ottla_client::ByteStream;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
+use ottla_metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 use ottla_runtime::Clock;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use ottla_wire::codec::ApiKey;
@@ -545,3 +546,18 @@ fn producers_epochs_and_directories() {
 
 #[path = "moving_tests.rs"]
 mod moving;
+
+#[test]
+fn a_produce_is_refused_once_the_published_image_names_another_leader() {
+    with_internals(&[], |Internals { node, .. }, mut client, topic| async move {
+        assert_eq!(client.produce(9, &topic, 0).await.0, 0);
+        let records = [
+            MetadataRecord::RemoveTopic { topic_id: topic.id },
+            MetadataRecord::Topic(TopicRecord { name: topic.name.into(), topic_id: topic.id }),
+            MetadataRecord::Partition(PartitionRecord::new(topic.id, 0, vec![BrokerId(7)])),
+        ];
+        node.image.store(Arc::new(node.image.load().apply(&records).unwrap().0));
+        let refused = ResponseError::NotLeaderOrFollower.code();
+        assert_eq!(client.produce(9, &topic, 0).await.0, refused);
+    });
+}
