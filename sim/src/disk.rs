@@ -14,9 +14,10 @@ use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{
     Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
+    read_partition_metadata,
 };
 use ottla_runtime::{SimulatedWorld, random};
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{BatchIter, verify_crc};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -181,6 +182,11 @@ impl SimDisk {
             (name != names::METADATA_LOG_DIR && !name.contains('.')).then_some((partition, dir))
         };
         log_dirs.iter().flat_map(|dir| self.subdirs(dir)).filter_map(replica).collect()
+    }
+
+    /// The topic id in the directory of a replica.
+    pub(crate) fn topic_id(&self, log: &Path) -> Option<TopicId> {
+        read_partition_metadata(&self.disk, log).ok().flatten()
     }
 
     /// Returns the directory of this machine's replica of `partition`, and of any obsolete copy.

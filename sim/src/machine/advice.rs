@@ -1,5 +1,7 @@
 //! Follows the advice with which a broker refuses to start on files that the operator has changed.
 
+use std::sync::Arc;
+
 use ottla_broker::broker::StartError;
 use ottla_log::storage::StorageError;
 use ottla_log::storage::start::StartupConflict;
@@ -27,20 +29,26 @@ impl Machine {
             }
         }
         let StartError::LogDir(StorageError::Refused(conflict)) = refusal else { return Ok(()) };
-        let unwanted = match &**conflict {
+        match &**conflict {
             StartupConflict::Twofold { partition, first, second, current } => {
                 let other = if current.as_ref() == Some(second) { first } else { second };
-                vec![other.join(partition.dir_name())]
+                let other = other.join(partition.dir_name());
+                self.env.log(format!("remove {} on node {}", other.display(), self.host_id));
+                self.change_files(Loss::Files, |disk| disk.remove_dir(&other))
             }
-            // the other logs of this start are still to be imported, so no override helps
-            StartupConflict::Namesakes { logs } => {
-                logs.iter().map(|log| log.dir.join(log.partition.dir_name())).collect()
+            StartupConflict::Namesakes { .. } => self.remove_logs_of_deleted_topics(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Leaves only logs that can be imported together. That loses no record of an existing topic.
+    fn remove_logs_of_deleted_topics(&self) -> Result<(), String> {
+        let image = Arc::clone(&self.env.observer.borrow().image);
+        for (_, log) in self.disk.replicas() {
+            if self.disk.topic_id(&log).is_some_and(|id| image.topic_by_id(id).is_none()) {
+                self.env.log(format!("remove {} on node {}", log.display(), self.host_id));
+                self.disk.remove_dir(&log).map_err(|error| error.to_string())?;
             }
-            _ => Vec::new(),
-        };
-        for log in unwanted {
-            self.env.log(format!("remove {} on node {}", log.display(), self.host_id));
-            self.change_files(Loss::Files, |disk| disk.remove_dir(&log))?;
         }
         Ok(())
     }
