@@ -60,7 +60,7 @@ pub(crate) struct History {
     confirmed_deleted: BTreeMap<Partition, i64>,
     /// The records that a fault destroyed, with the partition and offset that they had.
     destroyed: BTreeSet<(RecordId, Partition, i64)>,
-    /// The base offsets of the batches whose only copy a fault destroyed before they were committed.
+    /// The base offsets of uncommitted batches whose only copy a fault destroyed.
     allowed_gaps: BTreeSet<(Partition, i64)>,
     /// Whether a fault destroyed records of `__consumer_offsets`.
     pub(crate) commits_destroyed: bool,

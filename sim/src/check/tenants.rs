@@ -28,8 +28,8 @@ pub(crate) struct TenantTopic {
     pub(crate) earlier_losses: usize,
     /// The number of unclean elections before the topic first allowed them.
     pub(crate) earlier_unclean_elections: Option<u64>,
-    /// Whether a DeleteRecords has failed. If only a former leader applied it, that replica sets its
-    /// log aside and copies it again.
+    /// Whether a DeleteRecords has failed. If only a former leader applied it, that replica sets
+    /// its log aside and copies it again.
     pub(crate) has_failed_deletion: bool,
     /// The values that were acknowledged and that nothing may have deleted, by offset.
     pub(crate) required: BTreeMap<i64, Bytes>,
