@@ -115,7 +115,7 @@ impl Voter {
 
     /// Responds to a request for this node's vote and last log id, which may be a pre-vote.
     pub(super) async fn handle_probe(&self, probe: Probe) -> io::Result<ProbeResponse> {
-        let is_outdone = probe.pre_vote_term.is_some() && self.knows_longer_log(&probe).await;
+        let is_outdone = probe.pre_vote_term.is_some() && self.may_be_outdone(&probe).await;
         // A request from the leader may still be waiting for the disk.
         self.drain().await.map_err(stopped)?;
         let (vote, last_log_id) = (self.log.vote(), self.log.last_log_id());
@@ -133,11 +133,12 @@ impl Voter {
         })
     }
 
-    /// Whether this node would refuse its vote because a third voter has a longer log than the
+    /// Whether this node might refuse its vote because a third voter has a longer log than the
     /// sender of `probe`. A pre-vote would then let the sender raise the term for ever, and keep
     /// that voter from being elected.
-    async fn knows_longer_log(&self, probe: &Probe) -> bool {
+    async fn may_be_outdone(&self, probe: &Probe) -> bool {
         let voters = match self.trust() {
+            LogTrust::Empty if self.cluster_exists() && self.knows_no_voters() => return true,
             LogTrust::Restored => self.view.metrics(|it| self.restored_voters(it)),
             LogTrust::Empty if self.cluster_exists() => self.configured.iter().copied().collect(),
             LogTrust::Empty | LogTrust::Complete => return false,
@@ -217,13 +218,15 @@ impl Voter {
         (!voters.is_empty()).then_some(voters)
     }
 
+    /// Whether neither the settings nor a log name the voters.
+    fn knows_no_voters(&self) -> bool {
+        self.configured.is_empty() && self.log.last_log_id().is_none()
+    }
+
     /// Fails if this node is empty and knows no voters to ask. A leader without a majority may have
     /// been deposed with this node's forgotten vote, and would regain a majority through it.
     pub(super) fn check_leader_without_majority(&self, vote: &Vote) -> io::Result<()> {
-        let knows_nothing = self.trust() == LogTrust::Empty
-            && self.configured.is_empty()
-            && self.log.last_log_id().is_none();
-        if !knows_nothing {
+        if self.trust() != LogTrust::Empty || !self.knows_no_voters() {
             return Ok(());
         }
         if self.unconfirmed_term.swap(term_of(vote), Ordering::Relaxed) != term_of(vote) {

@@ -355,3 +355,23 @@ fn a_leader_that_may_have_been_deposed_does_not_say_what_is_current() {
     assert_eq!(status([0, 100, -1]).read_index(100), Some(8));
     assert_eq!(status([0, 101, -1]).read_index(100), None);
 }
+
+#[test]
+fn an_empty_voter_that_knows_no_others_grants_no_pre_vote() {
+    use crate::wire::{Probe, ProbeResponse, Request, Response};
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("a").await;
+        let [leader, empty, other] = cluster.roles();
+        for id in [leader, empty, other] {
+            cluster.kill(id, Survival::Synced).await;
+        }
+        cluster.disks.insert(empty, CrashDisk::new());
+        cluster.open_as(empty, |_, peers| Quorum::existing(Vec::new(), peers)).await;
+        sleep(Duration::from_secs(3)).await;
+        let probe = Probe { sender: other, last_log_id: None, pre_vote_term: Some(9) };
+        let response =
+            cluster.running(empty).handle_request(&Request::Probe(probe).encode(0)).await;
+        assert_eq!(ProbeResponse::decode(&response.unwrap()).unwrap().granted, Some(false));
+    });
+}
