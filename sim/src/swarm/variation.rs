@@ -68,7 +68,12 @@ impl Variation {
         let rng = &mut Rng::with_seed(seed ^ 0x7661_7279);
         for (key, values) in CHOICES {
             if chance(rng, 20) {
-                let value = values[rng.usize(..values.len())];
+                let mut value = values[rng.usize(..values.len())];
+                // with a long round trip, the smaller fetches barely outpace the clients
+                if key == "replica.fetch.max.bytes" && options.faults.contains(&Fault::DistantLink)
+                {
+                    value = values[values.len() - 1];
+                }
                 variation.settings.push((key, respell(value, rng.u64(..))));
             }
         }
