@@ -23,7 +23,7 @@ use super::log_store::LogStore;
 use super::network::Quorum;
 use super::rollback::{LogTrust, Probed, confirms_candidate, confirms_leader};
 use super::types::{
-    Raft, TypeConfig, Vote, VoteRequest, VoteResponse, broker_id, candidate_of, term_of,
+    LogId, Raft, TypeConfig, Vote, VoteRequest, VoteResponse, broker_id, candidate_of, term_of,
 };
 use super::view::{Metrics, View, is_removed, is_voter, voters_of};
 use super::wire::{Probe, ProbeResponse, QuorumStatus, Request};
@@ -133,18 +133,18 @@ impl Voter {
         })
     }
 
-    /// Whether this node might refuse its vote because a third voter has a longer log than the
+    /// Whether this node would refuse its vote because a third voter may have a longer log than the
     /// sender of `probe`. A pre-vote would then let the sender raise the term for ever, and keep
     /// that voter from being elected.
     async fn may_be_outdone(&self, probe: &Probe) -> bool {
-        let voters = match self.trust() {
-            LogTrust::Empty if self.cluster_exists() && self.knows_no_voters() => return true,
-            LogTrust::Restored => self.view.metrics(|it| self.restored_voters(it)),
-            LogTrust::Empty if self.cluster_exists() => self.configured.iter().copied().collect(),
-            LogTrust::Empty | LogTrust::Complete => return false,
+        let Some(voters) = self.confirming_voters(probe.last_log_id, probe.voters.clone()) else {
+            return false;
         };
         let others = self.probe_others(&voters, probe.sender).await;
-        others.iter().flatten().any(|other| other.last_log_id > probe.last_log_id)
+        others.iter().any(|other| match other {
+            Some(other) => other.last_log_id > probe.last_log_id,
+            None => probe.voters.is_some(),
+        })
     }
 
     /// Responds to a candidate. `voters` are those of its membership; the first release sends none.
@@ -157,15 +157,10 @@ impl Voter {
         let candidate = candidate_of(&request.vote);
         self.view.timer.lock().on_candidate(candidate, term_of(&request.vote).saturating_sub(1));
         self.view.timer_changed.notify_one();
-        // The voters of a new cluster have nothing to lose.
-        let has_history =
-            self.cluster_exists() || request.last_log_id.is_some_and(|id| id.index > 0);
-        let needs_confirmation = match self.trust() {
-            LogTrust::Complete => false,
-            LogTrust::Restored => true,
-            LogTrust::Empty => has_history,
-        };
-        if needs_confirmation && !self.confirm_candidate(&request, voters).await {
+        if let Some(voters) = self.confirming_voters(request.last_log_id, voters)
+            && (voters.len() < 2
+                || !confirms_candidate(&request, &self.probe_others(&voters, candidate).await))
+        {
             return Err(io::ErrorKind::NotConnected.into());
         }
         // Proposals go to the leader, so one that can send but not be reached would stop them all.
@@ -185,22 +180,23 @@ impl Voter {
         Ok(response)
     }
 
-    async fn confirm_candidate(
+    /// The voters that this node must ask before it supports a candidate with `last_log_id` and
+    /// `voters`; `None` if it can rely on its own log.
+    fn confirming_voters(
         &self,
-        request: &VoteRequest,
+        last_log_id: Option<LogId>,
         voters: Option<Vec<BrokerId>>,
-    ) -> bool {
-        let voters: BTreeSet<_> = match (self.trust(), voters.filter(|it| it.len() > 1)) {
+    ) -> Option<BTreeSet<BrokerId>> {
+        // The voters of a new cluster have nothing to lose.
+        let has_history = self.cluster_exists() || last_log_id.is_some_and(|id| id.index > 0);
+        match (self.trust(), voters.filter(|it| it.len() > 1)) {
+            (LogTrust::Complete, _) => None,
             // If that membership is outdated, one of its voters has the longer log that says so.
-            (LogTrust::Restored, Some(voters)) => voters.into_iter().collect(),
-            (LogTrust::Restored, None) => self.view.metrics(|it| self.restored_voters(it)),
-            (_, voters) => voters.into_iter().flatten().chain(self.configured.clone()).collect(),
-        };
-        voters.len() > 1
-            && confirms_candidate(
-                request,
-                &self.probe_others(&voters, candidate_of(&request.vote)).await,
-            )
+            (LogTrust::Restored, Some(voters)) => Some(voters.into_iter().collect()),
+            (LogTrust::Restored, None) => Some(self.view.metrics(|it| self.restored_voters(it))),
+            (LogTrust::Empty, voters) => has_history
+                .then(|| voters.into_iter().flatten().chain(self.configured.clone()).collect()),
+        }
     }
 
     /// The voters according to a restored log. The settings may still list removed voters or lack
@@ -218,15 +214,13 @@ impl Voter {
         (!voters.is_empty()).then_some(voters)
     }
 
-    /// Whether neither the settings nor a log name the voters.
-    fn knows_no_voters(&self) -> bool {
-        self.configured.is_empty() && self.log.last_log_id().is_none()
-    }
-
     /// Fails if this node is empty and knows no voters to ask. A leader without a majority may have
     /// been deposed with this node's forgotten vote, and would regain a majority through it.
     pub(super) fn check_leader_without_majority(&self, vote: &Vote) -> io::Result<()> {
-        if self.trust() != LogTrust::Empty || !self.knows_no_voters() {
+        let knows_nothing = self.trust() == LogTrust::Empty
+            && self.configured.is_empty()
+            && self.log.last_log_id().is_none();
+        if !knows_nothing {
             return Ok(());
         }
         if self.unconfirmed_term.swap(term_of(vote), Ordering::Relaxed) != term_of(vote) {
@@ -277,7 +271,8 @@ impl Voter {
     /// Probes all `voters` but this node and `candidate`.
     async fn probe_others(&self, voters: &BTreeSet<BrokerId>, candidate: BrokerId) -> Vec<Probed> {
         let sender = self.view.me;
-        let probe = Request::Probe(Probe { sender, last_log_id: None, pre_vote_term: None });
+        let probe =
+            Request::Probe(Probe { sender, last_log_id: None, pre_vote_term: None, voters: None });
         let others: Vec<_> =
             voters.iter().copied().filter(|id| ![sender, candidate].contains(id)).collect();
         let calls = others.into_iter().map(|id| self.view.call::<ProbeResponse>(id, &probe));
@@ -311,7 +306,9 @@ impl Voter {
     fn request_pre_vote(&self, round: u64, voter: BrokerId) -> BoxFuture<PreVoteResult> {
         let (view, last_log_id) = (Arc::clone(&self.view), self.log.last_log_id());
         let pre_vote_term = Some(term_of(&self.log.vote()));
-        let probe = Request::Probe(Probe { sender: view.me, last_log_id, pre_vote_term });
+        // A restored node asks all voters itself, and may need only the pre-vote of an empty one.
+        let voters = (self.trust() == LogTrust::Complete).then(|| view.metrics(voters_of));
+        let probe = Request::Probe(Probe { sender: view.me, last_log_id, pre_vote_term, voters });
         Box::pin(async move {
             let response = view.call::<ProbeResponse>(voter, &probe).await.ok();
             // The first release has no pre-vote, but reports its vote and log.

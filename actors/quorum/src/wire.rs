@@ -63,12 +63,15 @@ pub(super) enum Request {
 }
 
 /// A request for a node's vote and last log id, which changes neither.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Probe {
     pub(super) sender: BrokerId,
     pub(super) last_log_id: Option<LogId>,
     /// The sender's current term, if it asks for a pre-vote.
     pub(super) pre_vote_term: Option<u64>,
+    /// The voters that an empty or restored node must reach before it grants the pre-vote. Releases
+    /// up to 0.3.0 send none.
+    pub(super) voters: Option<Vec<BrokerId>>,
 }
 
 #[derive(Debug)]
@@ -211,6 +214,10 @@ fn tag(number: u32, put: impl FnOnce(&mut Writer)) -> (u32, Writer) {
     (number, field)
 }
 
+fn voters_tag(voters: &[BrokerId]) -> (u32, Writer) {
+    tag(0, |out| out.list(voters, |out, id| out.i32(id.0)))
+}
+
 fn put_vote(out: &mut Writer, vote: &Vote) {
     out.i64(term_of(vote).cast_signed());
     out.i32(candidate_of(vote).0);
@@ -338,7 +345,12 @@ fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
         Ok(())
     })?;
     Ok(match term_of(&vote) {
-        0 => Request::Probe(Probe { sender: candidate_of(&vote), last_log_id, pre_vote_term }),
+        0 => Request::Probe(Probe {
+            sender: candidate_of(&vote),
+            last_log_id,
+            pre_vote_term,
+            voters,
+        }),
         _ => Request::Vote { request: VoteRequest::new(vote, last_log_id), voters },
     })
 }
@@ -368,14 +380,13 @@ impl Request {
                 out.i8(0);
                 put_vote(&mut out, &request.vote);
                 put_id(&mut out, request.last_log_id.as_ref());
-                if let Some(voters) = voters {
-                    tags.push(tag(0, |out| out.list(voters, |out, id| out.i32(id.0))));
-                }
+                tags.extend(voters.as_deref().map(voters_tag));
             }
-            Self::Probe(Probe { sender, last_log_id, pre_vote_term }) => {
+            Self::Probe(Probe { sender, last_log_id, pre_vote_term, voters }) => {
                 out.i8(0);
                 put_vote(&mut out, &Vote::new(0, node_id(*sender)));
                 put_id(&mut out, last_log_id.as_ref());
+                tags.extend(voters.as_deref().map(voters_tag));
                 tags.extend(pre_vote_term.map(|term| tag(1, |out| out.i64(term.cast_signed()))));
             }
             Self::Append(append) => {

@@ -357,21 +357,20 @@ fn a_leader_that_may_have_been_deposed_does_not_say_what_is_current() {
 }
 
 #[test]
-fn an_empty_voter_that_knows_no_others_grants_no_pre_vote() {
+fn a_wiped_voter_grants_no_pre_vote_while_it_cannot_ask_a_third_voter() {
     use crate::wire::{Probe, ProbeResponse, Request, Response};
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
-        cluster.commit("a").await;
-        let [leader, empty, other] = cluster.roles();
-        for id in [leader, empty, other] {
-            cluster.kill(id, Survival::Synced).await;
-        }
-        cluster.disks.insert(empty, CrashDisk::new());
-        cluster.open_as(empty, |_, peers| Quorum::existing(Vec::new(), peers)).await;
+        let [_, wiped, sender] = restore_one_of_two(&mut cluster, |_| CrashDisk::new()).await;
+        cluster.open_as(wiped, |_, peers| Quorum::existing(Vec::new(), peers)).await;
         sleep(Duration::from_secs(3)).await;
-        let probe = Probe { sender: other, last_log_id: None, pre_vote_term: Some(9) };
-        let response =
-            cluster.running(empty).handle_request(&Request::Probe(probe).encode(0)).await;
-        assert_eq!(ProbeResponse::decode(&response.unwrap()).unwrap().granted, Some(false));
+        let (three, two) = (Some(VOTERS.to_vec()), Some(vec![wiped, sender]));
+        for (voters, is_granted) in [(three, false), (two, true), (None, true)] {
+            let probe = Probe { sender, last_log_id: None, pre_vote_term: Some(9), voters };
+            let request = Request::Probe(probe).encode(0);
+            let response = cluster.running(wiped).handle_request(&request).await.unwrap();
+            assert_eq!(ProbeResponse::decode(&response).unwrap().granted, Some(is_granted));
+            sleep(Duration::from_secs(3)).await;
+        }
     });
 }
