@@ -161,6 +161,7 @@ pub struct Partitions {
     /// Whether retention waits for the backup.
     keeps_unsaved: AtomicBool,
     is_lease_expired: Arc<AtomicBool>,
+    is_expiry_announced: AtomicBool,
     proposals: IsrProposals,
     relocations: Relocations,
     /// The work that closes or removes the logs of partitions that are no longer hosted.
@@ -188,6 +189,7 @@ impl Partitions {
             gate: Arc::default(),
             keeps_unsaved: AtomicBool::new(false),
             is_lease_expired: Arc::default(),
+            is_expiry_announced: AtomicBool::new(false),
             proposals,
             relocations,
             removals: InFlight::default(),
@@ -390,6 +392,11 @@ impl Partitions {
         }
     }
 
+    /// Whether all partitions get the expiry of the metadata lease before any message sent now.
+    pub(crate) fn is_expiry_announced(&self) -> bool {
+        self.is_expiry_announced.load(Ordering::SeqCst)
+    }
+
     /// Tells the partitions that the metadata lease has expired or was renewed. One without other
     /// replicas needs no lease, but it may have had some when the lease expired.
     pub(crate) fn set_lease_expired(&self, is_expired: bool) {
@@ -403,6 +410,7 @@ impl Partitions {
                 tell(&route.addr, LeaseChanged);
             }
         }
+        self.is_expiry_announced.store(is_expired, Ordering::SeqCst);
     }
 
     /// Returns a partition's current leadership and settings.

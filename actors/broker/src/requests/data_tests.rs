@@ -548,7 +548,7 @@ fn producers_epochs_and_directories() {
 mod moving;
 
 #[test]
-fn a_produce_is_refused_once_the_published_image_names_another_leader() {
+fn clients_are_refused_once_the_published_image_names_another_leader() {
     with_internals(&[], |Internals { node, .. }, mut client, topic| async move {
         assert_eq!(client.produce(9, &topic, 0).await.0, 0);
         let records = [
@@ -559,5 +559,7 @@ fn a_produce_is_refused_once_the_published_image_names_another_leader() {
         node.image.store(Arc::new(node.image.load().apply(&records).unwrap().0));
         let refused = ResponseError::NotLeaderOrFollower.code();
         assert_eq!(client.produce(9, &topic, 0).await.0, refused);
+        let ahead = client.fetch(11, &fetch(11, &topic, &[(0, 100)])).await;
+        assert_eq!(ahead.responses[0].partitions[0].error_code, refused);
     });
 }

@@ -49,7 +49,6 @@ use super::message_sets::MessageSet;
 use super::offload::run_on_worker;
 use super::targets::{self, Target};
 use super::{NodeRef, Request, advertise};
-use crate::partition::Refusable;
 use crate::partition::messages::{Append, AppendConditions};
 use crate::protocol::{ConnectionInfo, Segment};
 use crate::storage::replies::{AppendRejected, AppendReply};
@@ -141,20 +140,7 @@ fn handle_single(request: Request, single: SingleProduce) {
     if is_large {
         return append_checked(node, version, vec![(target, append)]);
     }
-    deliver(&node, &target, append);
-}
-
-/// Sends an append to its partition, unless the published image names another leader. The lease
-/// covers that image, and the partition may still be waiting for it.
-fn deliver(node: &NodeRef, target: &Result<Target, PartitionError>, append: Append) {
-    match target {
-        Ok(Target { missing: refusal @ PartitionError::NotLeader { leader, .. }, .. })
-            if *leader != node.broker_id =>
-        {
-            append.refuse(*refusal);
-        }
-        _ => targets::deliver(node, target, append),
-    }
+    targets::deliver_to_leader(&node, &target, append);
 }
 
 /// A batch with more bytes to validate than this, a few milliseconds' work, is validated on a
@@ -195,7 +181,7 @@ fn append_checked(
                 let Ok(checked) = checked else { continue };
                 append.records = checked;
             }
-            deliver(&node, &target, append);
+            targets::deliver_to_leader(&node, &target, append);
         }
     });
 }
@@ -290,7 +276,7 @@ fn handle_any(mut request: Request) {
         return append_checked(node, version, appends);
     }
     for (target, append) in appends {
-        deliver(&node, &target, append);
+        targets::deliver_to_leader(&node, &target, append);
     }
 }
 

@@ -150,6 +150,36 @@ where
     }
 }
 
+/// Like [`deliver`], but rejects the message if this broker may be deposed and the partition may
+/// not know that yet.
+pub(super) fn deliver_to_leader<M>(node: &Node, target: &Result<Target, PartitionError>, message: M)
+where
+    M: crate::partition::Refusable + actix::Message + Send + 'static,
+    M::Result: Send,
+    crate::partition::PartitionActor: actix::Handler<M>,
+{
+    match target.as_ref().ok().and_then(|target| leader_refusal(node, target)) {
+        Some(refusal) => message.refuse(refusal),
+        None => deliver(node, target, message),
+    }
+}
+
+/// Why this broker must not act as the leader of `target`. The partitions learn of a published
+/// image only after the previous one is applied, and of an expired lease at the next tick, which
+/// requests may overtake after a pause.
+fn leader_refusal(node: &Node, target: &Target) -> Option<PartitionError> {
+    if let PartitionError::NotLeader { leader, .. } = target.missing
+        && leader != node.broker_id
+    {
+        return Some(target.missing);
+    }
+    let is_expiry_unknown = node.controller.cluster().is_some_and(|it| !it.has_lease())
+        && !node.partitions.is_expiry_announced();
+    let is_replicated =
+        || node.partitions.spec(&target.partition).is_some_and(|it| it.leadership.is_replicated());
+    (is_expiry_unknown && is_replicated()).then_some(PartitionError::LEADER_UNKNOWN)
+}
+
 /// Returns `count` reply ports and a future that resolves to all their replies, in order.
 pub(super) fn gather<T: Reply>(
     count: usize,

@@ -321,7 +321,13 @@ impl<'a> FetchRead<'a> {
             targets::deliver(self.node, target, read);
         } else {
             let read = Read { request, max_bytes: max_bytes.unwrap_or(0), allows_follower, reply };
-            targets::deliver(self.node, target, TryRead(read));
+            // A deposed leader would reset a consumer that has read on from its successor.
+            let spec = targets::name(target).and_then(|name| self.node.partitions.spec(name));
+            if spec.is_some_and(|it| it.leadership.leader == self.node.broker_id) {
+                targets::deliver_to_leader(self.node, target, TryRead(read));
+            } else {
+                targets::deliver(self.node, target, TryRead(read));
+            }
         }
     }
 }
