@@ -162,8 +162,8 @@ impl Change<'_> {
             events.push(self.leader_event(old, new, before));
         }
         // The same entry can fence the winner of an unclean election, which stays in the ISR.
-        let was_complete = |id: &BrokerId| old.isr.contains(id) || before.elr.contains(id);
-        let is_isr_replaced = !new.isr.is_empty() && !new.isr.iter().any(was_complete);
+        let is_isr_replaced =
+            !new.isr.is_empty() && !new.isr.iter().any(|id| was_complete(*id, old, before));
         if !new.has_leader() && is_isr_replaced && before.may_fail_over_uncleanly {
             events.push(Event::UncleanElection);
         }
@@ -177,8 +177,7 @@ impl Change<'_> {
         if old.isr.is_empty() && before.blocking.is_empty() {
             return Event::LeaderChanged { reason: "replica recovery: it has the most recent log" };
         }
-        let is_complete = old.isr.contains(&new.leader) || before.elr.contains(&new.leader);
-        if !is_complete && !may_join_and_lead(old, new, before) {
+        if !was_complete(new.leader, old, before) && !may_join_and_lead(old, new, before) {
             return Event::UncleanElection;
         }
         let is_preferred = new.replicas.first() == Some(&new.leader);
@@ -201,6 +200,11 @@ impl Change<'_> {
             _ => None,
         }
     }
+}
+
+/// Whether a replica was known to have all committed records.
+fn was_complete(replica: BrokerId, old: &PartitionImage, before: Before<'_>) -> bool {
+    old.isr.contains(&replica) || before.elr.contains(&replica)
 }
 
 fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event> {
