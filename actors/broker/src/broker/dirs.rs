@@ -16,14 +16,14 @@ use ottla_log::storage::{
     StorageError, base64_uuid, complete_interrupted_moves, create_dir_durably, quarantine_metadata,
     write_partition_metadata,
 };
-use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
+use ottla_metadata::{CLUSTER_METADATA, LogCondition, MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
 use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::{StartError, takeover};
 use crate::controller::cluster::{FoundCluster, ProvisionalIds};
-use crate::lifecycle::Import;
+use crate::lifecycle::{Import, known_partitions};
 use crate::replica::LostDirs;
 use crate::storage::free_space_rules;
 
@@ -288,6 +288,10 @@ fn open_blocking(
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
     if settings.quorum.is_some() {
         restore_topic_ids(&scan, BrokerId(settings.node_id), &dirs);
+        if !plan.discard_metadata && !plan.renew_metadata {
+            let kept = keep_age_of_logs(&**disk, &scan, BrokerId(settings.node_id), &dirs);
+            kept.map_err(StartError::LogDir)?;
+        }
     }
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
     let Plan { metadata_dir, lost_dirs: ids, .. } = plan;
@@ -364,6 +368,28 @@ fn restore_topic_ids(seen: &Inventory, broker: BrokerId, dirs: &[LogDir]) {
             }
         }
     }
+}
+
+/// Saves the metadata that dates the logs, if any may have lost writes. If that fails, those logs
+/// have no age unless this start registers.
+fn keep_age_of_logs(
+    disk: &dyn Disk,
+    seen: &Inventory,
+    broker: BrokerId,
+    dirs: &[LogDir],
+) -> Result<(), StorageError> {
+    // A log directory's own disk can use its reserve.
+    let home = dirs.iter().find(|dir| dir.path() == seen.metadata_dir);
+    let disk = home.map_or(disk, |dir| &*dir.env().disk);
+    let mut doubtful = dirs.iter().filter(|dir| dir.trust().condition >= LogCondition::Incomplete);
+    if let Some(metadata) = seen.metadata.as_ref().filter(|_| doubtful.clone().next().is_some())
+        && let Err(error) =
+            known_partitions::save(disk, &seen.metadata_dir, &metadata.image, broker)
+    {
+        tracing::warn!(%error, "cannot record the age of the logs");
+        doubtful.try_for_each(LogDir::revoke_incarnation)?;
+    }
+    Ok(())
 }
 
 /// Makes way for a new metadata log, if the plan says so. Returns the old log that is to be

@@ -1,27 +1,34 @@
-//! Tests of a broker of a cluster whose own metadata is old or corrupt.
+//! Tests of a broker of a cluster whose own metadata is outdated or corrupt.
 
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_runtime::ReplyPort;
+use ottla_log::storage::RealDisk;
+use ottla_runtime::{Clock, ReplyPort};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use tempfile::TempDir;
 
-use super::{Broker, dry_run};
+use super::{Broker, dirs, dry_run};
+use crate::lifecycle::known_partitions;
 use crate::partition::messages::Append;
 use crate::partition::testing::{batch, until};
 use crate::storage::slow_disk::SlowDisk;
 use crate::test_kit::{settings_in_cluster, start_in_cluster, start_in_cluster_on};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running controller, and the directory of broker 2.
 struct Site {
@@ -156,8 +163,55 @@ async fn an_emptied_topic_id_file_is_not_left_to_a_later_topic_although_the_meta
 }
 
 #[actix::test]
+async fn the_age_of_the_logs_is_kept_from_the_first_start_until_a_registration() {
+    let site = Site::start().await;
+    site.fill().await;
+    let file = site.dir.path().join("__cluster_metadata-0/ottla.known-partitions");
+    let broker = site.start_broker().await;
+    broker.kill().await;
+    std::fs::write(site.dir.path().join(".boot"), "11111111-2222-3333-4444-555555555555").unwrap();
+    let settings = Arc::new(settings_in_cluster(&[], "2", &site.address, &site.dir));
+    let opened = dirs::open_all(settings, Arc::new(RealDisk), Clock::system(), Default::default());
+    drop(opened.await.unwrap());
+    let first = std::fs::read(&file).unwrap();
+
+    Site::create_topic(&site.controller, "t", &[1]).await;
+    let newer = site.controller.node().image.load_full();
+    known_partitions::save(&RealDisk, site.dir.path(), &newer, BrokerId(2)).unwrap();
+    assert_eq!(std::fs::read(&file).unwrap(), first);
+    let broker = site.start_broker().await;
+    assert!(!file.exists());
+    broker.stop().await;
+    site.controller.stop().await;
+}
+
+#[actix::test]
+async fn a_produce_that_overtakes_the_expiry_of_the_lease_is_refused() {
+    let site = Site::start().await;
+    let broker = site.start_broker().await;
+    let node = broker.node();
+    until(async || node.image.load().is_alive(BrokerId(2))).await;
+    Site::create_topic(&broker, "t", &[2, 1]).await;
+    let produce = async || {
+        let data = PartitionProduceData::default().with_records(Some(batch(1)));
+        let topic = TopicProduceData::default()
+            .with_name(StrBytes::from_static_str("t").into())
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(1).with_topic_data(vec![topic]);
+        let response = node.brokers.call(BrokerId(2), 9..=9, request, TIMEOUT).await;
+        response.unwrap().responses[0].partition_responses[0].error_code
+    };
+    until(async || produce().await == 0).await;
+    site.controller.kill().await;
+    until(async || node.partitions.is_expiry_announced()).await;
+    // This is the state after a pause, until the next tick.
+    node.partitions.set_lease_expired(false);
+    assert_eq!(produce().await, ResponseError::NotLeaderOrFollower.code());
+    broker.kill().await;
+}
+
+#[actix::test]
 async fn an_offset_that_is_set_through_a_lagging_broker_is_that_of_the_new_topic() {
-    const TIMEOUT: Duration = Duration::from_secs(30);
     let (site, disk) = (Site::start().await, SlowDisk::default());
     let metadata_dir = TempDir::with_prefix("heavy-").unwrap();
     let more = [("metadata.log.dir", metadata_dir.path().to_str().unwrap())];

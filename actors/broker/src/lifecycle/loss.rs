@@ -12,9 +12,11 @@ use ottla_metadata::{
     BrokerImage, KnownPartitions, LogCondition, LossReport, MetadataImage, MetadataLevel,
     PartitionImage,
 };
+use ottla_runtime::blocking;
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
+use super::known_partitions;
 use crate::capped_list::CappedList;
 use crate::node::Node;
 
@@ -96,7 +98,8 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>, is_copy: b
     }
     let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
     let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
-    let previous = KnownPartitions::new(&previous, &image, node.broker_id);
+    let saved = if is_takeover { None } else { saved_partitions(node).await };
+    let previous = saved.unwrap_or_else(|| KnownPartitions::new(&previous, &image, node.broker_id));
     // Metadata that knows of a later run has also seen the leader epochs of that run.
     let may_reuse_epochs = is_copy && outdated.is_empty();
     let pending = unreported_pending(node);
@@ -112,6 +115,13 @@ pub(super) async fn assess_standalone(node: &Node, is_copy: bool) -> LossReport 
     let worst = worst_condition(node, &BTreeSet::new());
     let pending = unreported_pending(node);
     LossReport { pending, may_reuse_epochs: is_copy, ..LossReport::uniform(worst) }
+}
+
+/// The partitions as the last run knew them, if a start since then has found lost writes.
+async fn saved_partitions(node: &Node) -> Option<KnownPartitions> {
+    let (disk, dir) = (Arc::clone(&node.disk), node.metadata_dir.clone());
+    let saved = blocking(move || known_partitions::read(&*disk, &dir)).await;
+    saved.unwrap_or_else(|_| Some(KnownPartitions::default()))
 }
 
 /// The condition of an undamaged log in the worst of the directories.

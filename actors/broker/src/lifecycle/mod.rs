@@ -3,6 +3,7 @@
 
 mod actor;
 mod bucket;
+pub(crate) mod known_partitions;
 mod leader;
 mod legacy_loss;
 mod log_dirs;

@@ -11,7 +11,7 @@ use ottla_metadata::{
 use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
-use super::{bucket, loss};
+use super::{bucket, known_partitions, loss};
 use crate::controller::ControllerError;
 use crate::login::groups_claim;
 use crate::node::Node;
@@ -105,6 +105,10 @@ async fn finish_takeover(node: &Node) {
 
 /// Records in each log directory that the cluster now knows its condition.
 async fn record_incarnation(node: &Node) {
+    let (disk, dir) = (Arc::clone(&node.disk), node.metadata_dir.clone());
+    if let Ok(Err(error)) = blocking(move || known_partitions::remove(&*disk, &dir)).await {
+        tracing::warn!(%error, "the next start will overestimate the age of the logs");
+    }
     for dir in node.storage.dirs().iter().filter(|dir| dir.is_online()) {
         let (dir, id) = (Arc::clone(dir.log_dir()), node.incarnation_id);
         if let Ok(Err(error)) = blocking(move || dir.record_incarnation(id)).await {

@@ -86,7 +86,7 @@ pub use dir::{
     Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
     ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, ScrubPosition, Trust, UncheckedLog,
     base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
-    read_partition_metadata, read_topic_id_mark, write_partition_metadata,
+    read_partition_metadata, read_topic_id_mark, write_atomically, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

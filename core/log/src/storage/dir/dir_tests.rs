@@ -396,7 +396,7 @@ fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
 }
 
 #[test]
-fn the_metadata_log_dates_a_remounted_volume_for_one_start() {
+fn a_remounted_volume_is_not_taken_for_a_copy_after_an_aborted_start() {
     let disk = CrashDisk::new();
     let dir = open_data(&disk);
     disk.create_dir_all(&dir.path().join(names::METADATA_LOG_DIR)).unwrap();
@@ -407,7 +407,9 @@ fn the_metadata_log_dates_a_remounted_volume_for_one_start() {
     assert_eq!(dir.trust.condition, LogCondition::Incomplete);
     dir.record_lost_writes().unwrap();
     drop(dir);
-    assert_eq!(open_data(&disk).trust.incarnation, None);
+    let trust = open_data(&disk).trust;
+    assert_eq!(trust.continuity, Continuity::Interrupted);
+    assert_eq!(trust.condition, LogCondition::Incomplete);
 }
 
 #[test]

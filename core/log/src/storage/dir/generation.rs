@@ -9,7 +9,6 @@
 //! kteH49QzS3qKPk6pUjnFVA 00000000000000004711      incarnation id, and generation
 //! ```
 
-use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::{LogDir, base64_uuid, layout, parse_base64_uuid};
-use crate::storage::{Disk, OpenMode, StorageError};
+use crate::storage::{Disk, StorageError};
 
 const FILE: &str = "ottla.generation";
 /// The size limit, in bytes, for reading the file.
@@ -82,7 +81,7 @@ impl LogDir {
         let text = format!("{} {:020}\n", base64_uuid(*id), *number);
         let write = |path: &Path| match *number {
             1 => layout::write_atomically(&*generation.disk, path, text.as_bytes()),
-            _ => overwrite(&*generation.disk, path, &text),
+            _ => layout::overwrite(&*generation.disk, path, &text),
         };
         if let Err(error) = write(&generation.own) {
             return self.env.health.handle_error(error).ignore_if_transient();
@@ -93,15 +92,6 @@ impl LogDir {
         }
         Ok(())
     }
-}
-
-/// Replaces a line of the same length, which needs one fsync and no free space.
-fn overwrite(disk: &dyn Disk, path: &Path, line: &str) -> Result<(), StorageError> {
-    let file = disk.open(path, OpenMode::Create);
-    let file = file.map_err(|error| StorageError::io("open", path, error))?;
-    let written = file.write_at(&[IoSlice::new(line.as_bytes())], 0);
-    written.map_err(|error| StorageError::io("write", path, error))?;
-    file.sync_data().map_err(|error| StorageError::io("sync", path, error))
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ impl LogDir {
     }
 
     /// Like [`Self::revoke_incarnation`], if the directory may have lost writes. It keeps the
-    /// evidence that the files are not a copy.
+    /// evidence that the files are no older than the metadata log.
     ///
     /// # Errors
     /// Fails if the file can be neither written nor removed.
@@ -125,9 +125,8 @@ impl LogDir {
         if self.trust.condition < LogCondition::Incomplete {
             return Ok(());
         }
-        let has_same_files =
-            matches!(self.trust.continuity, Continuity::Undisturbed | Continuity::Interrupted);
-        match self.trust.incarnation.filter(|_| has_same_files) {
+        let is_copy = matches!(self.trust.continuity, Continuity::MaybeCopied | Continuity::Copied);
+        match self.trust.incarnation.filter(|_| !is_copy) {
             Some(last) if self.write_incarnation(last.id, INTERRUPTED).is_ok() => Ok(()),
             _ => self.revoke_incarnation(),
         }

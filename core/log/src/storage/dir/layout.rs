@@ -12,11 +12,7 @@ use crate::storage::{Disk, OpenMode, StorageError};
 
 /// Replaces a file atomically, so that a reader or a crash sees either the old or the new content:
 /// writes a temporary file, syncs it, renames it, and syncs the directory.
-pub(in crate::storage) fn write_atomically(
-    disk: &dyn Disk,
-    path: &Path,
-    content: &[u8],
-) -> Result<(), StorageError> {
+pub fn write_atomically(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), StorageError> {
     replace(disk, path, content, true)?;
     let synced = path.parent().map_or(Ok(()), |dir| disk.sync_dir(dir));
     synced.map_err(|error| StorageError::io("sync", path, error))
@@ -38,6 +34,15 @@ pub(super) fn write_new(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<
         .open(path, OpenMode::Truncate)
         .and_then(|file| file.write_at(&[IoSlice::new(content)], 0));
     written.map_err(|error| StorageError::io("write", path, error))
+}
+
+/// Replaces a line of the same length, which needs one fsync and no free space.
+pub(super) fn overwrite(disk: &dyn Disk, path: &Path, line: &str) -> Result<(), StorageError> {
+    let file = disk.open(path, OpenMode::Create);
+    let file = file.map_err(|error| StorageError::io("open", path, error))?;
+    let written = file.write_at(&[IoSlice::new(line.as_bytes())], 0);
+    written.map_err(|error| StorageError::io("write", path, error))?;
+    file.sync_data().map_err(|error| StorageError::io("sync", path, error))
 }
 
 fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(), StorageError> {

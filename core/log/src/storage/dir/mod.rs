@@ -32,8 +32,10 @@ pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
 pub use incarnation::{Incarnation, RunState};
-pub(super) use layout::{has_segments, read_text, write_atomically, write_unsynced};
-pub use layout::{read_partition_metadata, read_topic_id_mark, write_partition_metadata};
+pub(super) use layout::{has_segments, read_text, write_unsynced};
+pub use layout::{
+    read_partition_metadata, read_topic_id_mark, write_atomically, write_partition_metadata,
+};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;

@@ -47,10 +47,11 @@ pub(super) enum LastWriter {
 pub(super) enum Continuity {
     /// Nothing shows that they are other files, or that their page cache was lost.
     Undisturbed,
-    /// They are the same files, but a reboot or a disk failure may have taken unsynced writes.
+    /// A reboot or a disk failure may have taken unsynced writes, or an earlier start has found a
+    /// remount.
     Interrupted,
     /// Their volume was detached, or restored from a snapshot. They are no older than the metadata
-    /// log, which therefore shows their age until this process writes to it.
+    /// log, which therefore shows their age.
     Remounted,
     /// The same for a volume with neither the metadata log nor a generation, so they may be from
     /// any moment of that process's run.
