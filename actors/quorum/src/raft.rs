@@ -15,8 +15,7 @@ use ottla_log::storage::{JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
 use ottla_runtime::{monotonic_ms, random};
 use ottla_wire::base::{BrokerId, Bug, Offset, Tick};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::sync::{mpsc, oneshot};
 
 use super::election::Leader;
 use super::inbound::Inbound;
@@ -104,14 +103,9 @@ pub struct RaftConsensus {
     node: Arc<Inbound>,
     settings: RaftSettings,
     reader: Reader,
-    /// The task of the election timer, which would keep openraft running if it outlived this.
-    elections: JoinHandle<()>,
-}
-
-impl Drop for RaftConsensus {
-    fn drop(&mut self) {
-        self.elections.abort();
-    }
+    /// Stops the election timer and openraft when it is dropped. A pending proposal would otherwise
+    /// keep the log locked for ever.
+    _running: oneshot::Sender<()>,
 }
 
 /// A standalone node that has applied its log.
@@ -265,7 +259,8 @@ impl RaftConsensus {
         view.attach(raft.metrics());
         let voter =
             Arc::new(Voter::new(raft.clone(), log.clone(), Arc::clone(&view), quorum, trust));
-        let elections = ottla_runtime::spawn(Arc::clone(&voter).run());
+        let (running, dropped) = oneshot::channel();
+        ottla_runtime::spawn(Arc::clone(&voter).run(dropped));
         let members = Members::new(raft.clone(), Arc::clone(&view));
         let writer = Writer::new(raft.clone(), Arc::clone(&view), latest.clone());
         let reader = Reader {
@@ -285,7 +280,7 @@ impl RaftConsensus {
             view,
             voter,
         });
-        Ok(Self { node, settings, reader, elections })
+        Ok(Self { node, settings, reader, _running: running })
     }
 
     /// Whether this node has no metadata and knows of no cluster that has any.

@@ -17,6 +17,7 @@ use openraft::errors::Fatal;
 use ottla_runtime::{monotonic_ms, random};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::election::{ElectionOutput, Electorate, PreVoteRequest};
 use super::log_store::LogStore;
@@ -320,13 +321,21 @@ impl Voter {
         })
     }
 
-    /// Runs the election timer until openraft stops. A panic here stops openraft in turn, so that
-    /// the supervisor rebuilds the controller instead of leaving it without elections.
-    pub(super) async fn run(self: Arc<Self>) {
-        if AssertUnwindSafe(self.run_timer()).catch_unwind().await.is_err() {
-            tracing::error!("the election timer has panicked: restarting the controller");
-            drop(self.raft.shutdown().await);
+    /// Runs the election timer until openraft stops, or stops openraft once the node is `dropped`.
+    /// A panic here stops it too, so that the supervisor rebuilds the controller instead of leaving
+    /// it without elections.
+    pub(super) async fn run(self: Arc<Self>, dropped: oneshot::Receiver<()>) {
+        tokio::select! {
+            biased;
+            _ = dropped => {}
+            ended = AssertUnwindSafe(self.run_timer()).catch_unwind() => {
+                if ended.is_ok() {
+                    return;
+                }
+                tracing::error!("the election timer has panicked: restarting the controller");
+            }
         }
+        drop(self.raft.shutdown().await);
     }
 
     /// Waits until the vote, the leader or the membership differs from that in `known`.

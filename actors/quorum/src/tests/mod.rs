@@ -446,3 +446,20 @@ fn a_panic_of_the_election_timer_closes_the_channel_of_committed_entries() {
         assert!(node.catch_up().await.is_err());
     });
 }
+
+/// The successor of a controller that has panicked waits for that lock.
+#[test]
+fn a_dropped_leader_releases_its_log_although_a_proposal_is_pending() {
+    simulate(1, async || {
+        let cluster = Cluster::start(1_000).await;
+        cluster.commit("a").await;
+        cluster.same_image().await;
+        let [leader, ..] = cluster.roles();
+        let node = cluster.wires.nodes.lock().remove(&leader).expect("the node is running");
+        *cluster.wires.cut_off.lock() = Some(leader);
+        assert!(timeout(Duration::from_millis(100), propose(&node, "b")).await.is_err());
+        let lock = node.settings.lock.clone();
+        drop(node);
+        assert!(timeout(Duration::from_secs(60), lock.acquire()).await.is_ok());
+    });
+}
