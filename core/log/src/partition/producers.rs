@@ -184,6 +184,14 @@ impl ProducerState {
         self.batches().last()
     }
 
+    /// Whether a batch of this epoch is not retained although it is recent enough.
+    pub(crate) fn lacks(&self, batch: &BatchMetadata) -> bool {
+        let batches = self.batches();
+        let is_displaced = batches.len() == BATCHES_TO_RETAIN
+            && batches.iter().all(|it| it.last_offset > batch.last_offset);
+        !is_displaced && batches.iter().all(|it| it.last_offset != batch.last_offset)
+    }
+
     /// Sequence of the last record written in this epoch, -1 if none.
     #[must_use]
     pub fn last_sequence(&self) -> i32 {
@@ -601,6 +609,15 @@ impl ProducerStates {
             && let Some(state) = self.producers.get_mut(&batch.producer_id)
         {
             state.late_write_ms = now_ms;
+        }
+    }
+
+    /// Takes over the times of late writes from `other`, because no batch records them.
+    pub(crate) fn copy_write_times(&mut self, other: &Self) {
+        for (id, known) in other.iter() {
+            if let Some(state) = self.producers.get_mut(&id) {
+                state.late_write_ms = state.late_write_ms.max(known.late_write_ms);
+            }
         }
     }
 

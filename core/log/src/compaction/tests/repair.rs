@@ -10,7 +10,8 @@ mod readable;
 use std::io::IoSlice;
 use std::path::Path;
 
-use ottla_wire::base::Offset;
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::record::BatchBuilder;
 
 use super::fixture::{DIR, Fixture, RETENTION_MS, config};
 use crate::compaction::{Backlog, Pass, Plan};
@@ -243,6 +244,34 @@ fn derived_state_is_corrected_whenever_the_power_fails() {
         assert_eq!((&*it.text(), it.log.producers().len()), (COMMITTED, 2), "call {call}");
         if let Ok(is_replaced) = installed {
             return assert!(is_replaced);
+        }
+    }
+}
+
+#[test]
+fn a_repair_restores_each_batch_that_its_producer_may_retry() {
+    let replica = |age_ms| {
+        let mut it = Fixture::with(LogConfig { compact: false, replicated: true, ..config() });
+        for sequence in 0..3 {
+            let mut batch = BatchBuilder::new().producer(ProducerId(8), ProducerEpoch(0), sequence);
+            batch.push(it.now.wall_ms - age_ms, Some(b"a"), Some(b"1"), &[]);
+            it.append(&batch.build(Offset(0), LeaderEpoch(0), it.codec));
+        }
+        it.write("b=1");
+        it
+    };
+    let retained = |it: &Fixture| -> Vec<_> {
+        it.log.producers().iter().flat_map(|(_, state)| state.batches().to_vec()).collect()
+    };
+    // A producer with old timestamps is kept by the time of its last write alone.
+    for age_ms in [0, 2 * 86_400_000] {
+        for damaged in 0..3 {
+            let (mut it, mut source) = (replica(age_ms), replica(age_ms));
+            flip(&it, 0, damaged * 70 + 68, 1);
+            it.restart(Survival::Written);
+            assert_eq!(retained(&it).len(), 2);
+            repair(&mut it, &mut source);
+            assert_eq!(retained(&it), retained(&source), "batch {damaged}, {age_ms} ms old");
         }
     }
 }

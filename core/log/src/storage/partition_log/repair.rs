@@ -11,7 +11,9 @@ use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::replay::Replay;
 use super::{PartitionLog, StorageError};
-use crate::partition::{ProducerHistory, ProducerState, ProducerStates, encode_snapshot};
+use crate::partition::{
+    ProducerHistory, ProducerState, ProducerStates, decode_snapshot, encode_snapshot,
+};
 use crate::storage::{
     CleanerState, Damage, DirEntry, Expired, Log, LogDir, LogSlice, RepairPlan, ReplaceError,
     Rewritten, ScrubFinding, ScrubJob, names,
@@ -315,6 +317,7 @@ impl PartitionLog {
     fn reconcile(&self, now: Tick, replayed: &mut ProducerStates, stored: &ProducerStates) -> bool {
         let start = self.log.log_start_offset();
         let is_deleted = |it: &ProducerState| it.last_batch().is_none_or(|b| b.last_offset < start);
+        replayed.copy_write_times(stored);
         replayed.remove_expired(now.wall_ms);
         let mut merged: BTreeMap<_, _> = replayed.iter().collect();
         for (id, state) in stored.iter() {
@@ -336,6 +339,14 @@ impl PartitionLog {
             };
             producers.iter().map(|(id, state)| (id, of(state))).collect()
         };
-        essence(replayed) == essence(stored)
+        essence(replayed) == essence(stored) && !lacks_retriable_batch(stored, replayed)
     }
+}
+
+/// Whether `stored` would not recognise the retry of a batch that a snapshot of `replayed` has.
+fn lacks_retriable_batch(stored: &ProducerStates, replayed: &ProducerStates) -> bool {
+    let entries = decode_snapshot(&encode_snapshot(replayed)).unwrap_or_default();
+    entries.iter().any(|(id, entry)| {
+        stored.get(*id).zip(entry.last_batch()).is_some_and(|(state, batch)| state.lacks(batch))
+    })
 }
