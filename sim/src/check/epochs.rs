@@ -9,6 +9,7 @@ use ottla_wire::record::BatchHeader;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
+use crate::topics::TOPIC;
 
 const CHECKPOINT: &str = "leader-epoch-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
@@ -57,8 +58,12 @@ pub(crate) fn check_starts(env: &Environment) {
         for (partition, dir) in disk.replicas() {
             let table = read_table(&disk, &dir).filter(|_| disk.log_dirs(&partition).count() == 1);
             let (Some(table), Some(log_dir)) = (table, dir.parent()) else { continue };
-            // the first entry moves with the log start offset
-            let log_start = read_log_start(&disk, log_dir, &partition).unwrap_or(0);
+            // the first entry moves with the log start offset, whose checkpoint follows it
+            let mut log_start = read_log_start(&disk, log_dir, &partition).unwrap_or(0);
+            if let Some((_, first)) = table.first().filter(|_| *partition.topic == *TOPIC) {
+                let deleted = env.history.borrow().deleted_before(partition.partition);
+                log_start = log_start.max(deleted.min(*first));
+            }
             for (base, batch) in disk.batches(&partition) {
                 let Ok(header) = BatchHeader::parse(&batch) else { continue };
                 let epoch = header.partition_leader_epoch.0;
