@@ -1,5 +1,6 @@
 //! The read-only inspection on which the startup decision is based.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -218,16 +219,21 @@ fn find_nearby_log_dir(
 /// checkpoints and files.
 fn drop_dirs_without_log(disk: &dyn Disk, broker: BrokerId, seen: &mut Inventory) {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
-    for DirInventory { path, partitions, remnants, checkpointed, .. } in &mut seen.dirs {
+    for DirInventory { path, partitions, remnants, .. } in &mut seen.dirs {
+        // The files are written separately, so only one of them may list a log.
+        let checkpoints = LazyCell::new(|| {
+            Checkpoint::ALL.map(|which| read_checkpoint(disk, path, which).unwrap_or_default())
+        });
         partitions.retain(|partition, id| {
             let known = image.and_then(|it| it.partition(&partition.topic, partition.partition));
             if id.is_some() || known.is_some_and(|it| it.replicas.contains(&broker)) {
                 return true;
             }
             let home = path.join(partition.dir_name());
+            let is_checkpointed = || checkpoints.iter().any(|it| it.contains_key(partition));
             match has_segments(disk, &home) {
                 Ok(true) => true,
-                Ok(false) if checkpointed.contains_key(partition) || has_log_state(disk, &home) => {
+                Ok(false) if is_checkpointed() || has_log_state(disk, &home) => {
                     remnants.push(partition.clone());
                     false
                 }

@@ -645,12 +645,13 @@ fn a_log_without_its_epoch_checkpoint_is_imported_at_the_epoch_of_its_last_batch
 #[test]
 fn the_remnant_of_a_deleted_log_is_quarantined_but_a_foreign_directory_is_not() {
     let disk = CrashDisk::new();
-    for dir in ["/a/t0-0", "/a/t1-0", "/a/backup-2024"] {
+    for dir in ["/a/t0-0", "/a/t1-0", "/a/t2-0", "/a/backup-2024"] {
         disk.create_dir_all(Path::new(dir)).unwrap();
     }
     for (path, text) in [
         ("/a/recovery-point-offset-checkpoint", "0\n1\nt0 0 13\n"),
         ("/a/t1-0/leader-epoch-checkpoint", "0\n0\n"),
+        ("/a/log-start-offset-checkpoint", "0\n1\nt2 0 13\n"),
         ("/a/backup-2024/notes", "mine"),
     ] {
         let file = disk.open(Path::new(path), OpenMode::Create).unwrap();
@@ -659,5 +660,5 @@ fn the_remnant_of_a_deleted_log_is_quarantined_but_a_foreign_directory_is_not() 
     let asked = StartupSettings { log_dirs: vec!["/a".into()], ..asked() };
     let plan = decide(&asked, &inspect(&disk, &asked).unwrap()).unwrap();
     let quarantined: Vec<_> = plan.quarantined().map(|log| log.partition.clone()).collect();
-    assert_eq!(quarantined, [partition(0, 0), partition(1, 0)]);
+    assert_eq!(quarantined, [partition(0, 0), partition(1, 0), partition(2, 0)]);
 }
