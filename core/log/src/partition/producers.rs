@@ -184,12 +184,15 @@ impl ProducerState {
         self.batches().last()
     }
 
-    /// Whether a batch of this epoch is not retained although it is recent enough.
-    pub(crate) fn lacks(&self, batch: &BatchMetadata) -> bool {
+    /// Whether a batch of this epoch is missing between the retained ones, or before them if
+    /// `checks_front` and there is room for it.
+    pub(crate) fn lacks(&self, batch: &BatchMetadata, checks_front: bool) -> bool {
         let batches = self.batches();
-        let is_displaced = batches.len() == BATCHES_TO_RETAIN
-            && batches.iter().all(|it| it.last_offset > batch.last_offset);
-        !is_displaced && batches.iter().all(|it| it.last_offset != batch.last_offset)
+        match batches.binary_search_by_key(&batch.last_offset, |it| it.last_offset) {
+            Ok(_) => false,
+            Err(0) => checks_front && batches.len() < BATCHES_TO_RETAIN,
+            Err(_) => true,
+        }
     }
 
     /// Sequence of the last record written in this epoch, -1 if none.

@@ -268,7 +268,13 @@ impl PartitionLog {
                 true => Some(self.producers.clone()),
                 false => self.read_snapshot(now.wall_ms, end)?,
             };
-            if stored.is_some_and(|it| self.reconcile(now, &mut replay.producers, &it)) {
+            // A correct snapshot may have only a producer's last batches, as Kafka's do. That must
+            // not prolong the replay through the rest of the log.
+            let checks_front = is_active || marked.contains(&base);
+            if let Some(stored) = stored
+                && self.reconcile(now, &mut replay.producers, &stored)
+                && !lacks_retriable_batch(&stored, &replay.producers, checks_front)
+            {
                 continue;
             }
             self.store_snapshot(end, &replay.producers)?;
@@ -339,14 +345,21 @@ impl PartitionLog {
             };
             producers.iter().map(|(id, state)| (id, of(state))).collect()
         };
-        essence(replayed) == essence(stored) && !lacks_retriable_batch(stored, replayed)
+        essence(replayed) == essence(stored)
     }
 }
 
 /// Whether `stored` would not recognise the retry of a batch that a snapshot of `replayed` has.
-fn lacks_retriable_batch(stored: &ProducerStates, replayed: &ProducerStates) -> bool {
+fn lacks_retriable_batch(
+    stored: &ProducerStates,
+    replayed: &ProducerStates,
+    checks_front: bool,
+) -> bool {
     let entries = decode_snapshot(&encode_snapshot(replayed)).unwrap_or_default();
     entries.iter().any(|(id, entry)| {
-        stored.get(*id).zip(entry.last_batch()).is_some_and(|(state, batch)| state.lacks(batch))
+        stored
+            .get(*id)
+            .zip(entry.last_batch())
+            .is_some_and(|(state, batch)| state.lacks(batch, checks_front))
     })
 }
