@@ -246,7 +246,10 @@ impl Log {
 
     /// Takes the log directory offline on any I/O error, because a partially truncated log must not
     /// be written to.
-    fn fail_dir_on_io_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    pub(crate) fn fail_dir_on_io_error<T>(
+        &self,
+        result: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         result.map_err(|error| match error {
             StorageError::Io { .. } => self.env.health.fail(error),
             other => other,

@@ -367,10 +367,10 @@ impl PartitionLog {
     ) -> Result<(), StorageError> {
         dir.truncate_fully(&mut self.log, now, offset, cause.into())?;
         self.history = ProducerHistory::default();
-        self.epochs.truncate_from_end(Offset::ZERO);
+        self.epochs_dirty |= self.epochs.truncate_from_end(Offset::ZERO);
         self.truncate_unchecked_epochs(Offset::ZERO);
         for snapshot in std::mem::take(&mut self.snapshots) {
-            self.log.delete_snapshot(snapshot)?;
+            self.log.fail_dir_on_io_error(self.log.delete_snapshot(snapshot))?;
         }
         self.on_truncated(now)
     }

@@ -1,14 +1,15 @@
 //! Tests that a follower's log converges to its leader's from any starting state.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::tests::{append, batch, fresh, open, open_with};
+use super::super::tests::{append, batch, fresh, open, open_with, try_open};
 use super::*;
 use crate::storage::TruncationReason::Diverged;
-use crate::storage::crash::Survival;
+use crate::storage::crash::{ErrnoDisk, Survival};
 use crate::storage::{LogDir, LogState, Owner};
 
 /// Fetches as a follower until caught up, and returns the number of truncations.
@@ -55,7 +56,7 @@ pub(in super::super) fn whole(log: &mut PartitionLog) -> Vec<u8> {
 pub(in super::super) fn dir(disk: &crate::storage::crash::CrashDisk) -> LogDir {
     let owner = Owner { node_id: 1, cluster_id: "AAAAAAAAAAAAAAAAAAAAAA".to_owned() };
     let (path, id) = (Path::new("/logs"), uuid::Uuid::from_u128(7));
-    LogDir::open(std::sync::Arc::new(disk.clone()), path, &owner, id, Tick::at(1)).expect("opens")
+    LogDir::open(Arc::new(disk.clone()), path, &owner, id, Tick::at(1)).expect("opens")
 }
 
 proptest! {
@@ -97,6 +98,42 @@ proptest! {
         }
         prop_assert_eq!(leader.producers().len(), follower.producers().len());
     }
+}
+
+#[test]
+fn a_truncated_batch_is_written_again_whichever_call_of_the_truncation_has_failed() {
+    const NO_SPACE: i32 = 28;
+    let (disk, _) = fresh();
+    let mut postponed_checkpoints = 0;
+    for (failing, empties) in (0..60).flat_map(|call| [(call, false), (call, true)]) {
+        let disk = disk.copy_files();
+        let dir = dir(&disk);
+        let errors = Arc::new(ErrnoDisk::over(Arc::new(disk)));
+        let mut log = try_open(errors.clone(), LogState::default()).unwrap();
+        append(&mut log, 0, batch(7, 0, 0, 1)).unwrap();
+        append(&mut log, 1, batch(7, 0, 1, 1)).unwrap();
+        log.take_snapshot().unwrap();
+        let truncate = |log: &mut PartitionLog| match empties {
+            true => log.truncate_fully_and_start_at(&dir, Tick::at(1), Offset(1), Diverged),
+            false => log.truncate_in(&dir, Tick::at(1), Offset(1), Diverged).map(drop),
+        };
+
+        errors.fail(errors.calls() + failing, 1, NO_SPACE);
+        let first_attempt = truncate(&mut log);
+        errors.fail(0, 0, NO_SPACE);
+        if log.log().health().is_offline() {
+            continue;
+        }
+        if log.log().log_end_offset() > Offset(1) {
+            assert!(first_attempt.is_err());
+            truncate(&mut log).unwrap();
+        }
+        postponed_checkpoints += u32::from(!empties && log.epochs_dirty);
+        log.validate_state();
+        let retry = append(&mut log, 2, batch(7, 0, 1, 1)).unwrap();
+        assert_eq!((retry.duplicate, retry.log_end), (false, Offset(2)), "call {failing}");
+    }
+    assert!(postponed_checkpoints > 0, "a full disk takes the directory offline");
 }
 
 #[test]

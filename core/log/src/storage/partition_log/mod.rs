@@ -361,13 +361,16 @@ impl PartitionLog {
     }
 
     /// Brings snapshots, leader epochs and producer state in line with a truncated log.
+    ///
+    /// Nothing repeats this, so it completes or takes the directory offline. With its old producer
+    /// state, the log would acknowledge the retry of a truncated batch without writing it.
     fn on_truncated(&mut self, now: Tick) -> Result<(), StorageError> {
         self.changed = true;
         let end = self.log.log_end_offset();
         self.late_writes_start = self.late_writes_start.min(end);
         self.log.forget_suspicions(&(Offset::ZERO..Offset(i64::MAX)));
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
-            self.log.delete_snapshot(last)?;
+            self.log.fail_dir_on_io_error(self.log.delete_snapshot(last))?;
             self.snapshots.remove(&last);
             self.log.snapshot_deletion_unsynced();
             self.on_checkpoint_lost(now);
@@ -376,13 +379,11 @@ impl PartitionLog {
         self.synced = Synced { reached: reached.min(newest), in_flight: in_flight.min(newest) };
         self.truncate_unchecked_epochs(end);
         if self.epochs.truncate_from_end(end) {
-            self.write_epochs()?;
+            // On a full disk, the next append writes the checkpoint.
+            self.write_epochs().or_else(StorageError::ignore_if_transient)?;
         }
-        // Without its producer state the log would serve aborted records and accept duplicates.
-        self.reload_producers(now).map_err(|error| match error {
-            StorageError::Io { .. } => self.log.health().fail(error),
-            other => other,
-        })
+        let reloaded = self.reload_producers(now);
+        self.log.fail_dir_on_io_error(reloaded)
     }
 
     /// Closes the log cleanly, writing the producer snapshot and the indexes. Returns the flush
