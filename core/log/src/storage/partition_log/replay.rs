@@ -130,10 +130,15 @@ impl PartitionLog {
         offset: Offset,
     ) -> Result<Option<ProducerStates>, StorageError> {
         let content = self.log.read_snapshot(offset)?.unwrap_or_default();
-        let Ok(entries) = decode_snapshot(&content) else { return Ok(None) };
+        Ok(self.producers_in(now_ms, &content))
+    }
+
+    /// Like [`Self::read_snapshot`], given the content of the file.
+    pub(super) fn producers_in(&self, now_ms: i64, snapshot: &[u8]) -> Option<ProducerStates> {
+        let entries = decode_snapshot(snapshot).ok()?;
         let mut producers = ProducerStates::new(self.rules.producer_expiration_ms);
         entries.into_iter().for_each(|(id, state)| producers.restore(id, state, now_ms));
-        Ok(Some(producers))
+        Some(producers)
     }
 
     /// Takes over the result of a replay to the log end offset, and brings the transaction indexes

@@ -3,6 +3,7 @@
 use ottla_metadata::TieredRange;
 use ottla_wire::base::{Offset, Tick};
 
+use super::replay::Replay;
 use super::{PartitionLog, StorageError};
 use crate::partition::{LeaderEpochCache, TieredHistory, encode_snapshot};
 use crate::storage::{Log, SegmentInfo};
@@ -50,11 +51,16 @@ impl PartitionLog {
         history: &TieredHistory,
     ) -> Result<(), StorageError> {
         debug_assert_eq!(self.log.log_end_offset(), history.end);
-        self.log.write_snapshot(history.end, &history.snapshot)?;
+        // The leader sends the history only once, so it is kept even if no file can be written now.
+        self.epochs.clone_from(&history.epochs);
+        self.epochs_dirty = true;
+        let producers = self.producers_in(now.wall_ms, &history.snapshot);
+        producers.map_or(Ok(()), |it| self.adopt(Replay::new(now, history.end, it)))?;
+        self.log
+            .write_snapshot(history.end, &history.snapshot)
+            .inspect_err(|_| self.on_checkpoint_lost(now))?;
         self.log.snapshot_unsynced(history.end);
         self.snapshots.insert(history.end);
-        self.on_truncated(now)?;
-        self.epochs.clone_from(&history.epochs);
         self.write_epochs()
     }
 

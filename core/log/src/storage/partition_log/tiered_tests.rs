@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::{BatchBuilder, Compression};
 
-use super::super::tests::{append, batch, fresh, open_with};
+use super::super::tests::{append, batch, fresh, open_with, try_open_with};
 use super::*;
-use crate::storage::crash::CrashDisk;
+use crate::storage::crash::{CrashDisk, ErrnoDisk};
 use crate::storage::{LogConfig, LogState, Owner, TruncationReason};
 
 fn open_tiered(disk: &CrashDisk, end: i64) -> PartitionLog {
@@ -88,6 +88,7 @@ fn a_new_replica_knows_the_epochs_and_producers_of_the_tiered_records() {
     let id = uuid::Uuid::from_u128(7);
     let dir = crate::storage::LogDir::open(Arc::new(disk.clone()), path, &owner, id, now).unwrap();
     let mut replica = open_tiered(&disk, 4);
+    let config = Arc::new(replica.log().config().clone());
     replica.truncate_fully_and_start_at(&dir, now, start, TruncationReason::OutOfRange).unwrap();
     replica.adopt_tiered_history(now, &history).unwrap();
     let local = leader.read(start, u32::MAX, Offset(6)).unwrap().read_to_vec().unwrap();
@@ -103,4 +104,13 @@ fn a_new_replica_knows_the_epochs_and_producers_of_the_tiered_records() {
     check(leader);
     check(replica);
     check(open_tiered(&disk, 4));
+
+    let full = Arc::new(ErrnoDisk::over(Arc::new(fresh().0)));
+    let mut replica = try_open_with(full.clone(), LogState::default(), config).unwrap();
+    replica.truncate_fully_and_start_at(&dir, now, start, TruncationReason::OutOfRange).unwrap();
+    full.fail_writes(full.calls(), u64::MAX, 28);
+    replica.adopt_tiered_history(now, &history).unwrap_err();
+    full.fail(0, 0, 28);
+    replica.append_as_follower(now, &local).unwrap();
+    check(replica);
 }
