@@ -103,6 +103,12 @@ fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
 }
 
 #[test]
+#[ignore = "gate"]
+fn an_unclean_election_that_is_committed_during_a_start_is_reported() {
+    startup::unclean_election_without_a_majority().assert_holds();
+}
+
+#[test]
 fn a_busy_partition_does_not_hold_back_the_high_watermark_of_another() {
     failover::idle_partition_beside_a_busy_one().assert_holds();
 }

@@ -62,6 +62,17 @@ pub struct Committed {
     pub delta: Option<ImageDelta>,
 }
 
+/// An entry that was applied at startup, and is therefore not in the stream of committed entries.
+#[derive(Debug)]
+pub struct Replayed {
+    /// The image before it.
+    pub before: Arc<MetadataImage>,
+    /// The image after it.
+    pub after: Arc<MetadataImage>,
+    /// What it changed.
+    pub delta: ImageDelta,
+}
+
 /// Where an entry was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposed {
@@ -136,6 +147,10 @@ pub trait Consensus: Send + Sync {
 
     /// The image after the last entry that this node has applied.
     fn newest(&self) -> Arc<MetadataImage>;
+
+    /// Returns the last change that was applied at startup, once. Every entry is based on a
+    /// committed one, so only this change can have been uncommitted when its leader stopped.
+    fn take_last_replayed(&self) -> Option<Replayed>;
 
     /// The working leader: `None` if the last one elected is silent or has lost its majority.
     fn leader(&self) -> Option<BrokerId>;

@@ -33,7 +33,9 @@ use super::view::{Metrics, View};
 use super::voter::Voter;
 use super::wire::{QuorumStatus, Request};
 use super::write::{ProposeError, Writer};
-use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, checkpoint, io_error};
+use super::{
+    BoxFuture, Committed, Consensus, ConsensusError, Proposed, Replayed, checkpoint, io_error,
+};
 
 /// The entries that are kept behind a snapshot, for followers that lag a little.
 const KEEP_ENTRIES: u64 = 64;
@@ -529,6 +531,10 @@ impl Consensus for RaftConsensus {
 
     fn newest(&self) -> Arc<MetadataImage> {
         self.reader.latest.get()
+    }
+
+    fn take_last_replayed(&self) -> Option<Replayed> {
+        self.reader.latest.take_last_replayed()
     }
 
     fn leader(&self) -> Option<BrokerId> {

@@ -22,7 +22,7 @@ use super::types::{
     Applied, Entry, LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
     epoch_of, offset_of, to_membership,
 };
-use super::{Committed, ConsensusError, stopped};
+use super::{Committed, ConsensusError, Replayed, stopped};
 
 #[derive(Debug, Default)]
 struct State {
@@ -33,6 +33,7 @@ struct State {
     snapshot: Option<Snapshot>,
     /// Whether entries are published, which they are not while the log is replayed at startup.
     is_publishing: bool,
+    last_replayed: Option<Replayed>,
     /// The last entry of `snapshot`. The log must not be purged beyond it.
     snapshot_end: watch::Sender<Option<LogId>>,
     successors: Vec<SuccessorWatch>,
@@ -100,6 +101,10 @@ impl LatestImage {
         Some(successor)
     }
 
+    pub(super) fn take_last_replayed(&self) -> Option<Replayed> {
+        self.0.lock().last_replayed.take()
+    }
+
     /// Returns the current image, and publishes every later one.
     pub(super) fn start_publishing(&self) -> Arc<MetadataImage> {
         let mut state = self.0.lock();
@@ -161,13 +166,18 @@ impl StateMachine {
             }
             EntryPayload::Normal(Proposal { records, .. }) => match state.image.apply(&**records) {
                 Ok((image, delta)) => {
-                    state.image = Arc::new(image.at(offset_of(&id), epoch_of(&id)));
+                    let image = Arc::new(image.at(offset_of(&id), epoch_of(&id)));
+                    let before = std::mem::replace(&mut state.image, Arc::clone(&image));
                     for watch in state.successors.extract_if(.., |it| it.base < offset_of(&id)) {
                         // The proposer may have had its response.
                         drop(watch.reply.send(entry.clone()));
                     }
-                    let image = Arc::clone(&state.image);
-                    state.is_publishing.then_some(Committed { image, delta: Some(delta) })
+                    if state.is_publishing {
+                        Some(Committed { image, delta: Some(delta) })
+                    } else {
+                        state.last_replayed = Some(Replayed { before, after: image, delta });
+                        None
+                    }
                 }
                 Err(error) => {
                     state.applied = Some(id);

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use ottla_client::admin::NewTopic;
+use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
+use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::timeout;
 use ottla_wire::base::BrokerId;
 use tokio::time::{Instant, sleep};
@@ -23,7 +24,7 @@ use crate::topology::DUPLICATE;
 async fn voters(driver: &Driver<'_>) -> Step<[HostId; 3]> {
     let quorum = driver.cluster.admin()?.describe_quorum().await.map_err(text)?;
     let leader = quorum.topics[0].partitions[0].leader_id.0;
-    let mut voters = [1, 2, 3];
+    let mut voters: [HostId; 3] = driver.env.topology.voters[..].try_into().map_err(text)?;
     voters.sort_by_key(|id| i32::from(*id) != leader);
     Ok(voters)
 }
@@ -174,4 +175,37 @@ pub(crate) fn election_with_restored_voter() -> Scenario {
         };
         try_join(driver.boot(&[laggard, restored]), late_start).await.map(drop)
     })
+}
+
+/// The active controller decides on an unclean election when it has just lost its majority, and
+/// dies. The election is committed while the controllers start again.
+pub(crate) fn unclean_election_without_a_majority() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write().await?;
+        let enable = [ConfigChange::Set(UNCLEAN_ELECTION.to_owned(), "true".to_owned())];
+        let (admin, topic) = (driver.cluster.admin()?, &driver.partition.topic);
+        let altered = admin.alter_configs(ResourceKind::Topic, topic, &enable).await;
+        altered.map_err(text)?.map_err(text)?;
+        let [leader, follower, laggard] = driver.replicas(&driver.partition);
+        driver.fence(laggard, Shutdown::Clean).await?;
+        driver.fence(follower, Shutdown::Clean).await?;
+        driver.block(laggard, &[leader], TIMEOUT);
+        driver.boot(&[laggard]).await?;
+
+        let [active, second, third] = voters(driver).await?;
+        let unclean_elections = || driver.env.observer.borrow_mut().unclean_elections();
+        for node in [second, third, leader] {
+            driver.shut_down(node, Shutdown::Kill).await;
+        }
+        sleep(MOMENT).await;
+        driver.shut_down(active, Shutdown::Kill).await;
+        require("no election is committed yet", unclean_elections() == 0)?;
+
+        driver.boot(&[active, second]).await?;
+        until("the laggard leads", || driver.leader(&driver.partition) == Some(laggard)).await?;
+        until("the election is reported", || unclean_elections() > 0).await?;
+        driver.block(laggard, &[leader], Duration::ZERO);
+        driver.boot(&[third, leader, follower]).await
+    })
+    .with_separate_quorum()
 }

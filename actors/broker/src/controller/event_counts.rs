@@ -1,7 +1,7 @@
 //! Counts ISR changes and unclean elections for the metrics.
 //!
 //! The active controller counts the events that it logs, so a sum over all nodes has each of them
-//! once, and a node that replays the metadata log counts nothing.
+//! once. A replay of the metadata log counts only the unclean elections of its last entry.
 
 use parking_lot::Mutex;
 

@@ -89,6 +89,15 @@ impl Change<'_> {
         }
     }
 
+    /// Logs and counts only the unclean elections of this change, which may have been reported
+    /// already. They can lose records, so a second report is better than none.
+    pub(super) fn log_unclean_elections(self, counts: &EventCounts) {
+        if let Some(affected) = self.partition_events().get(&Event::UncleanElection) {
+            log_partitions(Event::UncleanElection, affected, true);
+            counts.add(Event::UncleanElection, affected.count);
+        }
+    }
+
     fn partition_events(self) -> BTreeMap<Event, Affected> {
         let mut events: BTreeMap<Event, Affected> = BTreeMap::new();
         let mut changed = Cow::Borrowed(&self.delta.changed_partitions);

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use actix::prelude::*;
 use ottla_cluster::liveness::Fence;
 use ottla_metadata::{MetadataImage, MetadataRecord, Pipeline, PipelineOutput};
-use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed};
+use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed, Replayed};
 use ottla_runtime::ExitReason;
 use ottla_wire::base::{BrokerId, Offset};
 
 use super::backlog::Undecided;
 use super::encoding::Encoded;
+use super::events::Change;
 use super::forwarding::DecidedBatch;
 use super::messages::Reply;
 use super::submission::Submission;
@@ -46,6 +47,13 @@ impl ControllerActor {
         image: Arc<MetadataImage>,
         ctx: &mut Context<Self>,
     ) {
+        // The former leader may have stopped before it could commit and report its last entry.
+        if let Some(Replayed { before, after, delta }) = &consensus.take_last_replayed()
+            && self.cluster.is_some()
+            && consensus.leader() == Some(self.context.origin.broker)
+        {
+            Change { before, after, delta }.log_unclean_elections(&self.event_counts);
+        }
         self.consensus = Some(consensus);
         self.pipeline = match self.cluster {
             Some(_) => Pipeline::shared(Arc::clone(&image)),
