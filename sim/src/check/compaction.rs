@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_wire::base::TopicPartition;
 use tokio::time::{Instant, sleep};
 
 use super::ledger::{Content, Judged, WriteId};
@@ -12,6 +13,8 @@ use crate::topics::{all_partitions, is_compacted};
 
 /// How long the cleaner may take to catch up. This covers the retry of a pass that failed.
 const TIMEOUT: Duration = Duration::from_secs(90);
+/// How long throttled moves between disks may take. The cleaner skips a log that is moving.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The writes of one partition that are not known to be aborted, by key.
@@ -73,9 +76,13 @@ impl<'a> Keys<'a> {
 /// # Errors
 /// The problem that remains when the time is up.
 pub(crate) async fn wait_for_cleaner(env: &Environment) -> Result<(), String> {
-    let deadline = Instant::now() + TIMEOUT;
+    let start = Instant::now();
+    let mut deadline = start + TIMEOUT;
     let mut dirty: Vec<_> = all_partitions(&env.config).into_iter().filter(is_compacted).collect();
     while let Some(partition) = dirty.last() {
+        if start.elapsed() < MOVE_TIMEOUT && is_moving(env, partition) {
+            deadline = Instant::now() + TIMEOUT;
+        }
         let (replicas, expires) = (Replica::all(env, partition), env.config.removes_tombstones());
         let cleaned = replicas.iter().try_for_each(|replica| check_clean(replica, expires));
         match cleaned.and_then(|()| check_agreement(&replicas)) {
@@ -85,6 +92,11 @@ pub(crate) async fn wait_for_cleaner(env: &Environment) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn is_moving(env: &Environment, partition: &TopicPartition) -> bool {
+    let disks = &env.observer.borrow().disks;
+    disks.values().any(|disk| disk.log_dirs(partition).any(|log| disk.is_moving(&log)))
 }
 
 fn check_agreement(replicas: &[Replica]) -> Result<(), String> {
