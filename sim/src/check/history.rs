@@ -62,12 +62,27 @@ pub(crate) struct History {
     destroyed: BTreeSet<(RecordId, Partition, i64)>,
     /// The base offsets of uncommitted batches whose only copy a fault destroyed.
     allowed_gaps: BTreeSet<(Partition, i64)>,
+    /// The records of those batches.
+    unreplicated: BTreeSet<RecordId>,
     /// Whether a fault destroyed records of `__consumer_offsets`.
     pub(crate) commits_destroyed: bool,
     /// The findings that are violations unless a destroyed record explains them. They are judged at
     /// the end, because a client may notice a loss before the checker excuses it.
     suspicions: Vec<(Suspicion, String)>,
     violations: Vec<String>,
+}
+
+/// The records of a batch of the topic under test, with their offsets.
+fn records_of(batch: &Bytes) -> Vec<(RecordId, i64)> {
+    let mut found = Vec::new();
+    for parsed in BatchIter::new(batch).map_while(Result::ok) {
+        let records = RecordIter::of_batch(batch, &parsed, usize::MAX);
+        for record in records.into_iter().flatten().map_while(Result::ok) {
+            let offset = parsed.header.base_offset.0 + i64::from(record.offset_delta);
+            found.extend(record.value.as_deref().and_then(RecordId::of).map(|id| (id, offset)));
+        }
+    }
+    found
 }
 
 /// A finding that the destruction of records can explain.
@@ -159,19 +174,14 @@ impl History {
 
     /// Excuses the loss of the records in `batch`, a batch of the topic under test.
     pub(crate) fn excuse(&mut self, partition: Partition, batch: &Bytes) {
-        for parsed in BatchIter::new(batch).map_while(Result::ok) {
-            let records = RecordIter::of_batch(batch, &parsed, usize::MAX);
-            for record in records.into_iter().flatten().map_while(Result::ok) {
-                let offset = parsed.header.base_offset.0 + i64::from(record.offset_delta);
-                let id = record.value.as_deref().and_then(RecordId::of);
-                self.destroyed.extend(id.map(|id| (id, partition, offset)));
-            }
-        }
+        let records = records_of(batch).into_iter();
+        self.destroyed.extend(records.map(|(id, offset)| (id, partition, offset)));
     }
 
-    /// Allows a gap that begins at `offset`, without excusing the loss of any record.
-    pub(crate) fn allow_gap(&mut self, partition: Partition, offset: i64) {
+    /// Allows a gap where `batch` was, from `offset` on, without excusing the loss of any record.
+    pub(crate) fn allow_gap(&mut self, partition: Partition, offset: i64, batch: &Bytes) {
         self.allowed_gaps.insert((partition, offset));
+        self.unreplicated.extend(records_of(batch).into_iter().map(|(id, _)| id));
     }
 
     /// Excuses the loss of offset commits.
@@ -328,8 +338,11 @@ impl History {
         for (offset, value) in log {
             let Some(id) = RecordId::of(value) else { continue };
             let is_duplicate = !known.insert(id);
+            // a merge keeps what follows a gap that may be committed, so retries come after that
+            let is_late_retry = !forgotten.is_empty() && self.unreplicated.contains(&id);
+            let may_be_late = is_late_retry || forgotten.contains(&id.producer);
             if let Some(before) = last.insert(id.producer, id.number)
-                && (is_duplicate || before >= id.number && !forgotten.contains(&id.producer))
+                && (is_duplicate || before >= id.number && !may_be_late)
             {
                 let what = format!(
                     "{partition}@{offset}: {id:?} is duplicated or out of order, \

@@ -291,7 +291,8 @@ impl Losses {
                 if verdict == Verdict::Excused {
                     excused.push(batch.clone());
                 } else if verdict == Verdict::Unreplicated && *partition.topic == *TOPIC {
-                    env.history.borrow_mut().allow_gap(partition.partition, batch.base);
+                    let mut history = env.history.borrow_mut();
+                    history.allow_gap(partition.partition, batch.base, &batch.bytes);
                 }
                 verdict == Verdict::AtRisk
             });
