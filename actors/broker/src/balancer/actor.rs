@@ -80,10 +80,14 @@ impl BalancerHandles {
         });
         let reports = join_all(reports).await.into_iter().collect();
         let image = self.local.image.load_full();
-        let started_ms = monotonic_ms();
-        let planned = blocking(move || (machine.round(started_ms, &image, &reports), machine));
-        let (round, machine) = planned.await.expect("planning does not panic");
-        let planning_ms = monotonic_ms().saturating_sub(started_ms);
+        let now_ms = monotonic_ms();
+        let planned = blocking(move || {
+            // The wait for a worker thread takes no CPU time, and is long while a disk hangs.
+            let started_ms = monotonic_ms();
+            let round = machine.round(now_ms, &image, &reports);
+            (round, machine, monotonic_ms().saturating_sub(started_ms))
+        });
+        let (round, machine, planning_ms) = planned.await.expect("planning does not panic");
         self.execute(round).await;
         // Planning for a large cluster takes at most a third of one CPU.
         sleep(Duration::from_millis(2 * planning_ms)).await;
