@@ -7,7 +7,7 @@ use futures_util::future::try_join;
 use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
 use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::timeout;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
@@ -193,11 +193,14 @@ pub(crate) fn unclean_election_without_a_majority() -> Scenario {
         driver.boot(&[laggard]).await?;
 
         let [active, second, third] = voters(driver).await?;
+        let metadata = TopicPartition::new("__cluster_metadata", 0);
+        let entries = || driver.disk(active).batches(&metadata).len();
+        let committed = entries();
         let unclean_elections = || driver.env.observer.borrow_mut().unclean_elections();
         for node in [second, third, leader] {
             driver.shut_down(node, Shutdown::Kill).await;
         }
-        sleep(MOMENT).await;
+        until("the election is proposed", || entries() > committed).await?;
         driver.shut_down(active, Shutdown::Kill).await;
         require("no election is committed yet", unclean_elections() == 0)?;
 
