@@ -123,6 +123,10 @@ impl PartitionRef<'_> {
 
     /// Whether `leader` has the committed records of all reported logs, or will merge them.
     fn gets_all_reported(&self, leader: BrokerId) -> bool {
+        // What an absent replica has beyond the log of an ELR member was never committed.
+        if self.has_available_elr() {
+            return self.most_recent_available(&[]).contains(&leader);
+        }
         if !self.needs_merge() {
             return self.most_recent(&self.replicas).contains(&leader);
         }
@@ -139,7 +143,7 @@ impl PartitionRef<'_> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_wire::base::{BrokerId, ProducerId};
+    use ottla_wire::base::{BrokerId, Offset, ProducerId};
     use uuid::Uuid;
 
     use super::super::testing::{cluster, ids, placed};
@@ -158,9 +162,9 @@ mod tests {
             level.record(),
             MetadataRecord::Topic(TopicRecord { name: topic.into(), topic_id: TOPIC }),
             MetadataRecord::Partition(placed(TOPIC, 0, replicas)),
-            allocate_producer_ids(&cluster(2), BrokerId(1)).1,
+            allocate_producer_ids(&cluster(3), BrokerId(1)).1,
         ];
-        decide(&cluster(2), records)
+        decide(&cluster(3), records)
     }
 
     /// Applies `records` as the controller does, and checks that a snapshot keeps the result.
@@ -181,8 +185,12 @@ mod tests {
     }
 
     fn report(image: &MetadataImage, id: i32) -> MetadataImage {
+        report_log(image, id, LogExtent::default())
+    }
+
+    fn report_log(image: &MetadataImage, id: i32, log: LogExtent) -> MetadataImage {
         let [request] = image.report_requests(BrokerId(id)).try_into().unwrap();
-        let reports = [LogReport { request, log: Some(LogExtent::default()) }];
+        let reports = [LogReport { request, log: Some(log) }];
         decide(image, recover_replicas(image, BrokerId(id), Uuid::nil(), &reports))
     }
 
@@ -263,6 +271,19 @@ mod tests {
             PartitionAlteration { topic: TRANSACTION_STATE.into(), partition: 0, operation };
         image = decide(&image, alter_partitions(&image, &[election]).records);
         assert_eq!(assumed_loss(&image), PossibleLoss::Anything);
+    }
+
+    #[test]
+    fn the_uncommitted_tail_of_an_absent_replica_does_not_retire_the_ids() {
+        let mut image = image(TRANSACTION_STATE, &[3, 1, 2]);
+        let record = RegisterBrokerRecord { broker_id: BrokerId(3), ..Default::default() };
+        let crash = LossReport::uniform(LogCondition::Crashed);
+        image = decide(&image, register_with_losses(&image, record, &crash, 1));
+        image = report_log(&image, 1, LogExtent { end: Offset(2), ..LogExtent::default() });
+        image = decide(&image, fence_brokers(&image, &ids(&[1])));
+        image = report(&report(&image, 2), 3);
+        assert_eq!(image.partition(TRANSACTION_STATE, 0).unwrap().leader, BrokerId(3));
+        assert_eq!(assumed_loss(&image), PossibleLoss::Nothing);
     }
 
     #[test]

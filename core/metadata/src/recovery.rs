@@ -244,7 +244,7 @@ impl<'a> PartitionRef<'a> {
     }
 
     /// An ELR member has every committed record, so no absent replica or merge is needed.
-    fn has_available_elr(&self) -> bool {
+    pub(super) fn has_available_elr(&self) -> bool {
         self.elr().iter().any(|id| self.is_available(*id))
     }
 
