@@ -54,6 +54,13 @@ struct Owed {
     is_due: bool,
 }
 
+/// The absent brokers for which the beginning or the end of a wait has been logged.
+#[derive(Default)]
+struct LoggedWaits {
+    begun: BTreeSet<BrokerId>,
+    abandoned: BTreeSet<BrokerId>,
+}
+
 impl Owed {
     fn by(broker: BrokerId, image: Arc<MetadataImage>) -> Self {
         let (requests, bounds) = (image.report_requests(broker), image.bound_requests(broker));
@@ -102,7 +109,7 @@ impl LogReporter {
 
     /// Reports until the newest image needs nothing more from this broker.
     async fn run(self) {
-        let mut logged = BTreeSet::new();
+        let mut logged = LoggedWaits::default();
         let mut owed = Owed::by(self.broker, self.image.load_full());
         loop {
             // Most rounds only wait for an absent replica, and must not scan the partitions.
@@ -135,15 +142,22 @@ impl LogReporter {
     }
 
     /// Whether to hold back a report that would end a recovery without the replica `absent`.
-    fn waits_for(&self, absent: Option<AbsentReplica>, logged: &mut BTreeSet<BrokerId>) -> bool {
+    fn waits_for(&self, absent: Option<AbsentReplica>, logged: &mut LoggedWaits) -> bool {
         let Some(AbsentReplica { was_complete, broker }) = absent else { return false };
         let limit_ms = if was_complete { self.max_lag_ms.max(GRACE_MS) } else { GRACE_MS };
         let waited_ms = self.waited_ms();
-        if (GRACE_MS..limit_ms).contains(&waited_ms) && logged.insert(broker) {
+        if (GRACE_MS..limit_ms).contains(&waited_ms) && logged.begun.insert(broker) {
             tracing::warn!(
                 broker = broker.0,
                 limit_ms,
                 "replica recovery is waiting for a broker that went down together with this one"
+            );
+        }
+        if was_complete && waited_ms >= limit_ms && logged.abandoned.insert(broker) {
+            tracing::warn!(
+                broker = broker.0,
+                "replica recovery goes on without a broker that was in sync: no record is lost, \
+                 unless this broker's segment files were changed after its crash"
             );
         }
         waited_ms < limit_ms
