@@ -104,6 +104,12 @@ fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
 
 #[test]
 #[ignore = "gate"]
+fn damage_in_records_that_the_other_replicas_have_compacted_is_repaired() {
+    compaction::damage_in_records_that_the_others_have_compacted().assert_holds();
+}
+
+#[test]
+#[ignore = "gate"]
 fn an_unclean_election_that_is_committed_during_a_start_is_reported() {
     startup::unclean_election_without_a_majority().assert_holds();
 }

@@ -1,7 +1,10 @@
 //! Replicas that miss what the others compact.
 
+use std::time::Duration;
+
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::TopicPartition;
+use ottla_wire::record::BatchHeader;
 use tokio::time::{Instant, sleep};
 
 use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
@@ -82,6 +85,34 @@ pub(crate) fn unclean_election_after_compaction() -> Scenario {
         let has_value = |node| driver.has_batch(node, &partition(), first);
         until("all replicas have the first value", || has_value(leader) && has_value(follower))
             .await
+    })
+    .with_workload(Workload::Compaction)
+    .with_separate_quorum()
+}
+
+/// A replica returns with damage in records that the others have compacted. Their next batch has a
+/// leader epoch that it does not know yet.
+pub(crate) fn damage_in_records_that_the_others_have_compacted() -> Scenario {
+    /// Longer than a repair waits for records that no replica has.
+    const SLOW_START: Duration = Duration::from_secs(5);
+    Scenario::new(3, async |driver| {
+        let damaged = write(driver, Content::Value(KEY)).await?;
+        let last = write(driver, Content::Value(KEY)).await?;
+        let [node, others @ ..] = driver.replicas(&partition());
+        driver.fence(node, Shutdown::Kill).await?;
+        require("the replica has both batches", driver.has_batch(node, &partition(), damaged))?;
+        write(driver, Content::Value(KEY)).await?;
+        for other in others {
+            await_removal(driver, other, last).await?;
+        }
+
+        let disk = driver.disk(node);
+        let file = disk.segment_files(&partition()).remove(0);
+        disk.flip(&file.path, BatchHeader::SIZE as u64 * 8).map_err(text)?;
+        driver.block(node, &driver.env.topology.voters, SLOW_START);
+        // the first attempt at a repair is planned before the replica can catch up
+        driver.block(node, &others, SLOW_START * 2);
+        driver.boot(&[node]).await
     })
     .with_workload(Workload::Compaction)
     .with_separate_quorum()

@@ -82,10 +82,13 @@ pub(super) async fn attempt(
         handles.storage.damaged().remove(&partition, damaged.dir);
         return Outcome::Waiting(Wait::Log);
     };
+    // Outside the ISR, the log may lack the leader epochs by which fetched batches are recognised,
+    // and its damage may be in a tail that it will truncate. The plan must not be older than this.
+    let is_in_sync = sources.is_this_replica_in_sync();
     let log = LogAddress { partition: partition.clone(), storage };
     let mut repair = Repair { handles: &handles, log: &log, sources, misfit_end: None };
     let Some(plan) = repair.plan().await else { return Outcome::Waiting(Wait::Log) };
-    let is_overdue = damaged.found_ms + ABANDON_AFTER_MS <= monotonic_ms();
+    let may_abandon = is_in_sync && damaged.found_ms + ABANDON_AFTER_MS <= monotonic_ms();
     let mut wait = Wait::Records;
     for damage in plan.damage() {
         if Some(damage.offsets.start) < repair.misfit_end {
@@ -106,7 +109,7 @@ pub(super) async fn attempt(
                 }
             }
             Answer::Unknown(broker) => wait = Wait::Replica(broker),
-            _ if !is_overdue || !damage.awaits_repair || !damaged.damage.contains(damage) => {}
+            _ if !may_abandon || !damage.awaits_repair || !damaged.damage.contains(damage) => {}
             Answer::Lacking => {
                 let Damage { offsets, cause, .. } = damage;
                 tracing::error!(

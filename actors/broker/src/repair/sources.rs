@@ -88,6 +88,10 @@ impl<'a> Sources<'a> {
         self.is_deleted_on_leader
     }
 
+    pub(super) fn is_this_replica_in_sync(&self) -> bool {
+        self.state().is_some_and(|state| state.isr.contains(&self.handles.broker_id))
+    }
+
     fn state(&self) -> Option<PartitionImage> {
         self.handles
             .image
