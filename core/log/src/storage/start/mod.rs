@@ -117,7 +117,7 @@ pub struct DirInventory {
     /// The former replicas of which a power loss has left neither a segment nor a topic id. They
     /// are not in `partitions`.
     pub remnants: Vec<TopicPartition>,
-    /// The recovery points in the directory's checkpoint.
+    /// The recovery points in the directory's checkpoint, except those that may be a deleted log's.
     pub checkpointed: BTreeMap<TopicPartition, Offset>,
     /// An existing log directory one level above or below, if this one is new.
     pub nearby_log_dir: Option<PathBuf>,
