@@ -12,7 +12,9 @@ use crate::check::losses::Loss;
 use crate::fault::Scope;
 use crate::machine::Shutdown;
 use crate::run_config::RunConfig;
-use crate::scenarios::losses::{Damage, election_by_log_ends, last_leader_loses, lost_pages};
+use crate::scenarios::losses::{
+    Damage, cut_after_crash, election_by_log_ends, last_leader_loses, lost_pages,
+};
 use crate::scenarios::{Scenario, compaction, failover, first_seed, queues, single, transactions};
 
 /// The number of seeds within which random faults must expose a bug.
@@ -46,6 +48,8 @@ fn scenario(bug: Bug) -> Option<(Scenario, &'static str)> {
         Bug::EmptyDiskLeader | Bug::RecreatedLogLeads => {
             (last_leader_loses(Damage::PartitionDir), INCOMPLETE)
         }
+        Bug::CutLogTrusted => (cut_after_crash(), INCOMPLETE),
+        Bug::RecoveryPointInherited => (single::kill_during_recreation(), "is missing 1 partition"),
         Bug::LaggardLeads => (election_by_log_ends(), INCOMPLETE),
         // a cluster would repair the hole
         Bug::HoleStaysInLog => (lost_pages(1), "cannot read the logs"),
@@ -67,7 +71,7 @@ fn options(bug: Bug) -> Options {
     let (machines, faults): (u8, &[Fault]) = match bug {
         Bug::ReadTruncatesLog => (1, &[Fault::Rot]),
         Bug::GapEndsLog => (1, &[Fault::Gap]),
-        Bug::RecoveryTruncatesTooMuch => (1, &[Fault::Kill]),
+        Bug::RecoveryTruncatesTooMuch | Bug::RecoveryPointInherited => (1, &[Fault::Kill]),
         Bug::ProducerStateLost => (1, &[Fault::Silence, Fault::Restart]),
         Bug::AckBeforeFsync | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
         Bug::CancelledTimer
@@ -83,7 +87,7 @@ fn options(bug: Bug) -> Options {
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
         Bug::ResumesBelowExpired => (3, &[Fault::RestoreNode]),
         Bug::HoleStaysInLog | Bug::LogsNotMerged => (3, &[Fault::PowerAll]),
-        Bug::MissingSegmentIgnored => (3, &[Fault::LoseSegments]),
+        Bug::MissingSegmentIgnored | Bug::CutLogTrusted => (3, &[Fault::LoseSegments]),
         Bug::PowerLossTakenForRestore => (3, &[Fault::TwoElections]),
         Bug::KillRetiresProducerIds => (3, &[Fault::KillAll]),
         Bug::WaitsForStaleReplica => (3, &[]),

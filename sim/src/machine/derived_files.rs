@@ -11,7 +11,7 @@ use super::Machine;
 use crate::disk::{ROOT, SimDisk};
 
 /// The ends of the names of these files, and the size of one entry in them.
-const KINDS: [(&str, usize); 13] = [
+const KINDS: [(&str, usize); 15] = [
     (".index", 8),
     (".timeindex", 12),
     (".txnindex", 34),
@@ -25,6 +25,8 @@ const KINDS: [(&str, usize); 13] = [
     ("cleaner-offset-checkpoint", 1),
     ("ottla.log-start-offsets", 1),
     ("ottla.delete-horizons", 1),
+    ("ottla.log-end-offsets", 1),
+    ("ottla.topic-ids", 1),
 ];
 /// The number of kinds, at the start of that list, of which each segment may have a file.
 const SEGMENT_KINDS: usize = 4;

@@ -200,8 +200,9 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Turns the kill of `node` into a power loss, or into a remount for [`Loss::Tail`]. It takes
-    /// just those batches at `offsets` that were not fsynced. Returns whether there were any.
+    /// Turns the kill of `node` into a power loss, into a remount for [`Loss::Tail`], or into a
+    /// change of its segments for [`Loss::Files`]. It takes just those batches at `offsets` that
+    /// were not fsynced. Returns whether there were any.
     pub(super) async fn lose_unsynced(
         &self,
         node: HostId,
@@ -217,7 +218,8 @@ impl<'a> Driver<'a> {
         machine.change_files(loss, |disk| erase(disk, partition, &lost))?;
         match loss {
             Loss::Tail => machine.remount(),
-            _ => machine.reboot(),
+            Loss::Power => machine.reboot(),
+            Loss::Files => {}
         }
         Ok(!lost.is_empty())
     }

@@ -56,6 +56,32 @@ pub(crate) fn election_by_log_ends() -> Scenario {
     .with_separate_quorum()
 }
 
+/// The whole ISR crashes, and the leader's segment is cut between two batches, above all of its
+/// checkpoints. The other member returns only when no recovery would still wait for it.
+pub(crate) fn cut_after_crash() -> Scenario {
+    /// Longer than `replica.lag.time.max.ms`.
+    const OUTAGE: Duration = Duration::from_secs(35);
+    Scenario::new(3, async |driver| {
+        driver.write().await?;
+        let [leader, complete, laggard] = driver.replicas(&driver.partition);
+        driver.fence(laggard, Shutdown::Clean).await?;
+        let offset = driver.write().await?;
+        for node in [complete, leader] {
+            driver.shut_down(node, Shutdown::Kill).await;
+        }
+        until("both are fenced", || !driver.is_alive(complete) && !driver.is_alive(leader)).await?;
+        let checkpoint = driver.checkpoint(leader, "replication-offset-checkpoint");
+        require("the last record is not checkpointed", checkpoint <= Some(offset))?;
+        let is_lost =
+            driver.lose_unsynced(leader, Loss::Files, &driver.partition, offset..).await?;
+        require("the last record is not fsynced", is_lost)?;
+        driver.boot(&[leader, laggard]).await?;
+        sleep(OUTAGE).await;
+        driver.boot(&[complete]).await
+    })
+    .with_separate_quorum()
+}
+
 /// Takes a node down, and makes it lose at least the records from `offset` on.
 async fn inflict(driver: &Driver<'_>, node: HostId, damage: Damage, offset: i64) -> Step {
     match damage {

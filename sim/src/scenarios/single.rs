@@ -1,10 +1,12 @@
 //! The storage of a single broker.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use ottla_client::admin::{ConfigChange, ResourceKind};
-use ottla_wire::base::Offset;
+use ottla_client::NewRecord;
+use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
+use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::sleep;
 
 use super::driver::{Driver, MOMENT, text, until};
@@ -81,6 +83,46 @@ pub(crate) fn log_slightly_over_retention() -> Scenario {
         Ok(())
     })
     .with_settings(|config| config.retention.is_some())
+}
+
+/// The broker is killed when a deleted topic has been created again, but has no log yet.
+pub(crate) fn kill_during_recreation() -> Scenario {
+    const NAME: &str = "recreated";
+    Scenario::new(1, async |driver| {
+        let create = async || {
+            let topics = [NewTopic::new(NAME, 1)];
+            driver.cluster.admin()?.create_topics(&topics, false).await.map_err(text)
+        };
+        // only a broker with one usable directory assigns it to a partition that has no log yet
+        driver.shut_down(BROKER, Shutdown::Clean).await;
+        let disk = driver.disk(BROKER);
+        let is_spare = |name: &&str| !disk.has_metadata(&Path::new(ROOT).join(name));
+        disk.set_broken(["a", "b"].into_iter().find(is_spare));
+        driver.boot(&[BROKER]).await?;
+        create().await?;
+        driver.produce(NewRecord::new(NAME, "old")).await?;
+        // a clean shutdown checkpoints the recovery point
+        driver.shut_down(BROKER, Shutdown::Clean).await;
+        driver.boot(&[BROKER]).await?;
+        driver.cluster.admin()?.delete_topics(&[NAME]).await.map_err(text)?;
+        let has_log = || driver.disk(BROKER).log_dirs(&TopicPartition::new(NAME, 0)).count() > 0;
+        until("the log is deleted", || !has_log()).await?;
+        let clock = driver.cluster.hold(BROKER).await.clock.clone();
+        driver.env.world.slow_work(&clock, 20);
+        let exists = until("the topic exists", || driver.image().topic(NAME).is_some());
+        tokio::select! {
+            biased;
+            result = exists => result?,
+            _ = create() => return Err(Stop::Missed("the creation is still under way")),
+        }
+        driver.shut_down(BROKER, Shutdown::Kill).await;
+        driver.env.world.slow_work(&clock, 1);
+        driver.disk(BROKER).set_broken(None);
+        require("the new topic has no log", !has_log())?;
+        driver.boot(&[BROKER]).await
+    })
+    .configured_for(Fault::BrokenDisk)
+    .with_settings(|config| config.retention.is_none() && config.checkpoint_ms > 10_000)
 }
 
 /// One request commits the offsets of several partitions.

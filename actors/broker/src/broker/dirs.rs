@@ -233,6 +233,9 @@ fn open_blocking(
         match opened.map_err(|error| with_space(&**disk, path, error)) {
             Ok(mut dir) => {
                 dir.enable_space_guard(free_space_rules(settings));
+                if settings.quorum.is_some() {
+                    dir.enable_log_ends();
+                }
                 dirs.push(dir);
             }
             Err(error @ (StorageError::Locked { .. } | StorageError::WrongOwner { .. })) => {

@@ -156,8 +156,8 @@ impl LogReporter {
         if was_complete && waited_ms >= limit_ms && logged.abandoned.insert(broker) {
             tracing::warn!(
                 broker = broker.0,
-                "replica recovery goes on without a broker that was in sync: no record is lost, \
-                 unless this broker's segment files were changed after its crash"
+                "replica recovery goes on without a broker that was in sync, because this \
+                 broker's logs show no sign of a loss"
             );
         }
         waited_ms < limit_ms

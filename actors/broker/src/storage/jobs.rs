@@ -281,6 +281,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     if !exists {
         log_dir.clear_stale_checkpoints(&spec.partition)?;
     }
+    log_dir.record_topic_id(&spec.partition, spec.topic_id);
     let mut state = log_dir.state_of(&spec.partition);
     // The clean-shutdown marker applies only to the first open of a log in this process. After
     // that, the log can be trusted only up to its last checkpoint.
@@ -300,6 +301,7 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     } else {
         PartitionLog::create(&open, spec.rules.clone())?
     };
+    log.track_end_in(log_dir);
     if log.log().lost_tail_start().is_some() {
         // Above the recovery point, the next recovery would end the log at the skipped offsets.
         log_dir.checkpoint_recovery_point(&spec.partition, log.log().recovery_point())?;

@@ -5,6 +5,7 @@ mod boot_id;
 #[cfg_attr(all(target_os = "linux", not(ottla_posix)), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), ottla_posix), path = "posix.rs")]
 mod imp;
+mod mapped;
 
 pub(crate) use boot_id::boot_id;
 pub(crate) use imp::{
@@ -12,3 +13,4 @@ pub(crate) use imp::{
     no_read_ahead, read_direct, reserve, skip_access_times, sync_file_system, syncs_file_system,
     thread_sleeps, will_need, write_back,
 };
+pub(crate) use mapped::Mapping;

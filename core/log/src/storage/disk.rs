@@ -174,6 +174,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     }
 }
 
+/// A range of a file that is mapped into memory, as little-endian words of 8 bytes.
+pub trait MappedWords: Send + Sync + fmt::Debug {
+    /// Stores a word in the page cache, where it survives a crash of the process.
+    fn store(&self, index: usize, value: u64);
+}
+
 /// An open file. Reads and writes are positional, so threads can share one handle.
 pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Reads until `buf` is full or the file ends; returns the bytes read.
@@ -234,6 +240,14 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
 
     /// Drops the file's clean pages from the page cache.
     fn evict(&self) {}
+
+    /// Maps a range that has been written and is never truncated. `position` is a multiple of 8.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be mapped.
+    fn map_words(&self, _position: u64, _len: usize) -> io::Result<Arc<dyn MappedWords>> {
+        Err(io::Error::from(io::ErrorKind::Unsupported))
+    }
 
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {

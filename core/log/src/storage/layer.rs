@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
+use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, MappedWords, OpenMode};
 
 /// A call to a disk.
 #[derive(Clone, Copy, Debug)]
@@ -300,5 +300,9 @@ impl<T: DiskLayer> DiskFile for LayerFile<T> {
 
     fn will_need(&self, position: u64, len: u64) {
         self.file.will_need(position, len);
+    }
+
+    fn map_words(&self, position: u64, len: usize) -> io::Result<Arc<dyn MappedWords>> {
+        self.file.map_words(position, len)
     }
 }

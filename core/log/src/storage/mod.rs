@@ -12,9 +12,11 @@
 //!   ottla.directories                       the path of each log directory at the last start
 //!   ottla.generation                        recognises a rollback, if the metadata is elsewhere
 //!   ottla.incarnation                       the registered process that last used it (clusters)
+//!   ottla.log-end-offsets                   where each log ended, to recognise a cut (clusters)
 //!   ottla.log-start-offsets                 a copy of their checkpoint, to recognise corruption
 //!   ottla.reserve                           space released for broker writes on a full disk
 //!   ottla.scrub-position                    where the scrubber continues after a restart
+//!   ottla.topic-ids                         the topic that each recovery point belongs to
 //!   ottla.unconfirmed                       partitions whose checkpointed high watermark may lag
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset
 //!   log-start-offset-checkpoint             each partition's log start offset
@@ -64,6 +66,7 @@ mod layer;
 mod links;
 mod lock_file;
 mod log;
+mod log_ends;
 mod metadata;
 pub mod names;
 mod partition_log;
@@ -89,7 +92,7 @@ pub use dir::{
     read_partition_metadata, read_topic_id_mark, write_atomically, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
-pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
+pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, MappedWords, OpenMode};
 pub use error::{Problem, StorageError};
 pub use error_class::ErrorClass;
 pub use expired::Expired;

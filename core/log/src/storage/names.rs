@@ -232,17 +232,7 @@ pub(crate) fn has_future_dir(partition: &TopicPartition) -> bool {
 /// Parses the partition from a `future_dir` name.
 #[must_use]
 pub fn partition_of_future(name: &str) -> Option<TopicPartition> {
-    partition_of_unique(name, FUTURE_DIR)
-}
-
-/// Parses the partition from a [`delete_dir`] name.
-#[must_use]
-pub(crate) fn partition_of_deleted(name: &str) -> Option<TopicPartition> {
-    partition_of_unique(name, DELETE_DIR)
-}
-
-fn partition_of_unique(name: &str, ending: &str) -> Option<TopicPartition> {
-    let (partition, _) = name.strip_suffix(ending)?.rsplit_once('.')?;
+    let (partition, _) = name.strip_suffix(FUTURE_DIR)?.rsplit_once('.')?;
     match classify_dir(partition) {
         DirKind::Partition(partition) => Some(partition),
         _ => None,

@@ -17,7 +17,9 @@ use rustix::io::Errno;
 
 use super::names::METADATA_LOG_DIR;
 use super::shortage::retry_on_shortage;
-use super::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, links, lock_file};
+use super::{
+    DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, MappedWords, OpenMode, links, lock_file,
+};
 use crate::os;
 
 /// The maximum number of slices passed to one `pwritev`.
@@ -328,6 +330,16 @@ impl DiskFile for RealFile {
 
     fn will_need(&self, position: u64, len: u64) {
         os::will_need(&self.0, position, len);
+    }
+
+    fn map_words(&self, position: u64, len: usize) -> io::Result<Arc<dyn MappedWords>> {
+        Ok(Arc::new(os::Mapping::new(&self.0, position, len)?))
+    }
+}
+
+impl MappedWords for os::Mapping {
+    fn store(&self, index: usize, value: u64) {
+        self.store(index, value);
     }
 }
 

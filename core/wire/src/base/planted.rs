@@ -141,11 +141,15 @@ pub enum Bug {
     QuotaGoesToFastest,
     /// The row of DescribeGroups in the handler table lacks the right that is checked on topics.
     RowLacksRight,
+    /// A log that was cut between two batches after a crash counts as complete.
+    CutLogTrusted,
+    /// The recovery point of a deleted log is taken for that of a later topic with the same name.
+    RecoveryPointInherited,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 67] = [
+    pub const ALL: [Self; 69] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -213,6 +217,8 @@ impl Bug {
         Self::SettingParsedTwice,
         Self::QuotaGoesToFastest,
         Self::RowLacksRight,
+        Self::CutLogTrusted,
+        Self::RecoveryPointInherited,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -3,11 +3,12 @@
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 
 use rustix::io::Errno;
 
 use super::{BAD_SECTOR, CrashDisk, Fault};
-use crate::storage::disk::DiskFile;
+use crate::storage::disk::{DiskFile, MappedWords};
 
 /// An open file.
 pub(super) struct CrashFile {
@@ -76,5 +77,27 @@ impl DiskFile for CrashFile {
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+
+    fn map_words(&self, position: u64, _len: usize) -> io::Result<Arc<dyn MappedWords>> {
+        let file = Self { disk: self.disk.clone(), inode: self.inode };
+        Ok(Arc::new(CrashMapping { file, position }))
+    }
+}
+
+/// A mapped range. A store is not a call, so no fault can be injected at it.
+#[derive(Debug)]
+struct CrashMapping {
+    file: CrashFile,
+    position: u64,
+}
+
+impl MappedWords for CrashMapping {
+    fn store(&self, index: usize, value: u64) {
+        let mut state = self.file.disk.state.lock();
+        if !state.dead {
+            let position = self.position + (index * size_of::<u64>()) as u64;
+            drop(state.tree.write(self.file.inode, position, value.to_le_bytes().into()));
+        }
     }
 }

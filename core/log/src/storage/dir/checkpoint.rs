@@ -8,12 +8,12 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::path::{Path, PathBuf};
 
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{Offset, TopicId, TopicPartition};
 
-use super::layout;
+use super::{base64_uuid, layout, parse_base64_uuid};
 use crate::storage::{Disk, StorageError};
 
 /// The largest checkpoint file that is read: well over 200,000 partitions.
@@ -22,6 +22,13 @@ const MAX_FILE: usize = 64 << 20;
 /// A second copy of the log start offsets. Kafka's format has no checksum, and an offset that is
 /// too high would make every replica delete records.
 const LOG_START_COPY: &str = "ottla.log-start-offsets";
+
+/// The topic that each recovery point belongs to, in the same format. Kafka's file has only its
+/// name, which a later topic may have taken by the time of a crash.
+const TOPIC_IDS: &str = "ottla.topic-ids";
+
+/// The contents of `ottla.topic-ids`.
+pub(in crate::storage) type TopicIds = BTreeMap<TopicPartition, TopicId>;
 
 /// Identifies a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +142,20 @@ fn read_file(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
+    read_entries(disk, path, |text| text.parse().ok().filter(|offset| *offset >= 0).map(Offset))
+}
+
+/// Reads the topic id of each log that has a recovery point. Kafka and earlier releases record
+/// none, and a file that cannot be read counts as empty too.
+pub(in crate::storage) fn read_topic_ids(disk: &dyn Disk, dir: &Path) -> TopicIds {
+    read_entries(disk, &dir.join(TOPIC_IDS), parse_base64_uuid).unwrap_or_default()
+}
+
+fn read_entries<T>(
+    disk: &dyn Disk,
+    path: &Path,
+    parse: fn(&str) -> Option<T>,
+) -> Result<BTreeMap<TopicPartition, T>, StorageError> {
     let lines = layout::read_lines(disk, path, MAX_FILE)?;
     let mut entries = BTreeMap::new();
     for (line, text) in layout::checkpoint_entries(path, &lines)? {
@@ -144,17 +165,13 @@ fn read_file(
             expected: "topic, partition and offset",
         };
         let mut fields = text.split_ascii_whitespace();
-        let (Some(topic), Some(partition), Some(offset), None) =
+        let (Some(topic), Some(partition), Some(value), None) =
             (fields.next(), fields.next(), fields.next(), fields.next())
         else {
             return Err(malformed());
         };
         let partition = partition.parse().map_err(|_| malformed())?;
-        let offset: i64 = offset.parse().map_err(|_| malformed())?;
-        if offset < 0 {
-            return Err(malformed());
-        }
-        entries.insert(TopicPartition::new(topic, partition), Offset(offset));
+        entries.insert(TopicPartition::new(topic, partition), parse(value).ok_or_else(malformed)?);
     }
     Ok(entries)
 }
@@ -165,14 +182,30 @@ pub(super) fn write(
     which: Checkpoint,
     entries: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), StorageError> {
-    let mut text = format!("0\n{}\n", entries.len());
-    for (partition, offset) in entries {
-        // writing to a String cannot fail
-        let _ = writeln!(text, "{} {} {offset}", partition.topic, partition.partition);
-    }
+    let text = encode(entries.iter());
     if which == Checkpoint::LogStart {
         layout::write_atomically(disk, &dir.join(LOG_START_COPY), text.as_bytes())?;
     }
     let path: PathBuf = dir.join(which.file_name());
     layout::write_atomically(disk, &path, text.as_bytes())
+}
+
+pub(super) fn write_topic_ids(
+    disk: &dyn Disk,
+    dir: &Path,
+    ids: &TopicIds,
+) -> Result<(), StorageError> {
+    let text = encode(ids.iter().map(|(partition, id)| (partition, base64_uuid(*id))));
+    layout::write_atomically(disk, &dir.join(TOPIC_IDS), text.as_bytes())
+}
+
+fn encode<'a>(
+    entries: impl ExactSizeIterator<Item = (&'a TopicPartition, impl Display)>,
+) -> String {
+    let mut text = format!("0\n{}\n", entries.len());
+    for (partition, value) in entries {
+        // writing to a String cannot fail
+        let _ = writeln!(text, "{} {} {value}", partition.topic, partition.partition);
+    }
+    text
 }

@@ -485,3 +485,32 @@ fn records_that_survive_a_power_loss_keep_their_topic_id() {
         }
     }
 }
+
+#[test]
+fn no_crash_pairs_a_recovery_point_with_another_topics_id() {
+    let (path, partition) = (Path::new("/data"), TopicPartition::new("t", 0));
+    // The number of a topic is both its id and its recovery point.
+    let replace_topic = |dir: &LogDir, number: u8| {
+        dir.clear_stale_checkpoints(&partition)?;
+        dir.record_topic_id(&partition, Uuid::from_u128(number.into()));
+        dir.update_checkpoint(Checkpoint::RecoveryPoint, &partition, Some(Offset(number.into())));
+        dir.write_checkpoints()
+    };
+    for call in 0.. {
+        let disk = CrashDisk::new();
+        let dir = LogDir::open(Arc::new(disk.clone()), path, &owner(), Uuid::max(), Tick::at(1));
+        let dir = dir.unwrap();
+        disk.fault_at(disk.calls() + call, Fault::PowerLoss);
+        let is_done = (1..=2).try_for_each(|number| replace_topic(&dir, number)).is_ok();
+        let disk = disk.restart(Survival::Random(call));
+        let points = read_checkpoint(&disk, path, Checkpoint::RecoveryPoint).unwrap();
+        if let Some(point) = points.get(&partition) {
+            let id = read_topic_ids(&disk, path).remove(&partition);
+            assert_eq!(id, Some(Uuid::from_u128(point.0.try_into().unwrap())), "call {call}");
+        }
+        if is_done {
+            assert_eq!(points.get(&partition), Some(&Offset(2)));
+            break;
+        }
+    }
+}

@@ -4,6 +4,7 @@ mod boot;
 mod case;
 mod checkpoint;
 mod cleaner;
+mod ends;
 mod epochs;
 mod evidence;
 mod generation;
@@ -27,7 +28,8 @@ use std::sync::{Arc, OnceLock};
 pub(super) use boot::BootRecord;
 use case::NameOwners;
 pub use checkpoint::Checkpoint;
-pub(super) use checkpoint::read as read_checkpoint;
+use checkpoint::TopicIds;
+pub(super) use checkpoint::{read as read_checkpoint, read_topic_ids};
 pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
@@ -39,7 +41,7 @@ pub use layout::{
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
-use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
+use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicId, TopicPartition};
 use parking_lot::Mutex;
 pub use restore::RestoreTarget;
 pub(super) use restore::check_not_restoring;
@@ -52,6 +54,7 @@ use uuid::Uuid;
 
 use super::disk::DirLock;
 use super::error::exists;
+use super::log_ends::LogEnds;
 use super::names::{self, DirKind};
 use super::{
     DeleteJob, DirHealth, Disk, FreeSpaceConfig, Log, LogEnv, LogState, RecoveryProgress,
@@ -84,6 +87,7 @@ pub struct LogDir {
     /// The incarnation id of this process, once it has registered with a cluster.
     incarnation: OnceLock<Uuid>,
     generation: Option<Generation>,
+    log_ends: Option<Mutex<LogEnds>>,
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
@@ -115,6 +119,9 @@ struct Checkpoints {
     stored_recovery_points: BTreeMap<TopicPartition, Offset>,
     /// Deleted logs that still appear in the files on disk.
     deleted: HashSet<TopicPartition>,
+    /// The topic of each log. A deleted log keeps its entry while the files list it.
+    topic_ids: TopicIds,
+    has_new_topic_ids: bool,
 }
 
 impl Checkpoints {
@@ -137,6 +144,8 @@ impl Checkpoints {
                 *changed = checkpoint::reconcile_log_starts(disk, dir, entries, is_copy_current);
             }
         }
+        this.topic_ids = read_topic_ids(disk, dir);
+        this.topic_ids.retain(|partition, _| this.stored_recovery_points.contains_key(partition));
         let named = this.entries.iter().flat_map(BTreeMap::keys);
         this.deleted = named.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
         Ok(this)
@@ -169,6 +178,14 @@ impl Checkpoints {
             self.set(which, partition, None);
         }
         self.deleted.insert(partition.clone());
+    }
+
+    /// Records that the files no longer list these deleted logs.
+    fn on_unlisted(&mut self, logs: &HashSet<TopicPartition>) {
+        for partition in logs {
+            self.deleted.remove(partition);
+            self.topic_ids.remove(partition);
+        }
     }
 
     /// The deleted logs that will be absent from the next checkpoint files written.
@@ -237,6 +254,7 @@ impl LogDir {
             unrecorded_boot_id: Mutex::new((!is_boot_recorded).then_some(boot_id)),
             incarnation: OnceLock::new(),
             generation,
+            log_ends: None,
             name_owners: NameOwners::probe(&*disk, path, &partitions)?,
             env: LogEnv { disk, health },
             path: path.to_owned(),
@@ -433,6 +451,14 @@ impl LogDir {
         );
     }
 
+    /// Records the topic of a log that is being opened, for the next write of the recovery points.
+    pub fn record_topic_id(&self, partition: &TopicPartition, id: TopicId) {
+        let mut checkpoints = self.checkpoints.lock();
+        if checkpoints.topic_ids.insert(partition.clone(), id) != Some(id) {
+            checkpoints.has_new_topic_ids = true;
+        }
+    }
+
     /// Writes the checkpoint files that have changed. Blocks on fsync, so call it from a thread
     /// that may block.
     pub fn write_checkpoints(&self) -> Result<(), StorageError> {
@@ -447,7 +473,7 @@ impl LogDir {
         if has_changed {
             self.advance_generation()?;
         }
-        self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
+        self.checkpoints.lock().on_unlisted(&settled);
         if self.unopened.lock().is_empty() {
             self.record_boot().map_err(|error| self.env.health.handle_error(error))?;
         }
@@ -456,15 +482,22 @@ impl LogDir {
 
     /// Writes one checkpoint file if it has changed. The caller must hold `writing`.
     fn write_if_changed(&self, which: Checkpoint) -> Result<(), StorageError> {
-        let mut entries = {
+        let entries = {
             let mut checkpoints = self.checkpoints.lock();
             let flag = checkpoints.changed.get_mut(which.index());
-            if !flag.is_some_and(std::mem::take) {
-                return Ok(());
-            }
-            checkpoints.entries.get(which.index()).cloned().unwrap_or_default()
+            let is_changed = flag.is_some_and(std::mem::take);
+            checkpoints.entries.get(which.index()).filter(|_| is_changed).cloned()
         };
-        checkpoint::write(&*self.env.disk, &self.path, which, &entries).map_err(|error| {
+        // The topic ids are copied after the recovery points and written before them, so that the
+        // files never give a log's entry to an earlier topic.
+        let named =
+            if which == Checkpoint::RecoveryPoint { self.write_topic_ids() } else { Ok(()) };
+        let Some(mut entries) = entries else {
+            return named.map_err(|error| self.env.health.handle_error(error));
+        };
+        let written =
+            named.and_then(|()| checkpoint::write(&*self.env.disk, &self.path, which, &entries));
+        written.map_err(|error| {
             // Mark the file dirty again so that the next call retries it.
             if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
                 *flag = true;
@@ -476,6 +509,19 @@ impl LogDir {
             std::mem::swap(&mut self.checkpoints.lock().stored_recovery_points, &mut entries);
         }
         Ok(())
+    }
+
+    /// Writes the topic ids if there are new ones. The caller must hold `writing`.
+    fn write_topic_ids(&self) -> Result<(), StorageError> {
+        let ids = {
+            let mut checkpoints = self.checkpoints.lock();
+            if !std::mem::take(&mut checkpoints.has_new_topic_ids) {
+                return Ok(());
+            }
+            checkpoints.topic_ids.clone()
+        };
+        let written = checkpoint::write_topic_ids(&*self.env.disk, &self.path, &ids);
+        written.inspect_err(|_| self.checkpoints.lock().has_new_topic_ids = true)
     }
 
     /// Makes the recorded log start offsets durable, so that no crash brings deleted records back.
@@ -665,6 +711,9 @@ impl LogDir {
         self.unopened.lock().remove(partition);
         self.confirmed.lock().remove(partition);
         self.checkpoints.lock().forget(partition);
+        if let Some(ends) = &self.log_ends {
+            ends.lock().release(partition);
+        }
         let from = self.partition_dir(partition);
         let to = self.path.join(name);
         let renamed = self.env.disk.rename(&from, &to);

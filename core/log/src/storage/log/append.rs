@@ -67,6 +67,7 @@ impl Log {
         self.poison(written)?;
         self.env.health.record_written(size);
         self.next_offset = last.plus(1);
+        self.record_end(self.next_offset);
         self.lost_from = None;
         self.appended_ms = Some(now.monotonic_ms);
         self.flush.appended(first, last);

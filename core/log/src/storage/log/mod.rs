@@ -69,6 +69,7 @@ pub(crate) use txn_checksums::TxnChecksums;
 pub use write_back::WriteBackJob;
 
 use super::index::LogLocation;
+use super::log_ends::EndSlot;
 use super::segment::Segment;
 use super::{DirHealth, Disk, LogConfig, StorageError};
 
@@ -136,6 +137,8 @@ pub struct Log {
     /// If the log's newest records were lost and the log end offset was moved past their offsets,
     /// the offset at which the surviving records end. Any append or truncation clears it.
     lost_from: Option<Offset>,
+    /// Where the log end offset is recorded for the start after a crash.
+    end_slot: Option<EndSlot>,
     /// Whether the manifest has to be written again.
     is_manifest_behind: bool,
     /// The CRC of the file with the checksums of the transaction indexes, if there is one.
@@ -198,6 +201,7 @@ impl Log {
             log_start: first,
             next_offset,
             lost_from: None,
+            end_slot: None,
             is_manifest_behind: false,
             saved_txn_checksums: None,
             appended_ms: None,
@@ -220,6 +224,18 @@ impl Log {
         self.next_offset = end;
         self.log_start = self.log_start.max(state.log_start);
         self.flush.opened_at(recovery_point, state.clean && end > Offset::ZERO);
+    }
+
+    /// Records the log end offset in `slot`, now and whenever it changes.
+    pub(super) fn record_end_in(&mut self, slot: EndSlot) {
+        self.end_slot = Some(slot);
+        self.record_end(self.lost_tail_start().unwrap_or(self.next_offset));
+    }
+
+    fn record_end(&self, end: Offset) {
+        if let Some(slot) = &self.end_slot {
+            slot.set(end);
+        }
     }
 
     /// The index of the segment that may contain an offset. The active segment comes after the

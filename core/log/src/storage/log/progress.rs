@@ -60,7 +60,7 @@ impl RecoveryProgress {
         }
     }
 
-    /// Whether recovery removed a torn tail from a partition's log, or found damage in it.
+    /// Whether recovery removed a torn tail from a partition's log, or found it damaged or cut.
     #[must_use]
     pub fn is_incomplete(&self, partition: &TopicPartition) -> bool {
         self.incomplete.lock().contains(partition)
@@ -77,6 +77,10 @@ impl RecoveryProgress {
         self.pending.lock().clear();
     }
 
+    pub(crate) fn found_incomplete(&self, partition: &TopicPartition) {
+        self.incomplete.lock().insert(partition.clone());
+    }
+
     pub(crate) fn found_pending(&self, partition: &TopicPartition) {
         self.pending.lock().insert(partition.clone());
     }
@@ -84,7 +88,7 @@ impl RecoveryProgress {
     pub(super) fn log_is_open(&self, log: &Log, recovery: &Recovery) {
         let mut segments = log.closed.iter().chain([&log.active]);
         if recovery.truncated_bytes > 0 || segments.any(|it| !it.corruptions().is_empty()) {
-            self.incomplete.lock().insert(log.partition.clone());
+            self.found_incomplete(&log.partition);
         }
         self.bytes_truncated.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         if recovery.segments > 0 {

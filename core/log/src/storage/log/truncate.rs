@@ -37,6 +37,7 @@ impl Log {
         self.clear_abort_journal()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
+        self.record_end(Offset::ZERO);
         let removes = self.active.base_offset() > offset;
         if removes {
             self.unlist_segments(self.segment_base(offset)..)?;
@@ -154,6 +155,7 @@ impl Log {
         self.clear_abort_journal()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
+        self.record_end(Offset::ZERO);
         let reuses_name = self.base_offsets().any(|base| base == offset);
         self.unlist_segments(..)?;
         let fresh = self.fresh_segment(now, offset)?;
@@ -258,6 +260,7 @@ impl Log {
 
     fn ended_at(&mut self, end: Offset) {
         self.next_offset = end;
+        self.record_end(end);
         self.lost_from = None;
         self.log_start = self.log_start.min(end);
         self.flush.truncated(end);

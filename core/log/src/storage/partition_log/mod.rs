@@ -125,6 +125,12 @@ impl PartitionLog {
         &self.log
     }
 
+    /// Checks the log against the end that it had before a crash, and records its end in `dir` from
+    /// now on.
+    pub fn track_end_in(&mut self, dir: &super::LogDir) {
+        dir.track_end(&mut self.log);
+    }
+
     /// The producer state.
     #[must_use]
     pub fn producers(&self) -> &ProducerStates {

@@ -13,6 +13,7 @@ use super::{
 use crate::partition::decode_snapshot;
 use crate::storage::dir::{
     CLEAN_SHUTDOWN, LOCK, check_not_restoring, has_segments, read_checkpoint, read_move_target,
+    read_topic_ids,
 };
 use crate::storage::error::exists;
 use crate::storage::metadata::read_metadata;
@@ -169,14 +170,8 @@ fn dir(
     }
     // A malformed checkpoint is ignored, as it is when the directory is opened.
     seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
+    seen.checkpointed_topics = read_topic_ids(disk, path);
     check_linked_logs(disk, &seen, &entries)?;
-    // After a crash the checkpoint may still list a deleted log. It names no topic id, so its entry
-    // is no evidence that a later topic of that name has had a log.
-    if !seen.was_closed {
-        for deleted in entries.iter().filter_map(|entry| names::partition_of_deleted(&entry.name)) {
-            seen.checkpointed.remove(&deleted);
-        }
-    }
     if seen.meta.is_none() && !seen.has_metadata {
         let inside: Vec<&str> =
             entries.iter().filter(|e| e.is_dir).map(|entry| entry.name.as_str()).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, Offset, TopicPartition};
 use uuid::Uuid;
 
 use super::{
@@ -107,7 +107,12 @@ fn was_removed(
     dir: &DirInventory,
     partition: &TopicPartition,
 ) -> bool {
-    let recovery_point = dir.checkpointed.get(partition);
+    let topic = metadata.image.topic(&partition.topic).map(|topic| topic.id);
+    let is_of_earlier_topic = dir
+        .checkpointed_topics
+        .get(partition)
+        .is_some_and(|id| Some(*id) != topic && !Bug::RecoveryPointInherited.is_planted());
+    let recovery_point = dir.checkpointed.get(partition).filter(|_| !is_of_earlier_topic);
     if dir.was_closed {
         // A clean shutdown checkpoints every log. But the checkpoint may have been removed too, or
         // restored without the metadata.

@@ -117,8 +117,10 @@ pub struct DirInventory {
     /// The former replicas of which a power loss has left neither a segment nor a topic id. They
     /// are not in `partitions`.
     pub remnants: Vec<TopicPartition>,
-    /// The recovery points in the directory's checkpoint, except those that may be a deleted log's.
+    /// The recovery points in the directory's checkpoint.
     pub checkpointed: BTreeMap<TopicPartition, Offset>,
+    /// The topics that those recovery points belong to, as far as they are recorded.
+    pub checkpointed_topics: BTreeMap<TopicPartition, TopicId>,
     /// An existing log directory one level above or below, if this one is new.
     pub nearby_log_dir: Option<PathBuf>,
     /// The mount point of a not yet mounted file system that would contain the directory, if it is

@@ -14,8 +14,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::storage::crash::CrashDisk;
-use crate::storage::dir::CLEAN_SHUTDOWN;
-use crate::storage::{Disk, MetadataFault, OpenMode, names};
+use crate::storage::{Disk, MetadataFault, OpenMode};
 
 const A: Uuid = Uuid::from_u128(0xa);
 const B: Uuid = Uuid::from_u128(0xb);
@@ -351,6 +350,20 @@ fn logs_removed_from_a_directory_are_detected() {
 }
 
 #[test]
+fn only_a_recovery_point_of_the_same_topic_shows_that_a_log_was_removed() {
+    let start_with = |topic| {
+        let dir = DirInventory {
+            checkpointed: [(partition(0, 0), Offset(3))].into(),
+            checkpointed_topics: [(partition(0, 0), topic_id(topic))].into(),
+            ..home_of(dir("/a", A, &[]))
+        };
+        start(&asked(), vec![dir], metadata(&[&[A]]))
+    };
+    assert!(matches!(start_with(0), Err(StartupConflict::Missing { .. })));
+    assert_eq!(start_with(9).unwrap().recreate, [partition(0, 0)]);
+}
+
+#[test]
 fn a_partition_that_was_assigned_during_a_clean_shutdown_is_created() {
     let closed = |listed: &[i32]| DirInventory {
         was_closed: true,
@@ -662,22 +675,4 @@ fn the_remnant_of_a_deleted_log_is_quarantined_but_a_foreign_directory_is_not() 
     let plan = decide(&asked, &inspect(&disk, &asked).unwrap()).unwrap();
     let quarantined: Vec<_> = plan.quarantined().map(|log| log.partition.clone()).collect();
     assert_eq!(quarantined, [partition(0, 0), partition(1, 0), partition(2, 0)]);
-}
-
-#[test]
-fn the_recovery_point_of_a_deleted_log_is_not_taken_for_that_of_a_later_topic() {
-    let (disk, dir) = (CrashDisk::new(), Path::new("/a"));
-    disk.create_dir_all(&dir.join(names::delete_dir(&partition(0, 0), A))).unwrap();
-    let write = |name: &str, text: &str| {
-        let file = disk.open(&dir.join(name), OpenMode::Create).unwrap();
-        file.write_at(&[IoSlice::new(text.as_bytes())], 0).unwrap();
-    };
-    let asked = StartupSettings { log_dirs: vec![dir.into()], ..asked() };
-    let listed =
-        || Vec::from_iter(inspect(&disk, &asked).unwrap().dirs.remove(0).checkpointed.into_keys());
-    write("recovery-point-offset-checkpoint", "0\n2\nt0 0 13\nt0 1 13\n");
-    assert_eq!(listed(), [partition(0, 1)]);
-    // a clean shutdown writes the checkpoint after every deletion
-    write(CLEAN_SHUTDOWN, "");
-    assert_eq!(listed(), [partition(0, 0), partition(0, 1)]);
 }
