@@ -115,6 +115,11 @@ impl StorageActor {
             }
             RepairStep::Abandon(damage) => {
                 slot.log.abandon(&damage);
+                if slot.high_watermark.get().unwrap_or_default() < damage.offsets.end {
+                    // Followers now skip the range, which would acknowledge the appends that wait
+                    // for it. This fails them first, so that their producers retry.
+                    slot.partition.notify(LogLost::Reattach);
+                }
                 self.publish_damage(id);
             }
             RepairStep::Install(install) => self.offload(id, OffloadTask::Install(install)),

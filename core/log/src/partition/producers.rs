@@ -232,13 +232,15 @@ impl ProducerState {
         self.current_txn_first_offset.take_if(|first| *first >= from);
     }
 
-    /// The retained batches of this epoch that have the sequences of `batch`.
+    /// The retained batches of this epoch that have the sequences of `batch`. The newest comes
+    /// first, because it may have been written in place of a lost one.
     fn duplicates_of(&self, batch: &ProducerBatch) -> impl Iterator<Item = BatchMetadata> {
         let batches = if self.epoch == batch.producer_epoch { self.batches() } else { &[] };
         let first = batch.base_sequence;
         let last = batch.last_sequence();
         batches
             .iter()
+            .rev()
             .filter(move |seen| seen.last_sequence == last && seen.first_sequence() == first)
             .copied()
     }

@@ -263,7 +263,9 @@ impl PartitionLog {
                 return Err(AppendError::NoTransaction);
             }
             let verdict = self.check_sequence(checked, &producer, context.mirrored_end);
-            if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)? {
+            if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)?
+                && !self.is_lost(&seen)
+            {
                 let (first, last) = (seen.first_offset(), seen.last_offset);
                 return Ok(Some(self.duplicate(first, last, seen.timestamp)));
             }

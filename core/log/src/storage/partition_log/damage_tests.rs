@@ -417,6 +417,33 @@ fn retention_waits_for_the_repair_of_a_batch_of_unknown_age() {
     assert_eq!(it.log.log().log_start_offset(), it.end());
 }
 
+/// A batch of one record from an idempotent producer.
+fn numbered(producer: i64, sequence: i32) -> bytes::Bytes {
+    super::tests::batch((1 << 40) + producer, 0, sequence, 1)
+}
+
+/// Appends a client's batch. Returns its offset, and whether the log already had it.
+fn produce(it: &mut Replica, now: Tick, batch: bytes::Bytes) -> Result<(i64, bool), AppendError> {
+    let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
+    it.log.append_as_leader(now, batch, context).map(|info| (info.first_offset.0, info.duplicate))
+}
+
+#[test]
+fn the_retry_of_a_batch_that_no_replica_has_is_written_once() {
+    let mut it = Replica::new(config());
+    for sequence in 0..3 {
+        it.append(&numbered(1, sequence));
+    }
+    it.flip(&path(0, names::LOG), it.position(2) - 5, 0);
+    assert_eq!(it.fetch(Offset(1)), None);
+    assert_eq!(produce(&mut it, NOW, numbered(1, 1)).unwrap(), (1, true), "it may be repaired");
+    let damage = it.log.log().damage();
+    it.log.abandon(&damage[0]);
+    for (sequence, expected) in [(1, (3, false)), (1, (3, true)), (2, (2, true)), (3, (4, false))] {
+        assert_eq!(produce(&mut it, NOW, numbered(1, sequence)).unwrap(), expected);
+    }
+}
+
 /// One synced segment without replicas: five plain batches, then transactions that commit and abort
 /// in turn.
 fn with_transactions() -> Replica {

@@ -35,6 +35,12 @@ impl PartitionLog {
         })
     }
 
+    /// Whether no replica has the batch `seen` intact, so that its retry must be written.
+    pub(super) fn is_lost(&self, seen: &BatchMetadata) -> bool {
+        let damage = self.log.damage();
+        damage.iter().any(|it| !it.awaits_repair && it.offsets.contains(&seen.last_offset))
+    }
+
     /// Whether [`Self::check_sequence`] needs all earlier batches to be written.
     pub(super) fn reads_log_to_check(&self, checked: &Validated) -> bool {
         let producer = ProducerBatch::from(&checked.header);
