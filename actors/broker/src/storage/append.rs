@@ -280,7 +280,9 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         }
         // Kafka has no such errors; producers retry on this code.
         AppendError::Sequence(
-            SequenceError::TooManyTransactions | SequenceError::EarlierTransactionOpen { .. },
+            SequenceError::TooManyTransactions
+            | SequenceError::EarlierTransactionOpen { .. }
+            | SequenceError::AwaitsRepair,
         ) => ResponseError::NotEnoughReplicas,
         AppendError::Sequence(SequenceError::OpenTransaction { .. })
         | AppendError::NoTransaction => ResponseError::InvalidTxnState,
@@ -312,6 +314,7 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         }
         AppendError::Sequence(
             SequenceError::TooManyTransactions
+            | SequenceError::AwaitsRepair
             | SequenceError::OpenTransaction { .. }
             | SequenceError::EarlierTransactionOpen { .. },
         ) => (Some(error.to_string()), Vec::new()),

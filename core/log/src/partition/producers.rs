@@ -367,6 +367,9 @@ pub enum SequenceError {
     /// The partition has its maximum number of open transactions.
     #[error("the partition has too many open transactions")]
     TooManyTransactions,
+    /// The batch may be the retry of one that is damaged here, and that another replica has.
+    #[error("the batch may repeat a damaged one: waiting for the repair of the log")]
+    AwaitsRepair,
 }
 
 /// The previous state of producers that a pending write adds or moves to a new epoch, for rollback.

@@ -216,7 +216,7 @@ impl PartitionLog {
             self.producers
                 .check_marker(marker, context.bumps_epoch)
                 .map_err(AppendError::Sequence)?;
-        } else if let Some(duplicate) = self.examine(checked, context)? {
+        } else if let Some(duplicate) = self.examine(now, checked, context)? {
             return Ok(duplicate);
         }
         self.write(now, checked, marker, context.leader_epoch)
@@ -253,6 +253,7 @@ impl PartitionLog {
     /// original result if it is a duplicate.
     pub(super) fn examine(
         &mut self,
+        now: Tick,
         checked: &Validated,
         context: AppendContext,
     ) -> Result<Option<AppendInfo>, AppendError> {
@@ -263,6 +264,12 @@ impl PartitionLog {
                 return Err(AppendError::NoTransaction);
             }
             let verdict = self.check_sequence(checked, &producer, context.mirrored_end);
+            if matches!(verdict, Ok(SequenceVerdict::Fresh) | Err(SequenceError::OutOfOrder { .. }))
+                && self.must_await_repair(now, &producer)
+            {
+                self.producers.on_rejected(&producer);
+                return Err(AppendError::Sequence(SequenceError::AwaitsRepair));
+            }
             if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)?
                 && !self.is_lost(&seen)
             {

@@ -13,6 +13,7 @@ use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 use rustix::io::Errno;
 
 use super::*;
+use crate::partition::SequenceError;
 use crate::storage::crash::{CrashDisk, Survival};
 use crate::storage::{
     DamageCause, DirHealth, Disk, DiskFile, DiskLayer, ErrorClass, FileCall, LogEnv, LogState,
@@ -441,6 +442,32 @@ fn the_retry_of_a_batch_that_no_replica_has_is_written_once() {
     it.log.abandon(&damage[0]);
     for (sequence, expected) in [(1, (3, false)), (1, (3, true)), (2, (2, true)), (3, (4, false))] {
         assert_eq!(produce(&mut it, NOW, numbered(1, sequence)).unwrap(), expected);
+    }
+}
+
+#[test]
+fn a_batch_that_may_repeat_one_that_the_replay_has_skipped_waits_for_the_repair() {
+    for is_abandoned in [false, true] {
+        let mut it = Replica::new(config());
+        for (producer, sequence) in [(1, 0), (1, 1), (2, 0)] {
+            it.append(&numbered(producer, sequence));
+        }
+        let state = it.stop(false);
+        it.flip(&path(0, names::LOG), it.position(2) - 5, 0);
+        it.start(state);
+        // The retry, its successor, and a producer whose only batch may be the damaged one.
+        for (producer, sequence) in [(1, 1), (1, 2), (3, 0)] {
+            let result = produce(&mut it, NOW, numbered(producer, sequence));
+            assert!(matches!(result, Err(AppendError::Sequence(SequenceError::AwaitsRepair))));
+        }
+        assert_eq!(produce(&mut it, NOW, numbered(1, 0)).unwrap(), (0, true));
+        assert_eq!(produce(&mut it, NOW, numbered(2, 1)).unwrap(), (3, false));
+        if is_abandoned {
+            let damage = it.log.log().damage();
+            it.log.abandon(&damage[0]);
+        }
+        let now = if is_abandoned { NOW } else { Tick { monotonic_ms: 300_000, ..NOW } };
+        assert_eq!(produce(&mut it, now, numbered(1, 1)).unwrap(), (4, false));
     }
 }
 

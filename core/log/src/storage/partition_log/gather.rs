@@ -114,7 +114,7 @@ impl PartitionLog {
                 return self.append_alone(now, &mut checked, context);
             }
         }
-        Ok(match self.examine(&checked, context)? {
+        Ok(match self.examine(now, &checked, context)? {
             Some(info) => AppendInfo { log_end: staged.end().unwrap_or(info.log_end), ..info },
             None => self.stage(now, staged, checked, epoch, outcomes.len()),
         })
