@@ -452,14 +452,20 @@ impl Slot {
     /// for compaction, the earlier values of their keys are missing, so the log starts again.
     fn truncate_diverged(&mut self, dir: &LogDir, common: Offset) -> Result<(), StorageError> {
         let cleaned = dir.checkpoint(Checkpoint::Cleaner, self.log.log().partition());
-        let has_gaps = Some(common) < cleaned.min(self.high_watermark.get());
-        self.truncate(dir, common, TruncationReason::Diverged)?;
-        if has_gaps {
-            // The leader has the remaining records, so no copy of them is kept.
-            let start = self.log.log().log_start_offset();
-            self.truncate_fully(dir, start, TruncationReason::CompactedPastLeader.into())?;
+        if Some(common) >= cleaned.min(self.high_watermark.get()) {
+            return self.truncate(dir, common, TruncationReason::Diverged);
         }
-        Ok(())
+        // This takes one step, because a log that ends at `common` is not told to truncate again.
+        let start = self.log.log().log_start_offset().min(common);
+        let cause = self.truncation(TruncationReason::CompactedPastLeader { common });
+        let emptied = self.truncate_fully(dir, start, cause);
+        if emptied.is_err() {
+            // The attempt has lowered the checkpoint, from which the next one learns of the gaps.
+            let log = self.log.log();
+            let cleaned = cleaned.min(Some(log.log_end_offset()));
+            dir.update_checkpoint(Checkpoint::Cleaner, log.partition(), cleaned);
+        }
+        emptied
     }
 
     fn truncate(

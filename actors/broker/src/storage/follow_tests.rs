@@ -1,15 +1,17 @@
 //! Tests of when a truncating follower saves the removed tail in a separate file, and that copying
 //! the tail blocks no other log.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
-use ottla_log::storage::Checkpoint;
+use ottla_log::storage::{Checkpoint, Disk, DiskCall, DiskLayer, ScratchDisk};
 use ottla_runtime::{ReplyFuture, ReplyPort, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
+use parking_lot::Mutex;
 
 use crate::partition::testing::{BROKER, Rig, batch, spec, until};
 use crate::partition::{PartitionSpec, Replicate};
@@ -18,6 +20,32 @@ use crate::storage::slow_disk::SlowDisk;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 const END: i64 = 10;
+
+/// A disk that has no space for the files whose path contains a given text.
+#[derive(Clone, Debug, Default)]
+struct FullDisk(Arc<Mutex<Option<&'static str>>>);
+
+impl FullDisk {
+    fn reject(&self, text: Option<&'static str>) {
+        *self.0.lock() = text;
+    }
+}
+
+impl DiskLayer for FullDisk {
+    fn inner(&self) -> &dyn Disk {
+        &ScratchDisk
+    }
+
+    fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
+        let rejected = *self.0.lock();
+        match (call, rejected) {
+            (DiskCall::Open(path, _), Some(text)) if path.to_string_lossy().contains(text) => {
+                Err(io::ErrorKind::StorageFull.into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
 
 fn name() -> TopicPartition {
     TopicPartition::new("heavy", 0)
@@ -139,6 +167,23 @@ fn a_follower_that_compacted_with_diverged_records_copies_its_log_again() {
             let dir = rig.storage.dirs()[0].log_dir();
             dir.update_checkpoint(Checkpoint::Cleaner, &name(), Some(Offset(cleaned)));
             assert_eq!(kept_by(rig, path, diverge_at(7), end).await, [7, 8, 9]);
+        });
+    }
+}
+
+#[test]
+fn a_compacted_log_is_also_copied_again_if_the_first_truncation_fails() {
+    for file in [".log.aside", "cleaner-offset-checkpoint"] {
+        run(async |path| {
+            let disk = FullDisk::default();
+            let rig = Rig::on(Arc::new(disk.clone()), path);
+            fill(&rig, END).await;
+            let dir = rig.storage.dirs()[0].log_dir();
+            dir.update_checkpoint(Checkpoint::Cleaner, &name(), Some(Offset(8)));
+            disk.reject(Some(file));
+            assert!(replicate(&rig, diverge_at(7), 0).await.is_err());
+            disk.reject(None);
+            assert_eq!(kept_by(rig, path, diverge_at(7), 0).await, [7, 8, 9]);
         });
     }
 }

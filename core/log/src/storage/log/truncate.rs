@@ -190,7 +190,7 @@ impl Log {
         offset: Offset,
         cause: Truncation,
     ) -> Result<KeptTail, StorageError> {
-        let from = offset.max(self.log_start);
+        let from = cause.first_at_risk(offset).max(self.log_start);
         if from >= self.next_offset || !cause.keeps(from) {
             return Ok(KeptTail::default());
         }

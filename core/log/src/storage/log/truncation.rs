@@ -23,7 +23,10 @@ pub enum TruncationReason {
     /// The leader has removed tombstones or markers that the log has not copied.
     MissedTombstones,
     /// Compaction has removed records in favour of later ones that the leader does not have.
-    CompactedPastLeader,
+    CompactedPastLeader {
+        /// The leader has the records below this offset, so none of them is saved.
+        common: Offset,
+    },
     /// A future replica does not match the log that it copies.
     FutureReplica,
     /// A snapshot covers more than the whole metadata log.
@@ -49,7 +52,7 @@ impl fmt::Display for TruncationReason {
                 "it is copied again, because the leader has removed tombstones or transaction \
                  markers that it lacks (do not produce its records again: some are deleted)"
             }
-            Self::CompactedPastLeader => {
+            Self::CompactedPastLeader { .. } => {
                 "it is copied again, because it was compacted with records that the leader lacks"
             }
             Self::FutureReplica => "this future replica does not match the current log",
@@ -75,6 +78,14 @@ pub struct Truncation {
 }
 
 impl Truncation {
+    /// The first offset that may have no other copy, if the records from `offset` on are removed.
+    pub(super) fn first_at_risk(&self, offset: Offset) -> Offset {
+        match self.reason {
+            TruncationReason::CompactedPastLeader { common } => common,
+            _ => offset,
+        }
+    }
+
     /// Whether the records removed from offset `from` on may include committed ones, and so must be
     /// saved in `.log.aside` files.
     pub(super) fn keeps(&self, from: Offset) -> bool {
