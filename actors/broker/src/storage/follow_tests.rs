@@ -4,11 +4,13 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
-use ottla_log::storage::{Checkpoint, Disk, DiskCall, DiskLayer, ScratchDisk};
-use ottla_runtime::{ReplyFuture, ReplyPort, now};
+use ottla_log::storage::{Checkpoint, Disk, DiskCall, DiskLayer, LogConfig, ScratchDisk};
+use ottla_metadata::TieredRange;
+use ottla_runtime::{ReplyFuture, ReplyPort, now, sleep};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
 use parking_lot::Mutex;
@@ -23,11 +25,14 @@ const END: i64 = 10;
 
 /// A disk that has no space for the files whose path contains a given text.
 #[derive(Clone, Debug, Default)]
-struct FullDisk(Arc<Mutex<Option<&'static str>>>);
+struct FullDisk {
+    text: Arc<Mutex<Option<&'static str>>>,
+    rejections: Arc<Mutex<usize>>,
+}
 
 impl FullDisk {
     fn reject(&self, text: Option<&'static str>) {
-        *self.0.lock() = text;
+        *self.text.lock() = text;
     }
 }
 
@@ -37,9 +42,10 @@ impl DiskLayer for FullDisk {
     }
 
     fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
-        let rejected = *self.0.lock();
+        let rejected = *self.text.lock();
         match (call, rejected) {
             (DiskCall::Open(path, _), Some(text)) if path.to_string_lossy().contains(text) => {
+                *self.rejections.lock() += 1;
                 Err(io::ErrorKind::StorageFull.into())
             }
             _ => Ok(()),
@@ -186,6 +192,24 @@ fn a_compacted_log_is_also_copied_again_if_the_first_truncation_fails() {
             assert_eq!(kept_by(rig, path, diverge_at(7), 0).await, [7, 8, 9]);
         });
     }
+}
+
+#[test]
+fn a_failed_restart_after_the_tiered_records_is_retried_after_a_pause() {
+    run(async |path| {
+        let disk = FullDisk::default();
+        disk.reject(Some("00000000000000000010.log"));
+        let rig = Rig::on(Arc::new(disk.clone()), path);
+        let tiered = Some(TieredRange { start: Offset::ZERO, end: Offset(END) });
+        let log = Arc::new(LogConfig { tiered, ..LogConfig::default() });
+        rig.open(PartitionSpec { log, ..spec("heavy", 0) }).await;
+        until(async || *disk.rejections.lock() > 0).await;
+        sleep(Duration::from_millis(500)).await;
+        assert!(*disk.rejections.lock() < 50);
+        disk.reject(None);
+        until(async || rig.partitions.high_watermark(&name()) == Some(Offset(END))).await;
+        assert!(rig.close().await);
+    });
 }
 
 #[test]

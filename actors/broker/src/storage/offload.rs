@@ -266,6 +266,12 @@ impl StorageActor {
             OffloadResult::Recovered(Ok(())) => self.flush(id),
             OffloadResult::Searched(Ok(())) => self.publish_damage(id),
             OffloadResult::Recovered(Err(error)) | OffloadResult::Searched(Err(error)) => {
+                if let Some(slot) = self.slots.get_mut(id)
+                    && slot.log.unreached_tiered_end().is_some()
+                {
+                    // An immediate retry would spin for as long as the disk is full.
+                    self.sweep.reopen.push(Arc::clone(&slot.partition));
+                }
                 self.read_failed(id, error);
             }
             OffloadResult::Installed(installed) => self.installed(id, installed),

@@ -47,7 +47,7 @@ pub(super) struct Sweep {
     deleting: Vec<LogId>,
     /// The logs whose fsync could not be started and is retried.
     pub(super) flush_retries: Vec<LogId>,
-    /// The partitions whose logs failed to open with a transient error.
+    /// The partitions whose logs failed to open, or to restart after the tiered records.
     pub(super) reopen: Vec<Arc<dyn LogOwner>>,
     /// Whether a `Job::Sweep`, which deletes files and writes checkpoints, is running on a worker
     /// thread.

@@ -44,8 +44,8 @@ impl StorageActor {
 }
 
 impl Slot {
-    /// Restarts a new leader's log at `end`, the end of the tiered range, and has the partition
-    /// attach and begin its epoch again. Blocks on fsyncs.
+    /// Restarts a new leader's log at `end`, the end of the tiered range, and then has the
+    /// partition attach and begin its epoch again. Blocks on fsyncs.
     pub(super) fn restart_at_tiered_end(
         &mut self,
         dir: &LogDir,
@@ -57,10 +57,11 @@ impl Slot {
             "the leader's log ends before the tiered records: continuing after them"
         );
         let restarted = self.truncate_fully(dir, end, TruncationReason::OutOfRange.into());
-        if restarted.is_ok() {
+        // Even a failed attempt may have moved the log, and the partition must learn that at once.
+        if self.log.unreached_tiered_end().is_none() {
             self.partition.notify(LogStartMoved(end));
+            self.partition.notify(LogLost::Reattach);
         }
-        self.partition.notify(LogLost::Reattach);
         restarted
     }
 }
