@@ -114,8 +114,9 @@ impl StorageActor {
                 }
             }
             RepairStep::Abandon(damage) => {
-                slot.log.abandon(&damage);
-                if slot.high_watermark.get().unwrap_or_default() < damage.offsets.end {
+                let high_watermark = slot.high_watermark.get();
+                slot.log.abandon(&damage, high_watermark);
+                if high_watermark.unwrap_or_default() < damage.offsets.end {
                     // Followers now skip the range, which would acknowledge the appends that wait
                     // for it. This fails them first, so that their producers retry.
                     slot.partition.notify(LogLost::Reattach);

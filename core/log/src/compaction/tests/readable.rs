@@ -67,7 +67,7 @@ fn consume(it: &mut Fixture, mut start: i64) -> BTreeSet<i64> {
 
 /// What a consumer gets from each offset on, once no replica is expected to have more.
 fn readable(it: &mut Fixture) -> Vec<BTreeSet<i64>> {
-    it.log.log().damage().iter().for_each(|damage| it.log.abandon(damage));
+    it.log.log().damage().iter().for_each(|damage| it.log.abandon(damage, None));
     (0..END).map(|start| consume(it, start)).collect()
 }
 

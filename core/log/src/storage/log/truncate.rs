@@ -261,6 +261,7 @@ impl Log {
     fn ended_at(&mut self, end: Offset) {
         self.next_offset = end;
         self.record_end(end);
+        self.forget_abandoned_above(end);
         self.lost_from = None;
         self.log_start = self.log_start.min(end);
         self.flush.truncated(end);

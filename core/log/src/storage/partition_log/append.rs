@@ -271,7 +271,7 @@ impl PartitionLog {
                 return Err(AppendError::Sequence(SequenceError::AwaitsRepair));
             }
             if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)?
-                && !self.is_lost(&seen)
+                && !self.log.is_lost_uncommitted(seen.last_offset)
             {
                 let (first, last) = (seen.first_offset(), seen.last_offset);
                 return Ok(Some(self.duplicate(first, last, seen.timestamp)));

@@ -413,7 +413,7 @@ fn retention_waits_for_the_repair_of_a_batch_of_unknown_age() {
     it.retain();
     assert_eq!(it.log.log().log_start_offset(), Offset(0));
     let damage = it.log.log().damage();
-    it.log.abandon(&damage[0]);
+    it.log.abandon(&damage[0], None);
     it.retain();
     assert_eq!(it.log.log().log_start_offset(), it.end());
 }
@@ -439,7 +439,8 @@ fn the_retry_of_a_batch_that_no_replica_has_is_written_once() {
     assert_eq!(it.fetch(Offset(1)), None);
     assert_eq!(produce(&mut it, NOW, numbered(1, 1)).unwrap(), (1, true), "it may be repaired");
     let damage = it.log.log().damage();
-    it.log.abandon(&damage[0]);
+    it.log.abandon(&damage[0], Some(Offset(1)));
+    assert!(it.log.filler_for_lost(Offset(1), false).is_some(), "consumers skip the range");
     for (sequence, expected) in [(1, (3, false)), (1, (3, true)), (2, (2, true)), (3, (4, false))] {
         assert_eq!(produce(&mut it, NOW, numbered(1, sequence)).unwrap(), expected);
     }
@@ -464,9 +465,13 @@ fn a_batch_that_may_repeat_one_that_the_replay_has_skipped_waits_for_the_repair(
         assert_eq!(produce(&mut it, NOW, numbered(2, 1)).unwrap(), (3, false));
         if is_abandoned {
             let damage = it.log.log().damage();
-            it.log.abandon(&damage[0]);
+            it.log.abandon(&damage[0], None);
         }
-        let now = if is_abandoned { NOW } else { Tick { monotonic_ms: 300_000, ..NOW } };
+        let now = if is_abandoned {
+            NOW
+        } else {
+            Tick { monotonic_ms: NOW.monotonic_ms + 300_000, ..NOW }
+        };
         assert_eq!(produce(&mut it, now, numbered(1, 1)).unwrap(), (4, false));
     }
 }

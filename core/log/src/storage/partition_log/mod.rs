@@ -71,9 +71,8 @@ pub struct PartitionLog {
     unstable: UnstableOffsets,
     /// The offset at which the last replay of the producer state started.
     replayed_from: Offset,
-    /// The monotonic time until which batches wait that may be in damage that a replay has skipped;
-    /// 0 if there is no such damage, and `u64::MAX` until the first batch has had to wait.
-    doubts_retries_until_ms: u64,
+    /// The monotonic time until which a batch waits if the replay may have skipped it as damaged.
+    retry_wait_until_ms: u64,
     /// See [`Self::late_writes_start`].
     late_writes_start: Offset,
     /// No abort marker is above this offset, so reads that start above it need no index.

@@ -54,7 +54,7 @@ impl PartitionLog {
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
-            doubts_retries_until_ms: 0,
+            retry_wait_until_ms: 0,
             late_writes_start: Offset::ZERO,
             last_abort: None,
             expired: Expired::default(),
@@ -136,7 +136,7 @@ impl PartitionLog {
             rules,
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
-            doubts_retries_until_ms: 0,
+            retry_wait_until_ms: 0,
             late_writes_start: Offset::ZERO,
             last_abort: None,
             expired: Expired::default(),
@@ -172,7 +172,7 @@ impl PartitionLog {
         this.load_producers(open, scan, &files, &recovery)?;
         this.log.save_txn_checksums()?;
         this.resume_repairs(open.now, &files)?;
-        this.note_skipped_damage();
+        this.note_skipped_damage(open.now);
         if scanned_from.is_some() {
             this.take_snapshot()?;
         }

@@ -79,8 +79,8 @@ impl PartitionLog {
     }
 
     /// See `Log::abandon`.
-    pub fn abandon(&mut self, damage: &Damage) {
-        self.log.abandon(damage);
+    pub fn abandon(&mut self, damage: &Damage, high_watermark: Option<Offset>) {
+        self.log.abandon(damage, high_watermark);
     }
 
     /// What a reader gets for the damaged range that holds `offset`, if no replica has it: an empty

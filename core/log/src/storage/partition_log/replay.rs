@@ -78,7 +78,7 @@ impl PartitionLog {
             self.derive_again(now, &BTreeSet::from([base]))?;
             reload(self)?;
         }
-        self.note_skipped_damage();
+        self.note_skipped_damage(now);
         self.log.save_txn_checksums()
     }
 

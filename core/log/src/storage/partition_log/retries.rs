@@ -12,8 +12,8 @@ use super::PartitionLog;
 use crate::partition::{BatchMetadata, ProducerBatch, SequenceError, SequenceVerdict};
 use crate::storage::Log;
 
-/// How long batches wait for a repair that may show them to be retries. The replica that has the
-/// records may be gone for good, and by default no client retries a batch for longer.
+/// For how long after a replay batches wait for a repair that may show them to be retries. The
+/// replica that has the records may be gone for good, and by default no client retries for longer.
 const MAX_RETRY_WAIT_MS: u64 = 300_000;
 
 impl PartitionLog {
@@ -39,39 +39,23 @@ impl PartitionLog {
         })
     }
 
-    /// Whether no replica has the batch `seen` intact, so that its retry must be written.
-    pub(super) fn is_lost(&self, seen: &BatchMetadata) -> bool {
-        let damage = self.log.damage();
-        damage.iter().any(|it| !it.awaits_repair && it.offsets.contains(&seen.last_offset))
-    }
-
-    /// Call it after a replay. The producer state then lacks the batches in any damage, which an
-    /// earlier replay may also have left out of a snapshot.
-    pub(super) fn note_skipped_damage(&mut self) {
-        if self.log.awaits_repair_from(Offset::ZERO) {
-            self.doubts_retries_until_ms = u64::MAX;
+    /// Begins the wait for a repair if the last replay has skipped damaged batches.
+    pub(super) fn note_skipped_damage(&mut self, now: Tick) {
+        if self.log.awaits_repair_from(self.replayed_from) {
+            self.retry_wait_until_ms = now.monotonic_ms + MAX_RETRY_WAIT_MS;
         }
     }
 
     /// Whether only a repair can show if a batch that the producer state lacks is in the log.
-    pub(super) fn must_await_repair(&mut self, now: Tick, batch: &ProducerBatch) -> bool {
-        if now.monotonic_ms >= self.doubts_retries_until_ms || batch.producer_id.0 < 0 {
-            return false;
-        }
-        if !self.log.awaits_repair_from(Offset::ZERO) {
-            self.doubts_retries_until_ms = 0;
+    pub(super) fn must_await_repair(&self, now: Tick, batch: &ProducerBatch) -> bool {
+        if now.monotonic_ms >= self.retry_wait_until_ms || batch.producer_id.0 < 0 {
             return false;
         }
         // A batch cannot be in the log before the one that it follows.
         let last = self.producers.get(batch.producer_id).and_then(|it| it.last_batch());
         let previous = last.filter(|it| it.last_sequence.wrapping_add(1) == batch.base_sequence);
         let from = previous.map_or(Offset::ZERO, |it| it.last_offset.plus(1));
-        if !self.log.awaits_repair_from(from) {
-            return false;
-        }
-        let until_ms = now.monotonic_ms + MAX_RETRY_WAIT_MS;
-        self.doubts_retries_until_ms = self.doubts_retries_until_ms.min(until_ms);
-        true
+        self.log.awaits_repair_from(from.max(self.replayed_from))
     }
 
     /// Whether [`Self::check_sequence`] needs all earlier batches to be written.

@@ -51,8 +51,8 @@ pub struct Damage {
     pub cause: DamageCause,
     /// Whether another replica may have the records.
     pub awaits_repair: bool,
-    /// Whether the range is a lost tail above the high watermark, over which this replica has begun
-    /// a leader epoch. Its producers write it again, so it is an ordinary gap for all readers.
+    /// Whether the range was above the high watermark when it was abandoned. Its producers write it
+    /// again, so it is an ordinary gap for all readers.
     pub is_uncommitted: bool,
 }
 
@@ -91,7 +91,8 @@ pub(super) struct DamageState {
     accepted: BTreeSet<Offset>,
     /// The ends of the corrupt ranges that no other replica has.
     abandoned: BTreeSet<Offset>,
-    /// Those of these ranges that are [uncommitted](Damage::is_uncommitted).
+    /// Those of these ranges that are [uncommitted](Damage::is_uncommitted). They stay after the gap
+    /// is taken over, because the producer state may still have their batches.
     uncommitted: Vec<Range<Offset>>,
 }
 
@@ -156,7 +157,7 @@ impl Log {
     }
 
     /// Records that no other replica has the damaged range, so that readers stop waiting for it.
-    pub(crate) fn abandon(&mut self, damage: &Damage) {
+    pub(crate) fn abandon(&mut self, damage: &Damage, high_watermark: Option<Offset>) {
         if !self.damage().contains(damage) {
             return;
         }
@@ -164,21 +165,32 @@ impl Log {
         if !matches!(damage.cause, DamageCause::Corrupt(_)) {
             self.damage.suspected.retain(|it| it.offsets.end != end);
             self.damage.accepted.insert(base);
-        } else {
-            self.damage.abandoned.insert(end);
+            return;
+        }
+        self.damage.abandoned.insert(end);
+        // An only replica commits each record at once, whatever its checkpoint says.
+        let is_above = high_watermark.is_some_and(|mark| mark <= damage.offsets.start);
+        if is_above && self.config.replicated {
+            self.damage.uncommitted.push(damage.offsets.clone());
         }
     }
 
     /// Abandons the damage from `start` on, where a new leader has found the tail of its log lost.
     pub(crate) fn abandon_tail(&mut self, start: Offset, high_watermark: Option<Offset>) {
         for damage in self.damage().into_iter().filter(|it| it.offsets.start >= start) {
-            self.abandon(&damage);
-            // An only replica commits each record at once, whatever its checkpoint says.
-            let is_above = high_watermark.is_some_and(|mark| mark <= damage.offsets.start);
-            if is_above && self.config.replicated {
-                self.damage.uncommitted.push(damage.offsets);
-            }
+            self.abandon(&damage, high_watermark);
         }
+    }
+
+    /// Whether the record at `offset` was lost before it was committed.
+    pub(crate) fn is_lost_uncommitted(&self, offset: Offset) -> bool {
+        self.damage.uncommitted.iter().any(|range| range.contains(&offset))
+    }
+
+    /// Forgets the abandoned ranges that a truncation at `end` has removed.
+    pub(super) fn forget_abandoned_above(&mut self, end: Offset) {
+        self.damage.abandoned.retain(|range_end| *range_end <= end);
+        self.damage.uncommitted.retain(|range| range.end <= end);
     }
 
     /// Withholds `offsets` from readers until the other replicas have been asked for them.
