@@ -97,3 +97,11 @@ pub(crate) fn will_need(file: &File, position: u64, len: u64) {
         _ = rustix::fs::fadvise(file, position, Some(len), Advice::WillNeed);
     }
 }
+
+/// Whether the file system of `file` is known to need no space for overwriting a page. One that
+/// copies on write does, and when it is full, a store to a mapped page raises `SIGBUS`.
+pub(crate) fn overwrites_in_place(file: &File) -> bool {
+    /// The magic numbers of ext4, XFS and tmpfs.
+    const KINDS: [i128; 3] = [0xef53, 0x5846_5342, 0x0102_1994];
+    rustix::fs::fstatfs(file).is_ok_and(|volume| KINDS.contains(&volume.f_type.into()))
+}

@@ -10,7 +10,7 @@ mod mapped;
 pub(crate) use boot_id::boot_id;
 pub(crate) use imp::{
     HUGE_PAGES, RELEASE_PAGES, advise_huge_pages, dirty_allowance, evict, is_resident,
-    no_read_ahead, read_direct, reserve, skip_access_times, sync_file_system, syncs_file_system,
-    thread_sleeps, will_need, write_back,
+    no_read_ahead, overwrites_in_place, read_direct, reserve, skip_access_times, sync_file_system,
+    syncs_file_system, thread_sleeps, will_need, write_back,
 };
 pub(crate) use mapped::Mapping;

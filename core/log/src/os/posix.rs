@@ -61,3 +61,7 @@ pub(crate) fn no_read_ahead(_file: &File) {}
 pub(crate) fn evict(_file: &File) {}
 
 pub(crate) fn will_need(_file: &File, _position: u64, _len: u64) {}
+
+pub(crate) fn overwrites_in_place(_file: &File) -> bool {
+    false
+}

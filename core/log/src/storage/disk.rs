@@ -176,7 +176,8 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
 
 /// A range of a file that is mapped into memory, as little-endian words of 8 bytes.
 pub trait MappedWords: Send + Sync + fmt::Debug {
-    /// Stores a word in the page cache, where it survives a crash of the process.
+    /// Stores a word in the page cache, where it survives a crash of the process. A full file
+    /// system that copies on write may keep the old word.
     fn store(&self, index: usize, value: u64);
 }
 

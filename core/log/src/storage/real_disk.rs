@@ -333,7 +333,25 @@ impl DiskFile for RealFile {
     }
 
     fn map_words(&self, position: u64, len: usize) -> io::Result<Arc<dyn MappedWords>> {
-        Ok(Arc::new(os::Mapping::new(&self.0, position, len)?))
+        Ok(match os::overwrites_in_place(&self.0) {
+            true => Arc::new(os::Mapping::new(&self.0, position, len)?),
+            false => Arc::new(WrittenWords { file: self.0.try_clone()?, position }),
+        })
+    }
+}
+
+/// Stands in for a mapping where a store could end the process.
+#[derive(Debug)]
+struct WrittenWords {
+    file: File,
+    position: u64,
+}
+
+impl MappedWords for WrittenWords {
+    fn store(&self, index: usize, value: u64) {
+        let position = self.position + (index * size_of::<u64>()) as u64;
+        // The next write to a log reports a full or failed disk.
+        drop(self.file.write_all_at(&value.to_le_bytes(), position));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_wire::base::Bug;
+use uuid::Uuid;
 
 use super::{LogDir, RunState};
 use crate::storage::Log;
@@ -12,10 +13,10 @@ impl LogDir {
     /// Makes the logs record where they end, which only the elections of a cluster need. Call it
     /// before opening any log.
     pub fn enable_log_ends(&mut self) {
-        let has_crashed = self.trust.incarnation.is_some_and(|it| it.state == RunState::Running);
-        let is_evidence =
-            has_crashed && self.trust.page_loss.is_none() && !Bug::CutLogTrusted.is_planted();
-        let ends = LogEnds::open(Arc::clone(&self.env.disk), &self.path, is_evidence);
+        let is_cached = self.trust.page_loss.is_none() && !Bug::CutLogTrusted.is_planted();
+        let crashed =
+            self.trust.incarnation.filter(|it| it.state == RunState::Running && is_cached);
+        let ends = LogEnds::open(Arc::clone(&self.env.disk), &self.path, crashed.map(|it| it.id));
         self.log_ends = Some(ends.into());
     }
 
@@ -42,10 +43,10 @@ impl LogDir {
         }
     }
 
-    /// Discards the former ends, whose losses the broker has reported.
-    pub(super) fn publish_log_ends(&self) {
-        if let Some(Err(error)) = self.log_ends.as_ref().map(|ends| ends.lock().publish()) {
-            tracing::warn!(%error, "after a crash, complete logs may count as incomplete");
+    /// Discards the former ends, whose losses the process `id` has reported.
+    pub(super) fn publish_log_ends(&self, id: Uuid) {
+        if let Some(Err(error)) = self.log_ends.as_ref().map(|ends| ends.lock().publish(id)) {
+            tracing::warn!(%error, "cannot record the log end offsets");
         }
     }
 }
@@ -56,7 +57,6 @@ mod tests {
 
     use ottla_wire::base::{Offset, Tick, TopicPartition};
     use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
-    use uuid::Uuid;
 
     use super::*;
     use crate::storage::crash::{CrashDisk, Fault, Survival};
@@ -135,6 +135,23 @@ mod tests {
             }
         }
         assert!(!is_incomplete(&start(), 0));
+    }
+
+    #[test]
+    fn the_ends_say_nothing_about_a_run_that_has_not_kept_them() {
+        let (disk, path) = (CrashDisk::new(), Path::new("/data"));
+        let dir = open_dir(disk.clone(), path);
+        let mut log = open_log(&dir, 0);
+        register(&dir);
+        append(&mut log).unwrap();
+        let segment = path.join("t-0/00000000000000000000.log");
+        disk.open(&segment, OpenMode::Truncate).unwrap();
+        let disk = disk.restart(Survival::Written);
+        let mut dir = open_dir(disk.clone(), path);
+        assert!(is_incomplete(&dir, 0));
+        dir.log_ends = None;
+        dir.record_incarnation(Uuid::from_u128(8)).unwrap();
+        assert!(!is_incomplete(&open_dir(disk.restart(Survival::Written), path), 0));
     }
 
     #[test]

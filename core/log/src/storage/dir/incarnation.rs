@@ -97,7 +97,7 @@ impl LogDir {
     /// Fails if the file cannot be written. The next start then distrusts the directory.
     pub fn record_incarnation(&self, id: Uuid) -> Result<(), StorageError> {
         let id = *self.incarnation.get_or_init(|| id);
-        self.publish_log_ends();
+        self.publish_log_ends(id);
         self.advance_generation()?;
         self.write_incarnation(id, RUNNING)
     }

@@ -107,12 +107,7 @@ fn was_removed(
     dir: &DirInventory,
     partition: &TopicPartition,
 ) -> bool {
-    let topic = metadata.image.topic(&partition.topic).map(|topic| topic.id);
-    let is_of_earlier_topic = dir
-        .checkpointed_topics
-        .get(partition)
-        .is_some_and(|id| Some(*id) != topic && !Bug::RecoveryPointInherited.is_planted());
-    let recovery_point = dir.checkpointed.get(partition).filter(|_| !is_of_earlier_topic);
+    let recovery_point = dir.checkpointed.get(partition);
     if dir.was_closed {
         // A clean shutdown checkpoints every log. But the checkpoint may have been removed too, or
         // restored without the metadata.
@@ -120,7 +115,11 @@ fn was_removed(
         return recovery_point.is_some() || !is_current;
     }
     let home = seen.dirs.iter().find(|dir| dir.path == seen.metadata_dir);
-    recovery_point.is_some_and(|at| *at > Offset::ZERO)
+    // After a crash the checkpoint may still list the log of a deleted topic with the same name.
+    let topic = metadata.image.topic(&partition.topic).map(|topic| topic.id);
+    let is_own = dir.checkpointed_topics.get(partition).is_none_or(|id| Some(*id) == topic)
+        || Bug::RecoveryPointInherited.is_planted();
+    is_own && recovery_point.is_some_and(|at| *at > Offset::ZERO)
         || !had_failed(settings, metadata, dir) && home.is_some_and(|home| home.was_closed)
 }
 
