@@ -271,7 +271,7 @@ impl PartitionLog {
                 return Err(AppendError::Sequence(SequenceError::AwaitsRepair));
             }
             if let SequenceVerdict::Duplicate(seen) = verdict.map_err(AppendError::Sequence)?
-                && !self.log.is_lost_uncommitted(seen.last_offset)
+                && !self.is_lost(&seen)
             {
                 let (first, last) = (seen.first_offset(), seen.last_offset);
                 return Ok(Some(self.duplicate(first, last, seen.timestamp)));

@@ -13,7 +13,7 @@ use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 use rustix::io::Errno;
 
 use super::*;
-use crate::partition::SequenceError;
+use crate::partition::{ProducerBatch, SequenceError};
 use crate::storage::crash::{CrashDisk, Survival};
 use crate::storage::{
     DamageCause, DirHealth, Disk, DiskFile, DiskLayer, ErrorClass, FileCall, LogEnv, LogState,
@@ -447,6 +447,21 @@ fn the_retry_of_a_batch_that_no_replica_has_is_written_once() {
 }
 
 #[test]
+fn the_retry_of_a_batch_whose_gap_was_taken_over_is_written() {
+    let mut it = Replica::new(config());
+    it.append(&numbered(1, 0));
+    let filler = BatchBuilder::new().build(Offset(1), LeaderEpoch(0), Compression::None);
+    it.log.append_copied(NOW, &filler, Offset::ZERO).unwrap();
+    // A snapshot from before the loss has the batch.
+    let lost =
+        BatchHeader { base_offset: Offset(1), ..BatchHeader::parse(&numbered(1, 1)).unwrap() };
+    it.log.producers.apply(&(&lost).into());
+    for expected in [(2, false), (2, true)] {
+        assert_eq!(produce(&mut it, NOW, numbered(1, 1)).unwrap(), expected);
+    }
+}
+
+#[test]
 fn a_batch_that_may_repeat_one_that_the_replay_has_skipped_waits_for_the_repair() {
     for is_abandoned in [false, true] {
         let mut it = Replica::new(config());
@@ -463,6 +478,11 @@ fn a_batch_that_may_repeat_one_that_the_replay_has_skipped_waits_for_the_repair(
         }
         assert_eq!(produce(&mut it, NOW, numbered(1, 0)).unwrap(), (0, true));
         assert_eq!(produce(&mut it, NOW, numbered(2, 1)).unwrap(), (3, false));
+        let new = ProducerBatch {
+            max_timestamp: NOW.wall_ms + 1,
+            ..ProducerBatch::from(&BatchHeader::parse(&numbered(3, 0)).unwrap())
+        };
+        assert!(!it.log.must_await_repair(NOW, &new), "it was created after the start");
         if is_abandoned {
             let damage = it.log.log().damage();
             it.log.abandon(&damage[0], None);

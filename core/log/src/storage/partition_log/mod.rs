@@ -71,8 +71,8 @@ pub struct PartitionLog {
     unstable: UnstableOffsets,
     /// The offset at which the last replay of the producer state started.
     replayed_from: Offset,
-    /// The monotonic time until which a batch waits if the replay may have skipped it as damaged.
-    retry_wait_until_ms: u64,
+    /// When a replay last skipped damaged batches, whose retries would not be recognised.
+    damage_skipped_at: Option<Tick>,
     /// See [`Self::late_writes_start`].
     late_writes_start: Offset,
     /// No abort marker is above this offset, so reads that start above it need no index.

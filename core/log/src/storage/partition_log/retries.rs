@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use ottla_wire::base::{Offset, Tick};
-use ottla_wire::record::{BatchIter, Record, RecordIter, Validated, verify_crc};
+use ottla_wire::record::{BatchHeader, BatchIter, Record, RecordIter, Validated, verify_crc};
 
 use super::PartitionLog;
 use crate::partition::{BatchMetadata, ProducerBatch, SequenceError, SequenceVerdict};
@@ -39,16 +39,27 @@ impl PartitionLog {
         })
     }
 
+    /// Whether no replica has the batch `seen` any more, so that its retry must be written. Its
+    /// offsets are then abandoned, or have the empty batch that closes such a gap.
+    pub(super) fn is_lost(&mut self, seen: &BatchMetadata) -> bool {
+        let offset = seen.last_offset;
+        self.filler_for_lost(offset, false).is_some()
+            || has_filler_at(&mut self.log, offset).unwrap_or(false)
+    }
+
     /// Begins the wait for a repair if the last replay has skipped damaged batches.
     pub(super) fn note_skipped_damage(&mut self, now: Tick) {
         if self.log.awaits_repair_from(self.replayed_from) {
-            self.retry_wait_until_ms = now.monotonic_ms + MAX_RETRY_WAIT_MS;
+            self.damage_skipped_at = Some(now);
         }
     }
 
     /// Whether only a repair can show if a batch that the producer state lacks is in the log.
     pub(super) fn must_await_repair(&self, now: Tick, batch: &ProducerBatch) -> bool {
-        if now.monotonic_ms >= self.retry_wait_until_ms || batch.producer_id.0 < 0 {
+        let Some(replayed) = self.damage_skipped_at else { return false };
+        let is_over = now.monotonic_ms >= replayed.monotonic_ms + MAX_RETRY_WAIT_MS;
+        // A batch that was created after the replay is new, so most producers need not wait.
+        if is_over || batch.max_timestamp > replayed.wall_ms || batch.producer_id.0 < 0 {
             return false;
         }
         // A batch cannot be in the log before the one that it follows.
@@ -64,6 +75,16 @@ impl PartitionLog {
         producer.may_share_id()
             && matches!(self.producers.check(&[producer]), Ok(SequenceVerdict::Duplicate(_)))
     }
+}
+
+/// Whether `offset` belongs to an empty batch without a producer; `None` if it cannot be read.
+/// Compaction keeps the producer in the header of a batch that may still be retried.
+fn has_filler_at(log: &mut Log, offset: Offset) -> Option<bool> {
+    let slice = log.read(offset, 1, log.log_end_offset(), true).ok()?;
+    if slice.length as usize != BatchHeader::SIZE {
+        return Some(false);
+    }
+    Some(!BatchHeader::parse(&slice.read_to_vec().ok()?).ok()?.has_producer_id())
 }
 
 /// Whether `batch` has all records that compaction has left of `seen`; `None` if none can be read.

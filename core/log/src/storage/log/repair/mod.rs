@@ -91,8 +91,7 @@ pub(super) struct DamageState {
     accepted: BTreeSet<Offset>,
     /// The ends of the corrupt ranges that no other replica has.
     abandoned: BTreeSet<Offset>,
-    /// Those of these ranges that are [uncommitted](Damage::is_uncommitted). They stay after the gap
-    /// is taken over, because the producer state may still have their batches.
+    /// Those of these ranges that are [uncommitted](Damage::is_uncommitted).
     uncommitted: Vec<Range<Offset>>,
 }
 
@@ -180,11 +179,6 @@ impl Log {
         for damage in self.damage().into_iter().filter(|it| it.offsets.start >= start) {
             self.abandon(&damage, high_watermark);
         }
-    }
-
-    /// Whether the record at `offset` was lost before it was committed.
-    pub(crate) fn is_lost_uncommitted(&self, offset: Offset) -> bool {
-        self.damage.uncommitted.iter().any(|range| range.contains(&offset))
     }
 
     /// Forgets the abandoned ranges that a truncation at `end` has removed.
