@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::path::{Path, PathBuf};
 
-use ottla_wire::base::{Offset, TopicId, TopicPartition};
+use ottla_wire::base::{Offset, TopicPartition};
 
-use super::{base64_uuid, layout, parse_base64_uuid};
+use super::layout;
 use crate::storage::{Disk, StorageError};
 
 /// The largest checkpoint file that is read: well over 200,000 partitions.
@@ -22,13 +22,6 @@ const MAX_FILE: usize = 64 << 20;
 /// A second copy of the log start offsets. Kafka's format has no checksum, and an offset that is
 /// too high would make every replica delete records.
 const LOG_START_COPY: &str = "ottla.log-start-offsets";
-
-/// The topic that each recovery point belongs to, in the same format. Kafka's file has only its
-/// name, which a later topic may have taken by the time of a crash.
-const TOPIC_IDS: &str = "ottla.topic-ids";
-
-/// The contents of `ottla.topic-ids`.
-pub(in crate::storage) type TopicIds = BTreeMap<TopicPartition, TopicId>;
 
 /// Identifies a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,13 +138,7 @@ fn read_file(
     read_entries(disk, path, |text| text.parse().ok().filter(|offset| *offset >= 0).map(Offset))
 }
 
-/// Reads the topic id of each log that has a recovery point. Kafka and earlier releases record
-/// none, and a file that cannot be read counts as empty too.
-pub(in crate::storage) fn read_topic_ids(disk: &dyn Disk, dir: &Path) -> TopicIds {
-    read_entries(disk, &dir.join(TOPIC_IDS), parse_base64_uuid).unwrap_or_default()
-}
-
-fn read_entries<T>(
+pub(super) fn read_entries<T>(
     disk: &dyn Disk,
     path: &Path,
     parse: fn(&str) -> Option<T>,
@@ -190,16 +177,7 @@ pub(super) fn write(
     layout::write_atomically(disk, &path, text.as_bytes())
 }
 
-pub(super) fn write_topic_ids(
-    disk: &dyn Disk,
-    dir: &Path,
-    ids: &TopicIds,
-) -> Result<(), StorageError> {
-    let text = encode(ids.iter().map(|(partition, id)| (partition, base64_uuid(*id))));
-    layout::write_atomically(disk, &dir.join(TOPIC_IDS), text.as_bytes())
-}
-
-fn encode<'a>(
+pub(super) fn encode<'a>(
     entries: impl ExactSizeIterator<Item = (&'a TopicPartition, impl Display)>,
 ) -> String {
     let mut text = format!("0\n{}\n", entries.len());

@@ -504,13 +504,32 @@ fn no_crash_pairs_a_recovery_point_with_another_topics_id() {
         let is_done = (1..=2).try_for_each(|number| replace_topic(&dir, number)).is_ok();
         let disk = disk.restart(Survival::Random(call));
         let points = read_checkpoint(&disk, path, Checkpoint::RecoveryPoint).unwrap();
-        if let Some(point) = points.get(&partition) {
-            let id = read_topic_ids(&disk, path).remove(&partition);
-            assert_eq!(id, Some(Uuid::from_u128(point.0.try_into().unwrap())), "call {call}");
-        }
+        let id = read_topic_ids(&disk, path, &points).remove(&partition);
+        let numbers = id.map(|id| (id.as_u128(), points[&partition].0));
+        assert!(matches!(numbers, None | Some((1, 1) | (2, 2))), "call {call}: {numbers:?}");
         if is_done {
-            assert_eq!(points.get(&partition), Some(&Offset(2)));
+            assert_eq!(numbers, Some((2, 2)));
             break;
         }
     }
+}
+
+#[test]
+fn a_topic_id_counts_only_with_the_recovery_point_that_it_was_written_for() {
+    let temp = tempfile::tempdir().unwrap();
+    let (path, partition) = (temp.path(), TopicPartition::new("t", 0));
+    let points = |offset| BTreeMap::from([(partition.clone(), Offset(offset))]);
+    let has_id = |offset| !read_topic_ids(&RealDisk, path, &points(offset)).is_empty();
+    let ids = TopicIds::from([(partition.clone(), Uuid::nil())]);
+    topic_ids::write_with_points(&RealDisk, path, &ids, &points(10)).unwrap();
+    assert!(has_id(10) && !has_id(100));
+
+    let file = path.join("ottla.topic-ids");
+    std::fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(!has_id(10), "an earlier release has written the same recovery point");
+    std::fs::write(layout::temp_path(&file), "").unwrap();
+    assert!(has_id(10), "a crash has come between the two files");
+
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replacen('A', "C", 1)).unwrap();
+    assert!(!has_id(10), "the id is damaged");
 }

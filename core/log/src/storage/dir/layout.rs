@@ -45,10 +45,15 @@ pub(super) fn overwrite(disk: &dyn Disk, path: &Path, line: &str) -> Result<(), 
     file.sync_data().map_err(|error| StorageError::io("sync", path, error))
 }
 
-fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(), StorageError> {
+/// The file that exists while `path` is being replaced.
+pub(super) fn temp_path(path: &Path) -> PathBuf {
     let mut temp = path.as_os_str().to_owned();
     temp.push(".tmp");
-    let temp = PathBuf::from(temp);
+    temp.into()
+}
+
+fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(), StorageError> {
+    let temp = temp_path(path);
     let file = disk.open(&temp, OpenMode::Truncate);
     let file = file.map_err(|error| StorageError::io("open", &temp, error))?;
     let written = file.write_at(&[IoSlice::new(content)], 0);

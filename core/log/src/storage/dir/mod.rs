@@ -17,6 +17,7 @@ mod restore;
 mod resume;
 mod scrub_position;
 mod takeover;
+mod topic_ids;
 mod trust;
 mod unconfirmed;
 
@@ -28,8 +29,7 @@ use std::sync::{Arc, OnceLock};
 pub(super) use boot::BootRecord;
 use case::NameOwners;
 pub use checkpoint::Checkpoint;
-use checkpoint::TopicIds;
-pub(super) use checkpoint::{read as read_checkpoint, read_topic_ids};
+pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
@@ -48,6 +48,8 @@ pub(super) use restore::check_not_restoring;
 pub use resume::UncheckedLog;
 pub use scrub_position::ScrubPosition;
 pub use takeover::DirOrigin;
+use topic_ids::TopicIds;
+pub(super) use topic_ids::read as read_topic_ids;
 use trust::{Evidence, LastWriter, PageLoss};
 pub use trust::{ReplicaEvidence, ReplicaHistory, Trust};
 use uuid::Uuid;
@@ -119,9 +121,8 @@ struct Checkpoints {
     stored_recovery_points: BTreeMap<TopicPartition, Offset>,
     /// Deleted logs that still appear in the files on disk.
     deleted: HashSet<TopicPartition>,
-    /// The topic of each log. A deleted log keeps its entry while the files list it.
+    /// The topic of each log, which is written with the recovery points.
     topic_ids: TopicIds,
-    has_new_topic_ids: bool,
 }
 
 impl Checkpoints {
@@ -144,8 +145,7 @@ impl Checkpoints {
                 *changed = checkpoint::reconcile_log_starts(disk, dir, entries, is_copy_current);
             }
         }
-        this.topic_ids = read_topic_ids(disk, dir);
-        this.topic_ids.retain(|partition, _| this.stored_recovery_points.contains_key(partition));
+        this.topic_ids = read_topic_ids(disk, dir, &this.stored_recovery_points);
         let named = this.entries.iter().flat_map(BTreeMap::keys);
         this.deleted = named.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
         Ok(this)
@@ -163,8 +163,14 @@ impl Checkpoints {
             }
             None => map.remove(partition).is_some(),
         };
+        if changed {
+            self.mark_changed(which);
+        }
+    }
+
+    fn mark_changed(&mut self, which: Checkpoint) {
         if let Some(flag) = self.changed.get_mut(which.index()) {
-            *flag |= changed;
+            *flag = true;
         }
     }
 
@@ -177,15 +183,8 @@ impl Checkpoints {
         for which in Checkpoint::ALL {
             self.set(which, partition, None);
         }
+        self.topic_ids.remove(partition);
         self.deleted.insert(partition.clone());
-    }
-
-    /// Records that the files no longer list these deleted logs.
-    fn on_unlisted(&mut self, logs: &HashSet<TopicPartition>) {
-        for partition in logs {
-            self.deleted.remove(partition);
-            self.topic_ids.remove(partition);
-        }
     }
 
     /// The deleted logs that will be absent from the next checkpoint files written.
@@ -455,7 +454,7 @@ impl LogDir {
     pub fn record_topic_id(&self, partition: &TopicPartition, id: TopicId) {
         let mut checkpoints = self.checkpoints.lock();
         if checkpoints.topic_ids.insert(partition.clone(), id) != Some(id) {
-            checkpoints.has_new_topic_ids = true;
+            checkpoints.mark_changed(Checkpoint::RecoveryPoint);
         }
     }
 
@@ -473,7 +472,7 @@ impl LogDir {
         if has_changed {
             self.advance_generation()?;
         }
-        self.checkpoints.lock().on_unlisted(&settled);
+        self.checkpoints.lock().deleted.retain(|partition| !settled.contains(partition));
         if self.unopened.lock().is_empty() {
             self.record_boot().map_err(|error| self.env.health.handle_error(error))?;
         }
@@ -482,26 +481,22 @@ impl LogDir {
 
     /// Writes one checkpoint file if it has changed. The caller must hold `writing`.
     fn write_if_changed(&self, which: Checkpoint) -> Result<(), StorageError> {
-        let entries = {
+        let (mut entries, ids) = {
             let mut checkpoints = self.checkpoints.lock();
-            let flag = checkpoints.changed.get_mut(which.index());
-            let is_changed = flag.is_some_and(std::mem::take);
-            checkpoints.entries.get(which.index()).filter(|_| is_changed).cloned()
-        };
-        // The topic ids are copied after the recovery points and written before them, so that the
-        // files never give a log's entry to an earlier topic.
-        let named =
-            if which == Checkpoint::RecoveryPoint { self.write_topic_ids() } else { Ok(()) };
-        let Some(mut entries) = entries else {
-            return named.map_err(|error| self.env.health.handle_error(error));
-        };
-        let written =
-            named.and_then(|()| checkpoint::write(&*self.env.disk, &self.path, which, &entries));
-        written.map_err(|error| {
-            // Mark the file dirty again so that the next call retries it.
-            if let Some(flag) = self.checkpoints.lock().changed.get_mut(which.index()) {
-                *flag = true;
+            if !checkpoints.changed.get_mut(which.index()).is_some_and(std::mem::take) {
+                return Ok(());
             }
+            let ids = (which == Checkpoint::RecoveryPoint).then(|| checkpoints.topic_ids.clone());
+            (checkpoints.entries.get(which.index()).cloned().unwrap_or_default(), ids)
+        };
+        let disk = &*self.env.disk;
+        let written = match &ids {
+            Some(ids) => topic_ids::write_with_points(disk, &self.path, ids, &entries),
+            None => checkpoint::write(disk, &self.path, which, &entries),
+        };
+        written.map_err(|error| {
+            // The next call tries again.
+            self.checkpoints.lock().mark_changed(which);
             self.env.health.handle_error(error)
         })?;
         if which == Checkpoint::RecoveryPoint {
@@ -509,19 +504,6 @@ impl LogDir {
             std::mem::swap(&mut self.checkpoints.lock().stored_recovery_points, &mut entries);
         }
         Ok(())
-    }
-
-    /// Writes the topic ids if there are new ones. The caller must hold `writing`.
-    fn write_topic_ids(&self) -> Result<(), StorageError> {
-        let ids = {
-            let mut checkpoints = self.checkpoints.lock();
-            if !std::mem::take(&mut checkpoints.has_new_topic_ids) {
-                return Ok(());
-            }
-            checkpoints.topic_ids.clone()
-        };
-        let written = checkpoint::write_topic_ids(&*self.env.disk, &self.path, &ids);
-        written.inspect_err(|_| self.checkpoints.lock().has_new_topic_ids = true)
     }
 
     /// Makes the recorded log start offsets durable, so that no crash brings deleted records back.

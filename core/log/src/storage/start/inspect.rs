@@ -170,7 +170,7 @@ fn dir(
     }
     // A malformed checkpoint is ignored, as it is when the directory is opened.
     seen.checkpointed = read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default();
-    seen.checkpointed_topics = read_topic_ids(disk, path);
+    seen.checkpointed_topics = read_topic_ids(disk, path, &seen.checkpointed);
     check_linked_logs(disk, &seen, &entries)?;
     if seen.meta.is_none() && !seen.has_metadata {
         let inside: Vec<&str> =
