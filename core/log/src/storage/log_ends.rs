@@ -116,7 +116,8 @@ impl LogEnds {
         // Unlike a store to a hole in the file, a write reports a full disk as an error.
         let zeros = vec![0; CHUNK_SLOTS * SLOT_BYTES];
         file.write_at(&[IoSlice::new(&zeros)], position)?;
-        if let Some(id) = self.published_as {
+        // The first chunk has the incarnation id, which the zeros have overwritten.
+        if let Some(id) = self.published_as.filter(|_| position == 0) {
             write_incarnation(&*file, id)?;
         }
         let chunk = file.map_words(position, zeros.len())?;

@@ -1,4 +1,4 @@
-//! Tests of chunked writes.
+//! Tests of chunked writes and of stored words.
 
 use std::io::IoSlice;
 
@@ -84,4 +84,19 @@ fn a_mount_is_awaited_only_where_the_files_would_go() {
     let (linked, log_dir) = (table(&[&alias]), alias.join("new"));
     assert_eq!(missing_mount(&log_dir, &linked, &table(&[&disk])), None);
     assert_eq!(missing_mount(&log_dir, &linked, ""), Some(alias));
+}
+
+#[test]
+fn written_words_are_stored_where_mapped_ones_are() {
+    let content = |words: fn(File) -> Box<dyn MappedWords>| {
+        let mut file = tempfile::tempfile().unwrap();
+        file.set_len(40).unwrap();
+        words(file.try_clone().unwrap()).store(2, 0x0102);
+        let mut bytes = Vec::new();
+        io::Read::read_to_end(&mut file, &mut bytes).unwrap();
+        bytes
+    };
+    let written = content(|file| Box::new(WrittenWords { file, position: 8 }));
+    assert_eq!(written[24..27], [2, 1, 0]);
+    assert_eq!(written, content(|file| Box::new(os::Mapping::new(&file, 8, 32).unwrap())));
 }
