@@ -367,8 +367,8 @@ pub enum SequenceError {
     /// The partition has its maximum number of open transactions.
     #[error("the partition has too many open transactions")]
     TooManyTransactions,
-    /// The batch may be the retry of one that is damaged here, and that another replica has.
-    #[error("the batch may repeat a damaged one: waiting for the repair of the log")]
+    /// The batch may repeat or follow one that is damaged here, and that another replica has.
+    #[error("the batch may repeat or follow a damaged one: waiting for the repair of the log")]
     AwaitsRepair,
 }
 

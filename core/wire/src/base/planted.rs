@@ -145,11 +145,17 @@ pub enum Bug {
     CutLogTrusted,
     /// The recovery point of a deleted log is taken for that of a later topic with the same name.
     RecoveryPointInherited,
+    /// A batch that no replica has intact is acknowledged once the followers have skipped it.
+    AbandonedBatchAcknowledged,
+    /// A leader whose replay has skipped a damaged batch writes its retry again.
+    DamagedBatchWrittenTwice,
+    /// After a failed truncation, a follower forgets that it has compacted its log.
+    CompactionForgotten,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 69] = [
+    pub const ALL: [Self; 72] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -219,6 +225,9 @@ impl Bug {
         Self::RowLacksRight,
         Self::CutLogTrusted,
         Self::RecoveryPointInherited,
+        Self::AbandonedBatchAcknowledged,
+        Self::DamagedBatchWrittenTwice,
+        Self::CompactionForgotten,
     ];
 
     /// Whether this bug is enabled on the current thread.

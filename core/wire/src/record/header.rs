@@ -96,7 +96,7 @@ impl BatchHeader {
         {
             return Err(RecordError::Magic(magic));
         }
-        let header = Self::read(&mut Fields(bytes))
+        let header = Self::parse_unchecked(bytes)
             .ok_or(RecordError::Truncated { needed: Self::SIZE, available: bytes.len() })?;
         let min_length = Self::SIZE - Self::LOG_OVERHEAD;
         match usize::try_from(header.batch_length) {
@@ -129,7 +129,11 @@ impl BatchHeader {
         self.is_legacy() && self.attributes & COMPRESSION_MASK != 0
     }
 
-    fn read(fields: &mut Fields<'_>) -> Option<Self> {
+    /// Like [`Self::parse`], but accepts any value of each field, as a damaged header may have.
+    /// Returns `None` if `bytes` is too short.
+    #[must_use]
+    pub fn parse_unchecked(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Fields(bytes);
         Some(Self {
             base_offset: Offset(fields.i64()?),
             batch_length: fields.i32()?,

@@ -264,9 +264,7 @@ impl PartitionLog {
                 return Err(AppendError::NoTransaction);
             }
             let verdict = self.check_sequence(checked, &producer, context.mirrored_end);
-            if matches!(verdict, Ok(SequenceVerdict::Fresh) | Err(SequenceError::OutOfOrder { .. }))
-                && self.must_await_repair(now, &producer)
-            {
+            if self.must_await_repair(now, &checked.header, &verdict) {
                 self.producers.on_rejected(&producer);
                 return Err(AppendError::Sequence(SequenceError::AwaitsRepair));
             }

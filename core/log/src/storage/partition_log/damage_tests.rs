@@ -13,7 +13,7 @@ use ottla_wire::record::{BatchBuilder, BatchHeader, Compression};
 use rustix::io::Errno;
 
 use super::*;
-use crate::partition::{ProducerBatch, SequenceError};
+use crate::partition::SequenceError;
 use crate::storage::crash::{CrashDisk, Survival};
 use crate::storage::{
     DamageCause, DirHealth, Disk, DiskFile, DiskLayer, ErrorClass, FileCall, LogEnv, LogState,
@@ -461,39 +461,44 @@ fn the_retry_of_a_batch_whose_gap_was_taken_over_is_written() {
     }
 }
 
+/// A replica that has crashed, and has replayed its producers past the batch at offset 1, whose
+/// byte at `position` is damaged.
+fn with_skipped_batch(position: u64) -> Replica {
+    let mut it = Replica::new(config());
+    for (producer, sequence) in [(1, 0), (1, 1), (2, 0)] {
+        it.append(&numbered(producer, sequence));
+    }
+    let state = it.stop(false);
+    it.flip(&path(0, names::LOG), it.position(1) + position, 0);
+    it.start(state);
+    it
+}
+
 #[test]
-fn a_batch_that_may_repeat_one_that_the_replay_has_skipped_waits_for_the_repair() {
-    for is_abandoned in [false, true] {
-        let mut it = Replica::new(config());
-        for (producer, sequence) in [(1, 0), (1, 1), (2, 0)] {
-            it.append(&numbered(producer, sequence));
-        }
-        let state = it.stop(false);
-        it.flip(&path(0, names::LOG), it.position(2) - 5, 0);
-        it.start(state);
-        // The retry, its successor, and a producer whose only batch may be the damaged one.
-        for (producer, sequence) in [(1, 1), (1, 2), (3, 0)] {
-            let result = produce(&mut it, NOW, numbered(producer, sequence));
-            assert!(matches!(result, Err(AppendError::Sequence(SequenceError::AwaitsRepair))));
+fn only_the_retry_and_the_successor_of_a_skipped_batch_wait_for_the_repair() {
+    // The length, the magic byte, the checksum, the producer id, the sequence and a record.
+    for position in [8, 16, 17, 50, 56, 62] {
+        let mut it = with_skipped_batch(position);
+        for sequence in [1, 2] {
+            let result = produce(&mut it, NOW, numbered(1, sequence));
+            let waits = matches!(result, Err(AppendError::Sequence(SequenceError::AwaitsRepair)));
+            assert!(waits, "byte {position}: {result:?}");
         }
         assert_eq!(produce(&mut it, NOW, numbered(1, 0)).unwrap(), (0, true));
         assert_eq!(produce(&mut it, NOW, numbered(2, 1)).unwrap(), (3, false));
-        let new = ProducerBatch {
-            max_timestamp: NOW.wall_ms + 1,
-            ..ProducerBatch::from(&BatchHeader::parse(&numbered(3, 0)).unwrap())
-        };
-        assert!(!it.log.must_await_repair(NOW, &new), "it was created after the start");
-        if is_abandoned {
-            let damage = it.log.log().damage();
-            it.log.abandon(&damage[0], None);
-        }
-        let now = if is_abandoned {
-            NOW
-        } else {
-            Tick { monotonic_ms: NOW.monotonic_ms + 300_000, ..NOW }
-        };
-        assert_eq!(produce(&mut it, now, numbered(1, 1)).unwrap(), (4, false));
+        assert_eq!(produce(&mut it, NOW, numbered(3, 0)).unwrap(), (4, false));
     }
+}
+
+#[test]
+fn a_retry_waits_until_the_repair_is_abandoned_or_five_minutes_are_over() {
+    let mut it = with_skipped_batch(62);
+    let damage = it.log.log().damage();
+    it.log.abandon(&damage[0], None);
+    assert_eq!(produce(&mut it, NOW, numbered(1, 1)).unwrap(), (3, false));
+
+    let later = Tick { monotonic_ms: NOW.monotonic_ms + 300_000, ..NOW };
+    assert_eq!(produce(&mut with_skipped_batch(62), later, numbered(1, 1)).unwrap(), (3, false));
 }
 
 /// One synced segment without replicas: five plain batches, then transactions that commit and abort

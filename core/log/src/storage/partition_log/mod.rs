@@ -10,6 +10,7 @@
 
 mod append;
 mod checkpoint;
+mod damaged_retries;
 mod epochs;
 mod expired;
 mod follow;
@@ -71,8 +72,8 @@ pub struct PartitionLog {
     unstable: UnstableOffsets,
     /// The offset at which the last replay of the producer state started.
     replayed_from: Offset,
-    /// When a replay last skipped damaged batches, whose retries would not be recognised.
-    damage_skipped_at: Option<Tick>,
+    /// The ranges that were damaged at that replay, whose batches the state may lack.
+    skipped: Vec<damaged_retries::SkippedRange>,
     /// See [`Self::late_writes_start`].
     late_writes_start: Offset,
     /// No abort marker is above this offset, so reads that start above it need no index.

@@ -5,16 +5,12 @@
 //! so the earlier batch is read from the log.
 
 use bytes::Bytes;
-use ottla_wire::base::{Offset, Tick};
-use ottla_wire::record::{BatchHeader, BatchIter, Record, RecordIter, Validated, verify_crc};
+use ottla_wire::base::Offset;
+use ottla_wire::record::{BatchIter, Record, RecordIter, Validated, verify_crc};
 
 use super::PartitionLog;
 use crate::partition::{BatchMetadata, ProducerBatch, SequenceError, SequenceVerdict};
 use crate::storage::Log;
-
-/// For how long after a replay batches wait for a repair that may show them to be retries. The
-/// replica that has the records may be gone for good, and by default no client retries for longer.
-const MAX_RETRY_WAIT_MS: u64 = 300_000;
 
 impl PartitionLog {
     /// Checks a client's batch against the state of its producer.
@@ -39,52 +35,12 @@ impl PartitionLog {
         })
     }
 
-    /// Whether no replica has the batch `seen` any more, so that its retry must be written. Its
-    /// offsets are then abandoned, or have the empty batch that closes such a gap.
-    pub(super) fn is_lost(&mut self, seen: &BatchMetadata) -> bool {
-        let offset = seen.last_offset;
-        self.filler_for_lost(offset, false).is_some()
-            || has_filler_at(&mut self.log, offset).unwrap_or(false)
-    }
-
-    /// Begins the wait for a repair if the last replay has skipped damaged batches.
-    pub(super) fn note_skipped_damage(&mut self, now: Tick) {
-        if self.log.awaits_repair_from(self.replayed_from) {
-            self.damage_skipped_at = Some(now);
-        }
-    }
-
-    /// Whether only a repair can show if a batch that the producer state lacks is in the log.
-    pub(super) fn must_await_repair(&self, now: Tick, batch: &ProducerBatch) -> bool {
-        let Some(replayed) = self.damage_skipped_at else { return false };
-        let is_over = now.monotonic_ms >= replayed.monotonic_ms + MAX_RETRY_WAIT_MS;
-        // A batch that was created after the replay is new, so most producers need not wait.
-        if is_over || batch.max_timestamp > replayed.wall_ms || batch.producer_id.0 < 0 {
-            return false;
-        }
-        // A batch cannot be in the log before the one that it follows.
-        let last = self.producers.get(batch.producer_id).and_then(|it| it.last_batch());
-        let previous = last.filter(|it| it.last_sequence.wrapping_add(1) == batch.base_sequence);
-        let from = previous.map_or(Offset::ZERO, |it| it.last_offset.plus(1));
-        self.log.awaits_repair_from(from.max(self.replayed_from))
-    }
-
     /// Whether [`Self::check_sequence`] needs all earlier batches to be written.
     pub(super) fn reads_log_to_check(&self, checked: &Validated) -> bool {
         let producer = ProducerBatch::from(&checked.header);
         producer.may_share_id()
             && matches!(self.producers.check(&[producer]), Ok(SequenceVerdict::Duplicate(_)))
     }
-}
-
-/// Whether `offset` belongs to an empty batch without a producer; `None` if it cannot be read.
-/// Compaction keeps the producer in the header of a batch that may still be retried.
-fn has_filler_at(log: &mut Log, offset: Offset) -> Option<bool> {
-    let slice = log.read(offset, 1, log.log_end_offset(), true).ok()?;
-    if slice.length as usize != BatchHeader::SIZE {
-        return Some(false);
-    }
-    Some(!BatchHeader::parse(&slice.read_to_vec().ok()?).ok()?.has_producer_id())
 }
 
 /// Whether `batch` has all records that compaction has left of `seen`; `None` if none can be read.

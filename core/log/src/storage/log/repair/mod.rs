@@ -26,6 +26,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
 pub use rewrite::{RepairPlan, Rewrite, RewriteStep, Rewritten};
 pub use scrub::{ScrubFinding, ScrubJob, ScrubStep};
 pub use wanted::{Supply, Wanted};
@@ -137,6 +138,18 @@ impl Log {
         let damage = self.damage();
         damage.len() == MAX_LISTED
             || damage.iter().any(|it| it.awaits_repair && start < it.offsets.end)
+    }
+
+    /// What is left of the first header in the corrupt range that has `offset`. Blocks.
+    pub(crate) fn damaged_header(&mut self, offset: Offset) -> Option<BatchHeader> {
+        let mut bytes = [0; BatchHeader::SIZE];
+        let read = self.with_segment(self.segment_for(offset), |location, segment| {
+            let Some(position) = segment.corruption_at(offset).map(|it| it.position) else {
+                return Ok(None);
+            };
+            Ok(segment.file(location)?.read_at(&mut bytes, position.into()).ok())
+        });
+        BatchHeader::parse_unchecked(bytes.get(..read.ok()??)?)
     }
 
     /// Adds those of `aborted` that the transaction index of the damaged segment at `base` lacks.
