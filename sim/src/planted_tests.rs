@@ -15,7 +15,9 @@ use crate::run_config::RunConfig;
 use crate::scenarios::losses::{
     Damage, cut_after_crash, election_by_log_ends, last_leader_loses, lost_pages,
 };
-use crate::scenarios::{Scenario, compaction, failover, first_seed, queues, single, transactions};
+use crate::scenarios::{
+    Scenario, compaction, damage, failover, first_seed, queues, single, transactions,
+};
 
 /// The number of seeds within which random faults must expose a bug.
 const SEEDS: u64 = 2_000;
@@ -50,6 +52,11 @@ fn scenario(bug: Bug) -> Option<(Scenario, &'static str)> {
         }
         Bug::CutLogTrusted => (cut_after_crash(), INCOMPLETE),
         Bug::RecoveryPointInherited => (single::kill_during_recreation(), "is missing 1 partition"),
+        Bug::AbandonedBatchAcknowledged => (damage::unreplicated_batch(), LOST),
+        Bug::DamagedBatchWrittenTwice => (damage::retry_before_repair(), DUPLICATED),
+        Bug::CompactionForgotten => {
+            (compaction::unclean_election_after_compaction(), "have the first value")
+        }
         Bug::LaggardLeads => (election_by_log_ends(), INCOMPLETE),
         // a cluster would repair the hole
         Bug::HoleStaysInLog => (lost_pages(1), "cannot read the logs"),
@@ -87,6 +94,10 @@ fn options(bug: Bug) -> Options {
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
         Bug::ResumesBelowExpired => (3, &[Fault::RestoreNode]),
         Bug::HoleStaysInLog | Bug::LogsNotMerged => (3, &[Fault::PowerAll]),
+        Bug::AbandonedBatchAcknowledged | Bug::DamagedBatchWrittenTwice => {
+            (3, &[Fault::FlipHeaders, Fault::Kill])
+        }
+        Bug::CompactionForgotten => (3, &[Fault::FullDisk, Fault::Kill]),
         Bug::MissingSegmentIgnored | Bug::CutLogTrusted => (3, &[Fault::LoseSegments]),
         Bug::PowerLossTakenForRestore => (3, &[Fault::TwoElections]),
         Bug::KillRetiresProducerIds => (3, &[Fault::KillAll]),
@@ -119,7 +130,9 @@ fn options(bug: Bug) -> Options {
             vec![Workload::Transactions]
         }
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],
-        Bug::TombstoneDroppedEarly | Bug::ResumesBelowExpired => vec![Workload::Compaction],
+        Bug::TombstoneDroppedEarly | Bug::ResumesBelowExpired | Bug::CompactionForgotten => {
+            vec![Workload::Compaction]
+        }
         Bug::AssignedBeforeRevoked => vec![Workload::Groups],
         Bug::ShareAckNotStored | Bug::DelayIgnored | Bug::DeadLetterNotWritten => {
             vec![Workload::Queues]

@@ -98,12 +98,6 @@ fn a_replica_that_returns_to_an_unregistered_broker_keeps_its_directory() {
 
 #[test]
 #[ignore = "gate"]
-fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
-    compaction::unclean_election_after_compaction().assert_holds();
-}
-
-#[test]
-#[ignore = "gate"]
 fn damage_in_records_that_the_other_replicas_have_compacted_is_repaired() {
     compaction::damage_in_records_that_the_others_have_compacted().assert_holds();
 }

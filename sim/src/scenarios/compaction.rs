@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::TopicPartition;
 use ottla_wire::record::BatchHeader;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::driver::{Driver, MOMENT, TIMEOUT, text, until};
 use super::{Scenario, Step, require};
@@ -18,6 +18,7 @@ use crate::topics::COMPACTED;
 
 const KEY: i32 = 0;
 const OTHER_KEY: i32 = 1;
+const UNCHANGED_KEY: i32 = 2;
 
 fn partition() -> TopicPartition {
     TopicPartition::new(COMPACTED, 0)
@@ -65,14 +66,21 @@ pub(crate) fn missed_tombstone() -> Scenario {
 }
 
 /// Two replicas remove a value in favour of a later one, which an unclean election then discards.
+/// One of them has a full disk when it first tries to truncate its log.
 pub(crate) fn unclean_election_after_compaction() -> Scenario {
+    /// Longer than a start takes.
+    const DELAY: Duration = Duration::from_secs(3);
     Scenario::new(3, async |driver| {
         let first = write(driver, Content::Value(KEY)).await?;
+        // without a surviving record after the gap, any truncation would empty the log
+        write(driver, Content::Value(UNCHANGED_KEY)).await?;
         let [leader, follower, laggard] = driver.replicas(&partition());
         driver.fence(laggard, Shutdown::Clean).await?;
         let second = write(driver, Content::Value(KEY)).await?;
         await_removal(driver, leader, first).await?;
         await_removal(driver, follower, first).await?;
+        // another pass would bring back a checkpoint that the failed truncation has lowered
+        driver.configure(COMPACTED, "min.compaction.lag.ms", "3600000").await?;
         driver.fence(follower, Shutdown::Clean).await?;
         driver.fence(leader, Shutdown::Clean).await?;
 
@@ -81,10 +89,18 @@ pub(crate) fn unclean_election_after_compaction() -> Scenario {
         driver.env.ledger.borrow_mut().excuse(&partition(), second..i64::MAX, monotonic_ms());
         driver.cluster.admin()?.elect_leaders(Some(&[partition()]), true).await.map_err(text)?;
         until("the laggard leads", || driver.leader(&partition()) == Some(laggard)).await?;
+        // a broker that already knows of its full disk would not fetch
+        let first_response = Instant::now() + DELAY;
+        driver.block(laggard, &[follower], DELAY);
         driver.boot(&[leader, follower]).await?;
+        sleep_until(first_response).await;
+        driver.disk(follower).set_full(true);
+        sleep(MOMENT * 5).await;
+        driver.disk(follower).set_full(false);
         let has_value = |node| driver.has_batch(node, &partition(), first);
         until("all replicas have the first value", || has_value(leader) && has_value(follower))
-            .await
+            .await?;
+        driver.configure(COMPACTED, "min.compaction.lag.ms", "0").await
     })
     .with_workload(Workload::Compaction)
     .with_separate_quorum()

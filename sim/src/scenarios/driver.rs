@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{NewRecord, Producer, ProducerConfig};
 use ottla_log::storage::crash::Survival;
 use ottla_metadata::{MetadataImage, PartitionImage};
@@ -112,6 +113,14 @@ impl<'a> Driver<'a> {
             self.write().await?;
         }
         Ok(())
+    }
+
+    /// Changes one setting of a topic.
+    pub(super) async fn configure(&self, topic: &str, key: &str, value: &str) -> Step {
+        let change = [ConfigChange::Set(key.to_owned(), value.to_owned())];
+        let altered =
+            self.cluster.admin()?.alter_configs(ResourceKind::Topic, topic, &change).await;
+        Ok(altered.map_err(text)?.map_err(text)?)
     }
 
     /// The newest metadata of any node.

@@ -9,6 +9,7 @@
 //! | `driver` | the steps that scenarios are made of |
 //! | `failover` | leaders and coordinators that are replaced at a bad moment |
 //! | `losses` | replicas that lose data |
+//! | `damage` | batches that are damaged before their acknowledgement |
 //! | `single` | the storage of a single broker |
 //! | `compaction` | replicas that miss what the others compact |
 //! | `transactions` | commits that are held up or lose power |
@@ -18,6 +19,7 @@
 #![cfg_attr(not(debug_assertions), expect(dead_code, reason = "no bugs can be planted"))]
 
 pub(crate) mod compaction;
+pub(crate) mod damage;
 mod driver;
 pub(crate) mod failover;
 pub(crate) mod losses;

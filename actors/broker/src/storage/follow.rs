@@ -459,7 +459,7 @@ impl Slot {
         let start = self.log.log().log_start_offset().min(common);
         let cause = self.truncation(TruncationReason::CompactedPastLeader { common });
         let emptied = self.truncate_fully(dir, start, cause);
-        if emptied.is_err() {
+        if emptied.is_err() && !Bug::CompactionForgotten.is_planted() {
             // The attempt has lowered the checkpoint, from which the next one learns of the gaps.
             let log = self.log.log();
             let cleaned = cleaned.min(Some(log.log_end_offset()));

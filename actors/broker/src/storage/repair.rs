@@ -5,7 +5,7 @@ use ottla_log::storage::{
     Damage, LogDir, RepairPlan, ReplaceError, Rewritten, ScrubFinding, ScrubJob, StorageError,
 };
 use ottla_runtime::{ReplyPort, monotonic_ms, now};
-use ottla_wire::base::{Offset, TopicId, TopicPartition};
+use ottla_wire::base::{Bug, Offset, TopicId, TopicPartition};
 
 use super::events::LogLost;
 use super::messages::LogId;
@@ -116,7 +116,9 @@ impl StorageActor {
             RepairStep::Abandon(damage) => {
                 let high_watermark = slot.high_watermark.get();
                 slot.log.abandon(&damage, high_watermark);
-                if high_watermark.unwrap_or_default() < damage.offsets.end {
+                if high_watermark.unwrap_or_default() < damage.offsets.end
+                    && !Bug::AbandonedBatchAcknowledged.is_planted()
+                {
                     // Followers now skip the range, which would acknowledge the appends that wait
                     // for it. This fails them first, so that their producers retry.
                     slot.partition.notify(LogLost::Reattach);
