@@ -97,6 +97,6 @@ fn written_words_are_stored_where_mapped_ones_are() {
         bytes
     };
     let written = content(|file| Box::new(WrittenWords { file, position: 8 }));
-    assert_eq!(written[24..27], [2, 1, 0]);
+    assert_eq!(written.get(24..27), Some([2, 1, 0].as_slice()));
     assert_eq!(written, content(|file| Box::new(os::Mapping::new(&file, 8, 32).unwrap())));
 }

@@ -505,7 +505,7 @@ fn no_crash_pairs_a_recovery_point_with_another_topics_id() {
         let disk = disk.restart(Survival::Random(call));
         let points = read_checkpoint(&disk, path, Checkpoint::RecoveryPoint).unwrap();
         let id = read_topic_ids(&disk, path, &points).remove(&partition);
-        let numbers = id.map(|id| (id.as_u128(), points[&partition].0));
+        let numbers = id.zip(points.get(&partition)).map(|(id, point)| (id.as_u128(), point.0));
         assert!(matches!(numbers, None | Some((1, 1) | (2, 2))), "call {call}: {numbers:?}");
         if is_done {
             assert_eq!(numbers, Some((2, 2)));
@@ -515,6 +515,7 @@ fn no_crash_pairs_a_recovery_point_with_another_topics_id() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "no disk of the broker sets the time of a file")]
 fn a_topic_id_counts_only_with_the_recovery_point_that_it_was_written_for() {
     let temp = tempfile::tempdir().unwrap();
     let (path, partition) = (temp.path(), TopicPartition::new("t", 0));
