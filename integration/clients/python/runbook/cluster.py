@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -65,6 +66,11 @@ class Host:
 
     def new_address(self) -> str:
         return f"127.0.0.1:{self.ports.pop()}"
+
+    def shares_nearly_full_disk(self) -> bool:
+        """Whether the nodes use this machine's disk, and that has less than 5% left."""
+        usage = shutil.disk_usage(self.home)
+        return not self.is_strict and usage.free < usage.total / 20
 
     def spawn(self, command: list[str], log: Path) -> subprocess.Popen[bytes]:
         with log.open("ab") as output:
@@ -221,11 +227,13 @@ class Cluster:
         return eventually(request)
 
     def complaints(self) -> list[str]:
-        """The warnings and errors of `doctor`."""
+        """The warnings and errors of `doctor`, except a true warning about this machine's disk."""
         report = json.loads(self.attempt("doctor --output json").stdout)
+        is_disk_warning_due = self.host.shares_nearly_full_disk()
         return [
             f"{it['severity']} in {section['checked']}, {it['place']}: {it['what']}; {it['advice']}"
             for section in report["sections"]
             for it in section["findings"]
             if it["severity"] != "note"
+            and not (is_disk_warning_due and it["what"].startswith("disk nearly full"))
         ]
