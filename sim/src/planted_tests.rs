@@ -16,7 +16,7 @@ use crate::scenarios::losses::{
     Damage, cut_after_crash, election_by_log_ends, last_leader_loses, lost_pages,
 };
 use crate::scenarios::{
-    Scenario, compaction, damage, failover, first_seed, queues, single, transactions,
+    Scenario, compaction, damage, failover, first_seed, queues, single, startup, transactions,
 };
 
 /// The number of seeds within which random faults must expose a bug.
@@ -57,6 +57,7 @@ fn scenario(bug: Bug) -> Option<(Scenario, &'static str)> {
         Bug::CompactionForgotten => {
             (compaction::unclean_election_after_compaction(), "have the first value")
         }
+        Bug::OldMetadataApplied => (startup::lost_history_of_a_recreated_topic(), LOST),
         Bug::LaggardLeads => (election_by_log_ends(), INCOMPLETE),
         // a cluster would repair the hole
         Bug::HoleStaysInLog => (lost_pages(1), "cannot read the logs"),
@@ -89,6 +90,7 @@ fn options(bug: Bug) -> Options {
         Bug::PowerLossIgnored => (3, &[Fault::PowerAll]),
         Bug::EmptyDiskLeader | Bug::LaggardLeads => (3, &[Fault::WipeDisk]),
         Bug::TwoLeaders | Bug::ZombieCoordinator => (3, &[Fault::Cut]),
+        Bug::OldMetadataApplied => (3, &[Fault::LoseMetadata]),
         Bug::StaleElr => (3, &[Fault::MinIsr]),
         Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),

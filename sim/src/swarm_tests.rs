@@ -12,14 +12,13 @@ use crate::swarm::outage::Outage;
 use crate::swarm::variation::Variation;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 18] = [
+pub(crate) const BUGS: [Bug; 17] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
     Bug::CaughtUpFollowerIgnored,
     Bug::ExpiredProducerRevived,
     Bug::MoveOutlivesTopic,
-    Bug::OldMetadataApplied,
     Bug::TimeIndexTrusted,
     Bug::UnverifiedHeaderReplayed,
     Bug::BusyMemberNeverRejoins,
@@ -167,19 +166,18 @@ enum Lead {
 fn lead(bug: Bug) -> Option<(Lead, u64)> {
     Some(match bug {
         Bug::UnusedEpochKept => (Lead::Fault(Fault::Elect), 14),
-        Bug::LogStartInherited => (Lead::Fault(Fault::Kill), 111),
+        Bug::LogStartInherited => (Lead::Fault(Fault::Kill), 76),
         Bug::CaughtUpFollowerIgnored => (Lead::Fault(Fault::DistantLink), 61),
         Bug::ExpiredProducerRevived => (Lead::Fault(Fault::Kill), 186),
         Bug::MoveOutlivesTopic => (Lead::Fault(Fault::Restart), 154),
-        Bug::OldMetadataApplied => (Lead::Fault(Fault::LoseMetadata), 972),
-        Bug::TimeIndexTrusted => (Lead::Fault(Fault::DamageIndexes), 109),
+        Bug::TimeIndexTrusted => (Lead::Fault(Fault::DamageIndexes), 640),
         Bug::BusyMemberNeverRejoins => (Lead::Fault(Fault::Power), 17),
         Bug::AsyncCommitRunsAhead => (Lead::Fault(Fault::Kill), 39),
         Bug::EvictedMemberCommits => (Lead::Fault(Fault::Restart), 65),
         Bug::SlowWriteReloadsCoordinator => (Lead::Fault(Fault::Cut), 418),
         Bug::SelfFencedObserverPolls => (Lead::Fault(Fault::ControllerOnly), 74),
-        Bug::SuccessorRenewsSession => (Lead::Outage(Outage::SlowStart), 438),
-        Bug::SettingParsedTwice => (Lead::Fault(Fault::Restart), 388),
+        Bug::SuccessorRenewsSession => (Lead::Outage(Outage::SlowStart), 160),
+        Bug::SettingParsedTwice => (Lead::Fault(Fault::Restart), 173),
         _ => return None,
     })
 }

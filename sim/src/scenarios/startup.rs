@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use ottla_client::NewRecord;
 use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
 use ottla_config::UNCLEAN_ELECTION;
 use ottla_runtime::timeout;
@@ -15,7 +16,9 @@ use super::{Scenario, Step, require};
 use crate::Fault;
 use crate::check::losses::Loss;
 use crate::check::observer::TopicState;
+use crate::clients::ensure_topics;
 use crate::disk::{ROOT, SimDisk};
+use crate::links::LinkQuality;
 use crate::machine::{Machine, Shutdown};
 use crate::net::HostId;
 use crate::topology::DUPLICATE;
@@ -109,6 +112,41 @@ pub(crate) fn only_metadata_left() -> Scenario {
         driver.boot(&[1]).await
     })
     .configured_for(Fault::MetadataDir)
+}
+
+/// A node loses its metadata log, and copies the history of a topic that was deleted and created
+/// again. It has the only replica of that topic. Thousands of swarm seeds do not reach this.
+pub(crate) fn lost_history_of_a_recreated_topic() -> Scenario {
+    const NAME: &str = "recreated";
+    /// More entries than the leader of the quorum sends in one request.
+    const CHANGES: u32 = 350;
+    Scenario::new(3, async |driver| {
+        let ([.., node], admin) = (voters(driver).await?, driver.cluster.admin()?);
+        let assignments = vec![vec![node.into()]];
+        let new = [NewTopic { assignments, ..NewTopic::new(NAME, 1) }];
+        ensure_topics(&admin, &new).await?;
+        for number in 0..CHANGES {
+            driver.configure(NAME, "index.interval.bytes", &number.to_string()).await?;
+        }
+        admin.delete_topics(&[NAME]).await.map_err(text)?;
+        ensure_topics(&admin, &new).await?;
+        driver.configure(NAME, "min.insync.replicas", "1").await?;
+        driver.produce(NewRecord::new(NAME, "only copy")).await?;
+
+        require("all nodes vote", driver.cluster.can_lose_metadata(node).await?)?;
+        driver.fence(node, Shutdown::Clean).await?;
+        driver.cluster.hold(node).await.remove_metadata_log().map_err(text)?;
+        // the node has time to act between two requests
+        driver.env.net.links.set_quality(LinkQuality { slow: None, distant: Some(node) });
+        driver.boot(&[node]).await?;
+        driver.env.net.links.set_quality(LinkQuality::default());
+        let partition = TopicPartition::new(NAME, 0);
+        until("the node leads", || driver.leader(&partition) == Some(node)).await?;
+        if !driver.has_batch(node, &partition, 0) {
+            return Err(format!("the record of {partition} is lost").into());
+        }
+        Ok(())
+    })
 }
 
 /// While a voter is paused, a second process registers under its id and is killed again.
