@@ -42,19 +42,6 @@ public final class Tools {
         throw new Ended();
     }
 
-    /** Tools with argparse4j call System.exit themselves. */
-    @SuppressWarnings("removal")
-    static final class NoExit extends SecurityManager {
-        @Override
-        public void checkExit(int code) {
-            end(code);
-        }
-
-        @Override
-        public void checkPermission(java.security.Permission permission) {}
-    }
-
-    @SuppressWarnings("removal")
     public static void main(String[] args) throws Exception {
         ObjectMapper json = new ObjectMapper();
         PrintStream answers = System.out;
@@ -63,7 +50,6 @@ public final class Tools {
         org.slf4j.LoggerFactory.getLogger(Tools.class).debug("ready");
         Exit.setExitProcedure((code, message) -> end(code));
         Exit.setHaltProcedure((code, message) -> end(code));
-        System.setSecurityManager(new NoExit());
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = in.readLine(); line != null; line = in.readLine()) {
             JsonNode command = json.readTree(line);

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use normalise::Installation;
 use ottla_integration::tools::Java;
-use ottla_integration::{Broker, ClientProgram, KafkaProcess, binary, poll_until};
+use ottla_integration::{Broker, ClientProgram, KafkaProcess, poll_until};
 use sentences::Sentences;
 use serde_json::json;
 use table::{Compare, Step, steps};
@@ -47,12 +47,9 @@ pub(crate) fn run_tool(
 
 pub(crate) fn start_tools(java: &Java, dir: &Path) -> ClientProgram {
     let mut command = java.command();
-    // The security manager lets the JVM survive tools that call `System.exit`.
-    let policy = binary::workspace_dir().join("integration/clients/java/tools.policy");
-    command.arg("-Djava.security.manager=allow");
-    command.arg(format!("-Djava.security.policy=={}", policy.display()));
     command.args(["-Xmx512M", "-XX:+UseSerialGC", "-cp"]);
-    command.arg(java.class_path()).arg("Tools");
+    // The redirector lets the JVM survive tools that call `System.exit`.
+    command.arg(java.class_path()).args(["ExitRedirector", "Tools"]);
     ClientProgram::start("tools", command, "", dir)
 }
 
