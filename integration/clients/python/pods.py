@@ -212,6 +212,7 @@ class Pod:
             kubectl = mounts["/usr/bin/kubectl"] = Path(str(shutil.which("kubectl")))
             # ldd fails for a static build.
             libraries += re.findall(r"(/\S+) \(", run("sh", "-c", 'ldd "$0" || true', kubectl))
+        libraries.append("/etc/ld.so.cache")
         mounts |= {path: Path(path) for path in [*libraries, "/proc", "/dev/urandom", "/etc/hosts"]}
         mounts |= {it["mountPath"]: self.volumes[it["name"]] for it in container["volumeMounts"]}
         root = self.root(container)

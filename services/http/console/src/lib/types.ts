@@ -46,9 +46,15 @@ export type ResetTarget =
   | {
       offset: Int64;
     }
+  /**
+   * Relative to the committed offset. Partitions without one are left out.
+   */
   | {
       shift: Int64;
     }
+  /**
+   * The first record at or after this time in milliseconds, or else the end.
+   */
   | {
       timestamp: Int64;
     };
@@ -437,12 +443,16 @@ export interface ConnectorOffsets {
   /**
    * Each has a `partition` and an `offset`; a null offset is deleted.
    */
-  offsets: {}[];
+  offsets: {
+    [k: string]: unknown;
+  }[];
 }
 /**
  * Settings by name. Numbers and booleans become strings.
  */
-export interface ConnectorSettings {}
+export interface ConnectorSettings {
+  [k: string]: unknown;
+}
 /**
  * A queue that is ready for workers.
  */
@@ -616,8 +626,17 @@ export interface LogDir {
  * A user name and a password, or an OAuth token.
  */
 export interface Login {
+  /**
+   * @default ""
+   */
   password?: string;
+  /**
+   * @default ""
+   */
   token?: string;
+  /**
+   * @default ""
+   */
   username?: string;
 }
 /**
@@ -1035,30 +1054,44 @@ export interface RecordPage {
 export interface RedriveRequest {
   /**
    * Only counts.
+   *
+   * @default false
    */
   dry_run?: boolean;
   /**
    * The dead-letter topic; by default, that of the group's settings.
+   *
+   * @default null
    */
   from?: string | null;
   /**
    * Stops after this many records.
+   *
+   * @default null
    */
   max_records?: number | null;
   /**
    * Also redrives records whose key has since changed in their compacted topic.
+   *
+   * @default false
    */
   overwrite?: boolean;
   /**
    * Passes over letters whose source is deleted or not allowed, instead of stopping there.
+   *
+   * @default false
    */
   skip_missing?: boolean;
   /**
    * The topics that letters may name; by default, the group's only topic.
+   *
+   * @default []
    */
   sources?: string[];
   /**
    * The target; by default, each record's source partition.
+   *
+   * @default null
    */
   to?: string | null;
 }
