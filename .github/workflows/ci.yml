@@ -46,6 +46,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: mamba-org/setup-micromamba@v2
       - run: rustup toolchain install
+      - run: rustup component add llvm-tools
       - run: sudo apt-get update && sudo apt-get install --yes kcat
       - run: micromamba create --yes --channel conda-forge --prefix "$PWD/.tools" cargo-deny=0.19.0
       - run: release/build

@@ -25,7 +25,7 @@ pub(crate) enum Unit {
 /// not a terminal.
 pub(crate) async fn watch(fleet: &Fleet, window: &Window, unit: Unit) -> Infallible {
     if !std::io::stderr().is_terminal() {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     let totals = || {
         let counts = fleet.counts();

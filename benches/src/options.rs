@@ -13,8 +13,10 @@ pub struct Common {
     /// Address of the broker
     #[arg(long, short, value_name = "HOST:PORT", default_value = "localhost:9092")]
     // The command line fills in an empty address from these two options.
-    #[arg(default_value_if("context", clap::builder::ArgPredicate::IsPresent, ""))]
-    #[arg(default_value_if("command_config", clap::builder::ArgPredicate::IsPresent, ""))]
+    #[arg(default_value_ifs([
+        ("context", clap::builder::ArgPredicate::IsPresent, ""),
+        ("command_config", clap::builder::ArgPredicate::IsPresent, ""),
+    ]))]
     pub bootstrap_server: String,
     /// The cluster, as named in `ottla context list`; the current context is never used
     #[arg(long, value_name = "NAME")]

@@ -1,4 +1,4 @@
-//! Locates the broker binary, which cargo builds next to the test binary.
+//! Locates the broker binary, which cargo builds in the same profile as the test binary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -63,12 +63,18 @@ fn build() -> PathBuf {
     profile.join("ottla")
 }
 
-/// `target/debug` or `target/release`: two levels above `target/debug/deps/all-…`.
+/// `target/debug` or `target/release`.
 fn profile_dir() -> PathBuf {
-    let exe = std::env::current_exe().expect("a running program has a path");
-    let mut dir = exe.parent().unwrap_or(&exe).to_path_buf();
-    if dir.ends_with("deps") {
-        dir.pop();
-    }
-    dir
+    profile_dir_of_test().unwrap_or_else(|| own_path().with_file_name(""))
+}
+
+/// The profile's directory, if this program is a test: `PROFILE/build/PACKAGE/HASH/out/NAME`.
+pub(crate) fn profile_dir_of_test() -> Option<PathBuf> {
+    let path = own_path();
+    let build = path.ancestors().nth(4).filter(|dir| dir.ends_with("build"))?;
+    build.parent().map(Path::to_path_buf)
+}
+
+fn own_path() -> PathBuf {
+    std::env::current_exe().expect("a running program has a path")
 }

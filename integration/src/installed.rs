@@ -57,8 +57,7 @@ pub fn require_namespaces() {
 }
 
 fn is_plain_cargo_test() -> bool {
-    let exe = env::current_exe().expect("a running program has a path");
-    let is_test_program = exe.parent().is_some_and(|dir| dir.ends_with("deps"));
+    let is_test_program = crate::binary::profile_dir_of_test().is_some();
     let runs_ignored = env::args().any(|word| word == "--ignored" || word == "--include-ignored");
     is_test_program && !runs_ignored && env::var_os(crate::broker::VARIABLE).is_none()
 }

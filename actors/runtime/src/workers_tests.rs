@@ -124,7 +124,7 @@ static LEFT: AtomicUsize = AtomicUsize::new(0);
 
 fn scarce(work: Work) -> io::Result<()> {
     let less = |left: usize| left.checked_sub(1);
-    match LEFT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+    match LEFT.try_update(Ordering::Relaxed, Ordering::Relaxed, less) {
         Ok(_) => spawn_thread(work),
         Err(_) => Err(io::ErrorKind::WouldBlock.into()),
     }

@@ -151,7 +151,7 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
                 vec![EpochStart { epoch: LeaderEpoch(step.flag.into()), start: Offset(0) }];
             let log =
                 LogExtent { end: Offset(others.len() as i64), epochs, ..LogExtent::default() };
-            let log = Some(log).filter(|_| step.kind < 21);
+            let log = (step.kind < 21).then_some(log);
             let requests = image.report_requests(id).into_iter();
             let reports: Vec<_> =
                 requests.map(|request| LogReport { request, log: log.clone() }).collect();

@@ -318,7 +318,7 @@ impl Application<'_> {
                 transactions.acknowledge_commit(open.id);
                 transactions.check_decided(open.id, &mut env.observer.borrow_mut());
                 self.before_marker.set(before_marker);
-                instance.settling = Some(open.id).filter(|_| !instance.bumps_epoch);
+                instance.settling = (!instance.bumps_epoch).then_some(open.id);
             }
             Err(error) if error.is_outcome_unknown() => {}
             Err(_) => transactions.reject_commit(open.id),

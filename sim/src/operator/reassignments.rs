@@ -43,7 +43,7 @@ impl Operator<'_> {
                 let count = self.rng.usize(2..4);
                 let target = self.draw_target(count);
                 let cancels = round > 0 && self.rng.bool();
-                self.reassign(partition, Some(&target[..]).filter(|_| !cancels)).await?;
+                self.reassign(partition, (!cancels).then_some(&target[..])).await?;
                 let max_ms = self.one_of(&[1, 50, 1_000]);
                 self.wait(0..max_ms).await;
             }

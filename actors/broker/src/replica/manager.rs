@@ -316,7 +316,7 @@ async fn execute(
         let index = partition.partition;
         let assignment = |actual: Uuid| {
             let assignment = DirectoryAssignment { topic_id, partition: index, directory: actual };
-            Some(assignment).filter(|_| actual != directory)
+            (actual != directory).then_some(assignment)
         };
         if let Some(dir) = partitions.dir(&partition) {
             let has_log = || matches!(dir.log_dir().has_partition_dir(&partition), Ok(true));

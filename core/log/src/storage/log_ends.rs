@@ -77,7 +77,7 @@ impl LogEnds {
             (content.get(INCARNATION_BYTES)? == id.as_bytes()).then_some(content)
         });
         let content = content.unwrap_or_default();
-        let entries = content.chunks_exact(SLOT_BYTES).filter_map(|slot| {
+        let entries = content.as_chunks::<SLOT_BYTES>().0.iter().filter_map(|slot| {
             let (key, rest) = slot.split_first_chunk()?;
             Some((u64::from_le_bytes(*key), Offset(i64::from_le_bytes(*rest.first_chunk()?))))
         });

@@ -178,11 +178,11 @@ impl Sink for FileSink {
 
 fn append(mut file: &File, path: &Path, lines: &[u8]) -> std::io::Result<()> {
     file.lock()?;
-    let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+    let (length, mut last) = (file.metadata()?.len(), *b"\n");
     file.read_at(&mut last, length.saturating_sub(1))?;
     if length == 0 {
         File::open(path.with_file_name("."))?.sync_all()?;
-    } else if last != [b'\n'] {
+    } else if last != *b"\n" {
         // A crash has cut the last line short.
         file.write_all(b"\n")?;
     }

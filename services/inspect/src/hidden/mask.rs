@@ -42,7 +42,7 @@ impl Hidden {
             let is_name = matches!(previous, "topic" | "Topic" | "as")
                 || (text.split(':').next() == Some(word) && word != "cluster")
                 || (word.contains(['.', '_', '-']) && word.contains(char::is_alphabetic));
-            found.extend(Some(word).filter(|_| is_name).filter(is_secret));
+            found.extend(is_name.then_some(word).filter(is_secret));
             let is_id = matches!(previous, "group" | "Group");
             found.extend(Some(word).filter(|id| is_id && self.has_group(id)));
             let splits = word.match_indices('-').map(|(at, _)| word.split_at(at));

@@ -116,7 +116,7 @@ impl FlatTable {
         for (name, json) in all {
             path.push_str(name);
             let may_descend = depth < MAX_DEPTH && path.len() < MAX_NAME_BYTES;
-            match Some(json.get()).filter(|_| may_descend).and_then(members) {
+            match may_descend.then_some(json.get()).and_then(members) {
                 Some(inner) if !inner.is_empty() => {
                     path.push('.');
                     self.set_members(path, &inner, depth + 1);

@@ -247,7 +247,7 @@ async fn warn_if_missing(consumer: &Consumer, source: &Source) -> std::convert::
     let (topic, wanted) = match source {
         Source::Topic(topic) => (topic, 0),
         Source::Partition(topic, partition, _) => (topic, *partition),
-        Source::Include(_) => return std::future::pending().await,
+        Source::Include(_) => std::future::pending().await,
     };
     sleep(WARN_DELAY).await;
     let silent = matches!(source, Source::Partition(..)) || consumer.assignment().is_empty();

@@ -101,7 +101,7 @@ impl Index {
 
     /// Returns the offset and position of each entry.
     fn offsets(&self) -> impl DoubleEndedIterator<Item = (i64, u64)> + '_ {
-        self.bytes.chunks_exact(OFFSET_ENTRY).filter_map(|entry| {
+        self.bytes.as_chunks::<OFFSET_ENTRY>().0.iter().filter_map(|entry| {
             let (offset, rest) = entry.split_first_chunk()?;
             let position = i32::from_be_bytes(*rest.first_chunk()?);
             let offset = self.base.wrapping_add(i64::from(i32::from_be_bytes(*offset)));
@@ -111,7 +111,7 @@ impl Index {
 
     /// Returns the timestamp and offset of each entry.
     fn times(&self) -> impl DoubleEndedIterator<Item = (i64, i64)> + '_ {
-        self.bytes.chunks_exact(TIME_ENTRY).filter_map(|entry| {
+        self.bytes.as_chunks::<TIME_ENTRY>().0.iter().filter_map(|entry| {
             let (timestamp, rest) = entry.split_first_chunk()?;
             let offset = i64::from(i32::from_be_bytes(*rest.first_chunk()?));
             Some((i64::from_be_bytes(*timestamp), self.base.wrapping_add(offset)))

@@ -49,7 +49,7 @@ pub(super) fn dump_producers(
 /// Dumps a transaction index, which lists aborted transactions.
 pub(super) fn dump_aborted(path: &Path, out: &mut Printer<'_>) -> Result<(), DumpError> {
     let bytes = fs::read(path).map_err(DumpError::read(path))?;
-    for entry in bytes.chunks_exact(ABORTED) {
+    for entry in bytes.as_chunks::<ABORTED>().0 {
         let Some((version, rest)) = entry.split_first_chunk() else { break };
         let version = i16::from_be_bytes(*version);
         if version > 0 {
@@ -58,8 +58,8 @@ pub(super) fn dump_aborted(path: &Path, out: &mut Printer<'_>) -> Result<(), Dum
                 path.display()
             )));
         }
-        let numbers = rest.chunks_exact(8).filter_map(|chunk| chunk.first_chunk().copied());
-        let numbers: Vec<i64> = numbers.map(i64::from_be_bytes).collect();
+        let numbers: Vec<i64> =
+            rest.as_chunks().0.iter().copied().map(i64::from_be_bytes).collect();
         let [producer, first, last, stable] = numbers[..] else { break };
         let fields = [
             ("version", version.into()),

@@ -115,8 +115,8 @@ impl FollowerReads<'_> {
         let image = node.image.load();
         let limit = node.fetch_sessions.throttle.limit(&image, node.broker_id);
         let settings = node.dynamic.load();
-        let rate = Some(&node.fetch_sessions.reassignment_rate)
-            .filter(|_| ReassignmentRate::is_in_use(&settings, &image));
+        let rate = ReassignmentRate::is_in_use(&settings, &image)
+            .then_some(&node.fetch_sessions.reassignment_rate);
         let is_throttled = |target: &Target| {
             limit.as_ref().is_some_and(|limit| limit.covers_follower(&target.partition, replica))
         };

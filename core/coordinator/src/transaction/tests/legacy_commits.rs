@@ -67,7 +67,7 @@ fn periods_of_version_1_end_at_an_abort_and_at_a_gap() {
     let [Some(periods), ..] = committed(&rows) else { panic!("no periods") };
     let expected = Periods {
         committed: vec![MIN..=19, 26..=39, 61..=MAX],
-        aborted: vec![20..=25],
+        aborted: std::iter::once(20..=25).collect(),
         undecided: None,
     };
     assert_eq!(periods, Committed::Periods(expected));

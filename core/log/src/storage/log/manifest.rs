@@ -49,11 +49,11 @@ pub(super) fn read(open: &OpenLog<'_>, files: &[DirEntry]) -> Result<Listed, Sto
         // Lines that are appended to a file with a bad sector could not be read either.
         leftovers::remove(LogLocation { disk: &*open.env.disk, dir: open.dir }, MANIFEST)?;
     }
-    let parse = |line: &[u8]| {
+    let parse = |line: &[u8; LINE]| {
         let (base, size) = str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
         Some((Offset(base.parse().ok().filter(|base| *base >= 0)?), size.parse().ok()?))
     };
-    let lines = content.iter().flat_map(|content| content.chunks_exact(LINE));
+    let lines = content.iter().flat_map(|content| content.as_chunks::<LINE>().0);
     let mut listed: Listed = lines.filter_map(parse).collect();
     listed.retain(|_, size| *size > 0);
     Ok(listed)

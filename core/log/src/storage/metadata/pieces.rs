@@ -119,7 +119,7 @@ pub(super) fn hole_in_last_write(bytes: &[u8], base: Offset, needed: Offset) -> 
                 let (head, rest) = range.split_at_checked(SECTOR - position % SECTOR)?;
                 let is_blank = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
                 let is_head_lost = is_blank(head) && !is_start_of_entry(head, next);
-                if !is_head_lost && !rest.chunks_exact(SECTOR).any(is_blank) {
+                if !is_head_lost && !rest.as_chunks::<SECTOR>().0.iter().any(|it| is_blank(it)) {
                     return None;
                 }
                 hole = Some(*position);

@@ -116,7 +116,8 @@ fn an_open_transaction_follows_the_last_marker_of_its_producer() {
     // The log may have lost any markers before a new leader epoch.
     let batches = interleaved(&[(7, None), (7, COMMIT), (7, None), (7, None)]);
     let open = Replica::with(&<[_; 2]>::from(batches.split_at(3))).log.open_in_doubt().unwrap();
-    assert_eq!(open.into_iter().map(|it| it.follows).collect::<Vec<_>>(), [1001..=i64::MAX]);
+    assert_eq!(open.len(), 1);
+    assert_eq!(open.first().map(|it| &it.follows), Some(&(1001..=i64::MAX)));
 }
 
 #[test]

@@ -83,9 +83,20 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let max_read = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
-    match FrameDecoder::new(input).take(max_read).read_to_end(&mut out) {
+    let frame = input.chain(trailer_for(input));
+    match FrameDecoder::new(frame).take(max_read).read_to_end(&mut out) {
         Err(error) if !is_content_mismatch(&error) => Err(BROKEN),
         _ => check_limit(out, limit),
+    }
+}
+
+/// The end mark and content checksum that `input` may lack. The first release stored such frames,
+/// and [`FrameDecoder`] rejects them. A truncated block consumes these bytes, and so still fails.
+fn trailer_for(input: &[u8]) -> &'static [u8] {
+    match input.get(MAGIC.len()).filter(|_| check(input).is_err()) {
+        None => &[],
+        Some(flags) if flags & CONTENT_CHECKSUM == 0 => &[0; 4],
+        Some(_) => &[0; 8],
     }
 }
 
@@ -178,6 +189,8 @@ mod tests {
             let info = info.content_checksum(has_checksum);
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&data).unwrap();
+            // Otherwise the encoder would add the content size to the header of a small frame.
+            encoder.flush().unwrap();
             let mut frame = encoder.finish().unwrap();
             prop_assert_eq!(decompress_usual(&frame, data.len() - 1), None);
             prop_assert_eq!(decompress_usual(&frame, data.len()), Some(data));

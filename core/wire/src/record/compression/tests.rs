@@ -80,6 +80,16 @@ fn lz4_frames_are_as_java_reads_them() {
     assert!(takes(&lz4(sized, DATA)));
 }
 
+#[test]
+fn a_stored_lz4_frame_may_lack_its_end_mark_but_no_byte_of_a_block() {
+    for (has_checksum, trailer) in [(false, 4), (true, 8)] {
+        let frame = lz4(FrameInfo::new().content_checksum(has_checksum), DATA);
+        let without = |bytes| decompress(Compression::Lz4, &frame[..frame.len() - bytes], 1 << 20);
+        assert_eq!(&without(trailer).unwrap()[..], DATA);
+        assert!((1..10).all(|missing| without(trailer + missing).is_err()));
+    }
+}
+
 /// Builds a frame with one uncompressed block and a window of 2 to the power of `log`.
 fn zstd_frame(log: u8, data: &[u8]) -> Vec<u8> {
     let block = u32::try_from(data.len()).unwrap() << 3 | 1;

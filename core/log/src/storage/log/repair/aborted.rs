@@ -29,7 +29,8 @@ struct Seen {
 impl AbortedCheck {
     /// Starts with the content of the index. Entries from `appended_from` on are left out.
     pub(super) fn new(index: &[u8], appended_from: Offset) -> Self {
-        let decoded = index.chunks_exact(AbortedTxn::SIZE).map(AbortedTxn::decode);
+        let (entries, _) = index.as_chunks::<{ AbortedTxn::SIZE }>();
+        let decoded = entries.iter().map(|entry| AbortedTxn::decode(entry));
         let Some(mut entries) = decoded.collect::<Option<VecDeque<_>>>() else {
             return Self { is_wrong: true, ..Self::default() };
         };
