@@ -221,12 +221,11 @@ fn franz_go() {
     run(go.client("franz-go"), "PRODUCER_FENCED");
 }
 
-/// Sarama has no text for `PRODUCER_FENCED`.
 #[test]
 #[ignore = "gate"]
 fn sarama() {
     let go = Go::fetch();
-    run(go.client("sarama"), "code = 90");
+    run(go.client("sarama"), "which fences the current one");
 }
 
 /// KafkaJS sends a version of EndTxn that is older than `PRODUCER_FENCED`.
