@@ -131,7 +131,9 @@ fn apicurios_verdicts_differ_only_where_it_compares_structure() {
             }
         }
     }
-    let known = ["Const", "Complex: anyOf 1", "Complex: oneOf", "Conditional: if"];
+    // Both schemas of "pattern 2" accept every string: their patterns match the empty one anywhere.
+    let known =
+        ["String: pattern 2", "Const", "Complex: anyOf 1", "Complex: oneOf", "Conditional: if"];
     let is_known = |it: &String| known.iter().any(|name| it.contains(name));
-    assert!(differing.len() == 8 && differing.iter().all(is_known), "{differing:#?}");
+    assert!(differing.len() == 10 && differing.iter().all(is_known), "{differing:#?}");
 }
