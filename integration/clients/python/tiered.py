@@ -206,9 +206,11 @@ def both_tiers() -> None:
     expect_error(122, KafkaError._AUTO_OFFSET_RESET)
     expect(committed[123:])
 
-    configure(f"retention.bytes={500 * RECORD_BYTES}")
+    # The log must exceed the limit by two extents of 4 MiB: the first is deleted whole, and the one
+    # that reaches into the local segments is not counted.
+    configure(f"retention.bytes={300 * RECORD_BYTES}")
     wait_for("retention by size", lambda: offset("earliest") > 123)
-    expect(range(660, 900), new_consumer(660))
+    expect(committed[committed.index(860) :], new_consumer(860))
     configure("local.retention.ms=1")
     wait_until_offloaded(1150)
     assert (offset("latest-tiered"), offset("earliest-pending-upload")) == (1149, 1150)
