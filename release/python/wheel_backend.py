@@ -27,7 +27,7 @@ Version: {version}
 Summary: A Kafka-compatible broker for tests, with a pytest fixture
 License: MIT OR Apache-2.0
 Classifier: Framework :: Pytest
-Requires-Python: >=3.14
+Requires-Python: >=3.9
 """
 
 WHEEL = """\
