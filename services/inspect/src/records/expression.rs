@@ -291,6 +291,7 @@ mod tests {
             ("has(value.id) && !has(value.other)", Some(true)),
             ("value.id > 0 && size(value) == 3", Some(true)),
             ("((((((((value.price > 1))))))))", Some(true)),
+            ("value.?other.?id.orValue(0) == 0 && !value.?price.?id.hasValue()", Some(true)),
             ("value.other == 1", None),
             ("value.id", None),
         ] {
