@@ -23,6 +23,7 @@ const CONTENT_SIZE: u8 = 1 << 3;
 const CONTENT_CHECKSUM: u8 = 1 << 2;
 /// The bit of a block's size that marks it as uncompressed.
 const UNCOMPRESSED: u32 = 1 << 31;
+const END_MARK: [u8; 4] = [0; 4];
 
 /// The flags, block size and header checksum that Kafka's clients write: independent blocks of
 /// 64 KiB, without and with a content checksum.
@@ -44,11 +45,17 @@ pub(super) fn check(input: &[u8]) -> Result<(), RecordError> {
 pub(super) fn decompressed_bound(input: &[u8]) -> usize {
     // A frame that `scan_blocks` rejects fails validation before it is decompressed, so its bound
     // is 0.
-    scan_blocks(input).unwrap_or(0)
+    scan_blocks(input).map_or(0, |blocks| blocks.decompressed_bound)
 }
 
-/// Scans the frame's blocks and returns an upper bound of their decompressed size.
-fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
+/// What the block headers of a frame say.
+struct Blocks {
+    decompressed_bound: usize,
+    /// The position of the first block of size 0, which ends the frame for Java.
+    end_mark: usize,
+}
+
+fn scan_blocks(input: &[u8]) -> Result<Blocks, RecordError> {
     let (magic, rest) = input.split_first_chunk::<4>().ok_or(BROKEN)?;
     let [flags, block_size] = *rest.first_chunk::<2>().ok_or(BROKEN)?;
     if *magic != MAGIC {
@@ -68,7 +75,7 @@ fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
         let (size, rest) = blocks.split_first_chunk::<4>().ok_or(BROKEN)?;
         let size = (u32::from_le_bytes(*size) & !UNCOMPRESSED) as usize;
         if size == 0 {
-            return Ok(bound);
+            return Ok(Blocks { decompressed_bound: bound, end_mark: input.len() - blocks.len() });
         }
         // Each input byte expands to at most 255 bytes.
         bound = bound.saturating_add(full.min(size.saturating_mul(255)));
@@ -83,21 +90,27 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let max_read = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
-    let frame = input.chain(trailer_for(input));
-    match FrameDecoder::new(frame).take(max_read).read_to_end(&mut out) {
+    match FrameDecoder::new(with_standard_end(input)).take(max_read).read_to_end(&mut out) {
         Err(error) if !is_content_mismatch(&error) => Err(BROKEN),
         _ => check_limit(out, limit),
     }
 }
 
-/// The end mark and content checksum that `input` may lack. The first release stored such frames,
-/// and [`FrameDecoder`] rejects them. A truncated block consumes these bytes, and so still fails.
-fn trailer_for(input: &[u8]) -> &'static [u8] {
-    match input.get(MAGIC.len()).filter(|_| check(input).is_err()) {
-        None => &[],
-        Some(flags) if flags & CONTENT_CHECKSUM == 0 => &[0; 4],
-        Some(_) => &[0; 8],
-    }
+/// Gives a frame the end that [`FrameDecoder`] demands. Java also takes an empty uncompressed block
+/// for the end mark, and the first release stored frames without an end mark or content checksum.
+/// A truncated block consumes the added bytes, and so still fails.
+fn with_standard_end(input: &[u8]) -> impl Read {
+    let (blocks, missing, rest): (&[u8], &[u8], &[u8]) =
+        match (scan_blocks(input), input.get(MAGIC.len())) {
+            (Ok(Blocks { end_mark, .. }), _) => {
+                let (blocks, end) = input.split_at(end_mark);
+                (blocks, &END_MARK, end.get(END_MARK.len()..).unwrap_or_default())
+            }
+            (Err(_), None) => (input, &[], &[]),
+            (Err(_), Some(flags)) if flags & CONTENT_CHECKSUM == 0 => (input, &END_MARK, &[]),
+            (Err(_), Some(_)) => (input, &END_MARK, &[0; 4]),
+        };
+    blocks.chain(missing).chain(rest)
 }
 
 /// Decodes a frame with one of the [`USUAL_HEADERS`] through a reused buffer. [`FrameDecoder`]
@@ -157,8 +170,7 @@ pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordError> {
             out.extend((stored.len() as u32 | flag).to_le_bytes());
             out.extend_from_slice(stored);
         }
-        // The end mark.
-        out.extend([0; 4]);
+        out.extend(END_MARK);
         Ok(out)
     })
 }

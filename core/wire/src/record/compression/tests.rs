@@ -90,6 +90,18 @@ fn a_stored_lz4_frame_may_lack_its_end_mark_but_no_byte_of_a_block() {
     }
 }
 
+#[test]
+fn an_empty_uncompressed_block_ends_an_lz4_frame_as_in_java() {
+    for (has_checksum, trailer) in [(false, 4), (true, 8)] {
+        let frame = lz4(FrameInfo::new().content_checksum(has_checksum), DATA);
+        let (blocks, trailer) = frame.split_at(frame.len() - trailer);
+        // The block stands before the end mark, or in its place.
+        for rest in [trailer, &trailer[4..]] {
+            assert!(storable(Compression::Lz4, &[blocks, &[0, 0, 0, 0x80], rest].concat(), DATA));
+        }
+    }
+}
+
 /// Builds a frame with one uncompressed block and a window of 2 to the power of `log`.
 fn zstd_frame(log: u8, data: &[u8]) -> Vec<u8> {
     let block = u32::try_from(data.len()).unwrap() << 3 | 1;
