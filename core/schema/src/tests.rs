@@ -293,6 +293,17 @@ fn chains_of_references_neither_overflow_the_stack_nor_expand() {
 }
 
 #[test]
+fn an_unknown_dialect_is_read_as_draft_7() {
+    for dialect in ["https://example.com/dialect", "https://spec.openapis.org/oas/3.1/dialect/base"]
+    {
+        // Later drafts reject a list of items.
+        let schema = parse(Json, json!({"$schema": dialect, "items": [{"type": "string"}]}));
+        assert!(schema.validate(&in_header(br#"["a", 1]"#)).is_ok(), "{dialect}");
+        assert!(schema.validate(&in_header(b"[1]")).is_err(), "{dialect}");
+    }
+}
+
+#[test]
 fn small_inputs_cannot_multiply_the_work() {
     let wrapped = |count, wrap: fn(Value) -> Value| {
         let core = json!({"type": "object", "properties": {"a": {"$ref": "#"}}});

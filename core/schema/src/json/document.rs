@@ -41,13 +41,17 @@ impl Document {
 }
 
 /// Parses a document. As in Confluent's registry, an absent or unknown `$schema` means draft 7.
+/// That includes the dialects of OpenAPI, which [`Draft::detect`] takes for draft 2020-12.
 fn read(text: &str) -> Result<(Value, Draft)> {
     let mut json = parse_json(text)?;
     if depth(&json) > MAX_SCHEMA_DEPTH {
         return fail(format!("the schema nests more than {MAX_SCHEMA_DEPTH} levels deep"));
     }
     let mut draft = Draft::Draft7.detect(&json);
-    if let (Draft::Unknown, Some(keywords)) = (draft, json.as_object_mut()) {
+    let dialect = json.get("$schema").and_then(Value::as_str).unwrap_or_default();
+    if (draft == Draft::Unknown || dialect.starts_with("https://spec.openapis.org/"))
+        && let Some(keywords) = json.as_object_mut()
+    {
         keywords.remove("$schema");
         draft = Draft::Draft7;
     }
