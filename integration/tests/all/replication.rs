@@ -297,10 +297,10 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
 
     disk.fill();
     wait_for_line("refuses records for t-0", || said("cluster status"));
-    let refusal = said("trim t --before 0s");
+    let refusal = said("trim t --before 0s --must-free-space");
     assert!(refusal.contains("was not trimmed") && refusal.contains(&min_isr(1)), "{refusal}");
     run(&mut cluster, &min_isr(1));
-    wait_for_line("Deleted 8 records", || said("trim t --before 0s"));
+    wait_for_line("Deleted 8 records", || said("trim t --before 0s --must-free-space"));
     write(cluster.node(1), 1, 10, -1);
 }
 

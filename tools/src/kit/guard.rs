@@ -271,6 +271,14 @@ impl ParsedArgs {
         self.unconfirmed.as_ref().map_or(Ok(()), |cluster| ask(question, cluster, "deleted"))
     }
 
+    /// Like [`confirm`](Self::confirm), but on a terminal it asks on every cluster.
+    pub(crate) fn confirm_on_terminal(&self, question: &str) -> Result<(), Stop> {
+        if self.unconfirmed.is_none() && is_interactive() && !self.has("yes") {
+            return ask(question, &self.cluster_label(), "deleted");
+        }
+        self.confirm(question)
+    }
+
     /// Like [`confirm`](Self::confirm), but asks on every cluster, and so fails in a script.
     pub(crate) fn require_consent(&self, question: &str) -> Result<(), Stop> {
         if !is_interactive() {

@@ -26,9 +26,6 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-/// The name of the obstacle for `--before` on a full disk.
-const FREES_NOTHING: &str = "frees-nothing";
-
 /// Each partition's current and new log start offset.
 type Plan = BTreeMap<TopicPartition, (i64, i64)>;
 
@@ -48,12 +45,7 @@ fn spec() -> Spec {
         )
         .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
         .flag("dry-run", "Only count the records and the bytes that would be freed.")
-        .value(
-            "ignore",
-            Kind::Text,
-            "obstacle",
-            "With frees-nothing: apply --before even if it frees no space on a full disk.",
-        )
+        .flag("must-free-space", "Fail without deleting if that frees nothing on a full disk.")
         .bootstrap()
         .command_config()
         .output()
@@ -71,9 +63,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let time = given.value("before")?.map(|text| time_ms(text, now_ms())).transpose();
     let time = time.map_err(|why| given.usage(&format!("--before: {why}")))?;
     let output = given.output()?;
-    if given.value("ignore")?.is_some_and(|name| name != FREES_NOTHING) {
-        return Err(given.usage(&format!("--ignore accepts only {FREES_NOTHING}")));
-    }
     let is_dry_run = given.has("dry-run");
     block_on(async {
         let admin = given.admin()?;
@@ -88,18 +77,19 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         );
         let starts = plan.iter().map(|(at, (_, to))| (at.partition, Offset(*to))).collect();
         let space = TrimSpace::measure(&admin, topic, &starts).await;
-        if let Some(helpful) = space.as_ref().and_then(|it| it.helpful_trim(&tails)) {
-            let advice = frees_nothing(topic, &helpful);
-            if time.is_some() && count > 0 && !given.has("ignore") {
-                return Err(Stop::error(format!(
-                    "{topic} was not trimmed: {advice}. To delete the records anyway, add --ignore \
-                     {FREES_NOTHING}"
-                )));
+        let helpful = space.as_ref().and_then(|it| it.helpful_trim(&tails));
+        if let Some(helpful) = &helpful {
+            let advice = frees_nothing(topic, helpful);
+            // The refusal is optional, because scripts also trim to purge records by age.
+            if given.has("must-free-space") {
+                return Err(Stop::error(format!("{topic} was not trimmed: {advice}")));
             }
             eprintln!("WARN {advice}");
         }
         if !is_dry_run {
-            if count > 0 {
+            if count > 0 && helpful.is_some() {
+                given.confirm_on_terminal(&format!("Delete {what}"))?;
+            } else if count > 0 {
                 given.confirm(&format!("Delete {what}"))?;
             }
             delete(&admin, topic, &plan).await?;

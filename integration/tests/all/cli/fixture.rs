@@ -35,16 +35,8 @@ impl Fixture {
         run(self.dir.path(), words, stdin)
     }
 
-    /// Runs a command on a terminal and returns its exit code and output.
     pub(super) fn on_terminal(&self, words: &str, typed: &str) -> (Option<i32>, String) {
-        let line = format!("{} {words}", binary::ottla().display());
-        let mut script = program("script");
-        script.args(["-qec", &line, "/dev/null"]).env("XDG_CONFIG_HOME", self.dir.path());
-        let mut child =
-            script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script runs");
-        child.stdin.take().expect("a pipe").write_all(typed.as_bytes()).expect("a terminal");
-        let ended = child.wait_with_output().expect("an end");
-        (ended.status.code(), text(&ended.stdout))
+        on_terminal(self.dir.path(), words, typed)
     }
 
     /// The stdout of a command that must succeed.
@@ -96,6 +88,18 @@ pub(super) fn run(dir: &Path, words: &str, stdin: &str) -> Output {
     let _ = input.write_all(stdin.as_bytes());
     drop(input);
     child.wait_with_output().expect("an end")
+}
+
+/// Runs a command on a terminal, with the contexts in `dir`, and returns its exit code and output.
+pub(crate) fn on_terminal(dir: &Path, words: &str, typed: &str) -> (Option<i32>, String) {
+    let line = format!("{} {words}", binary::ottla().display());
+    let mut script = program("script");
+    script.args(["-qec", &line, "/dev/null"]).env("XDG_CONFIG_HOME", dir);
+    let mut child =
+        script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script runs");
+    child.stdin.take().expect("a pipe").write_all(typed.as_bytes()).expect("a terminal");
+    let ended = child.wait_with_output().expect("an end");
+    (ended.status.code(), text(&ended.stdout))
 }
 
 pub(super) fn text(bytes: &[u8]) -> String {

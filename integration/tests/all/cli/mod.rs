@@ -19,7 +19,7 @@ mod console_consumer_exit;
 mod consumers;
 mod doctor;
 mod extras;
-mod fixture;
+pub(crate) mod fixture;
 mod grammar;
 mod groups;
 mod json;
