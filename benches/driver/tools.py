@@ -19,7 +19,7 @@ ROOT = BENCHES.parent
 RESULTS = BENCHES / "results"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 JAVA = f"{home}/bin/java" if (home := os.environ.get("JAVA_HOME")) else "java"
-KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "4.3.0")
+KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "4.4.0")
 NATS_VERSION = os.environ.get("NATS_VERSION", "2.15.2")
 
 

@@ -5,7 +5,7 @@
   <artifactId>bench-kafka</artifactId>
   <version>1</version>
   <properties>
-    <kafka>4.3.0</kafka>
+    <kafka>4.4.0</kafka>
   </properties>
   <dependencies>
     <dependency>
