@@ -38,11 +38,9 @@ impl ClusterBuilder {
             ("offsets.topic.num.partitions", 1),
             ("transaction.state.log.num.partitions", 1),
             ("group.initial.rebalance.delay.ms", 0),
-            ("default.replication.factor", replicas),
             ("offsets.topic.replication.factor", replicas),
             ("transaction.state.log.replication.factor", replicas),
             ("transaction.state.log.min.isr", replicas.div_ceil(2)),
-            ("min.insync.replicas", replicas.div_ceil(2)),
         ];
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_string()));
         Self { count: count.max(1).into(), pairs: pairs.into() }

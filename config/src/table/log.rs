@@ -58,7 +58,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "default.replication.factor",
             Kind::Int,
-            "Replication factor of topics created without one.",
+            "Replication factor of topics created without one. If unset: the number of brokers, up \
+             to 3.",
         )
         .default("1"),
         key("delete.topic.enable", Kind::Boolean, "Whether topics can be deleted.")
@@ -289,7 +290,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "min.insync.replicas",
             Kind::Int,
-            "Minimum ISR size required for a write with acks=all.",
+            "Minimum ISR size required for a write with acks=all. If unset: 2 for topics with 3 or \
+             more replicas.",
         )
         .default("1")
         .at_least(1)

@@ -208,11 +208,15 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(0)
     .scope(Scope::Topic)
     .synonyms(&[same("log.cleaner.min.compaction.lag.ms")]),
-    key("min.insync.replicas", Kind::Int, "Minimum ISR size required for a write with acks=all.")
-        .default("1")
-        .at_least(1)
-        .scope(Scope::Topic)
-        .synonyms(&[same("min.insync.replicas")]),
+    key(
+        "min.insync.replicas",
+        Kind::Int,
+        "Minimum ISR size required for a write with acks=all. If unset: 2 with 3 or more replicas.",
+    )
+    .default("1")
+    .at_least(1)
+    .scope(Scope::Topic)
+    .synonyms(&[same("min.insync.replicas")]),
     key(
         "ottla.backup.exclude",
         Kind::Boolean,

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ApiError;
 use super::decision::{Decision, DecisionContext, Draft};
-use super::elr::{MIN_ISR, clear_outdated_elrs, suspect_incomplete_replicas};
+use super::elr::{MIN_ISR, follow_min_isr};
 use super::image::{ConfigResource, ResourceType};
-use super::level::MetadataLevel;
+use super::min_isr::default_changes;
 use super::names::{SCHEMAS, is_own_registry, validate_topic_name};
 use super::record::{ConfigRecord, MetadataRecord};
 
@@ -78,6 +78,9 @@ pub fn alter_configs(
         };
         response.push(outcome);
     }
+    // A deleted minimum gives way to the default first, which may leave the ELR as it is.
+    let defaults = default_changes(context.image, &draft.image, &draft.records);
+    defaults.into_iter().for_each(|it| draft.push(it));
     let Draft { image, mut records } = draft;
     let sets_min_isr = |record: &MetadataRecord| match record {
         MetadataRecord::Config(config) => config.name == MIN_ISR,
@@ -85,11 +88,8 @@ pub fn alter_configs(
     };
     if validate_only {
         records.clear();
-    } else if records.iter().any(sets_min_isr) && !Bug::StaleElr.is_planted() {
-        records.extend(clear_outdated_elrs(context.image, &image));
-        if image.metadata_level() >= MetadataLevel::LOG_MERGE {
-            records.extend(suspect_incomplete_replicas(context.image, &image));
-        }
+    } else if records.iter().any(sets_min_isr) {
+        records.extend(follow_min_isr(context.image, &image));
     }
     Decision { records, response }
 }
@@ -112,7 +112,7 @@ fn alter_one(
     let resource = named.respelled().unwrap_or_else(|| named.clone());
     let holder = resource.holder().expect("the name is valid");
     let existing = context.image.config(&resource).cloned().unwrap_or_default();
-    let wanted = changes_of(holder, &existing, alteration)?;
+    let mut wanted = changes_of(holder, &existing, alteration)?;
     check_values(wanted.iter().filter_map(|(_, value)| value.as_deref()))?;
     let after = with_changes(&existing, &wanted);
     context.rules.validate(&resource, &after, &existing)?;
@@ -124,7 +124,8 @@ fn alter_one(
     {
         return Err(error);
     }
-    check_min_isr(&resource, &after, &existing)?;
+    let is_incremental = matches!(alteration, ConfigAlteration::Incremental(_));
+    check_min_isr(&resource, &after, &existing, is_incremental)?;
     if existing.get(CONNECT_SECRET).zip(after.get(CONNECT_SECRET)).is_some_and(|(a, b)| a != b) {
         return invalid(format!("{CONNECT_SECRET} protects stored passwords: delete it first"));
     }
@@ -140,9 +141,12 @@ fn alter_one(
         return Err(ApiError::new(ResponseError::UnknownTopicOrPartition, text));
     }
     // Broker settings are written even when unchanged: that is how clients request a reload of, for
-    // example, a key store (KAFKA-14136).
+    // example, a key store (KAFKA-14136). Deleting a minimum asks for the default, which a topic of
+    // an earlier release may lack.
     let changed = |(key, value): &(String, Option<String>)| {
-        kind == ResourceType::Broker || existing.get(key) != value.as_ref()
+        kind == ResourceType::Broker
+            || existing.get(key) != value.as_ref()
+            || key == MIN_ISR && value.is_none()
     };
     let record = |of: &ConfigResource, name, value| {
         let (resource_type, resource_name) = (kind.code(), of.name.clone());
@@ -152,6 +156,14 @@ fn alter_one(
     let misnamed = context.image.config(&named).filter(|_| named != resource);
     let stale = wanted.iter().filter(|(key, _)| misnamed.is_some_and(|it| it.contains_key(key)));
     let mut records: Vec<_> = stale.map(|(key, _)| record(&named, key.clone(), None)).collect();
+    // A tool that replaces all settings repeats the minimum that it has read, and does not set it.
+    let sets_min_isr = |(key, value): &mut (String, Option<String>)| {
+        holder == Holder::Cluster
+            && key == MIN_ISR
+            && (is_incremental || existing.get(key) != value.as_ref())
+    };
+    let minimum = wanted.extract_if(.., sets_min_isr);
+    records.extend(minimum.flat_map(|(_, value)| context.image.request_min_isr(value)));
     records.extend(wanted.into_iter().filter(changed).map(|(key, it)| record(&resource, key, it)));
     Ok(records)
 }
@@ -211,19 +223,22 @@ pub(super) fn text_to_store(holder: Holder, key: &str, text: &str) -> String {
 
 /// Rejects config changes after which partition leaders and the controller could use different
 /// values of `min.insync.replicas`; the eligible leader replicas (ELR) are only valid if they
-/// agree. So the setting cannot be set for one broker, and the cluster-wide value cannot be
-/// deleted, as each broker would then fall back to its property file.
+/// agree. So the setting cannot be set for one broker. Nor is the cluster-wide value deleted by a
+/// request that merely omits it.
 fn check_min_isr(
     resource: &ConfigResource,
     after: &BTreeMap<String, String>,
     existing: &BTreeMap<String, String>,
+    is_incremental: bool,
 ) -> Result<(), ApiError> {
     let value = after.get(MIN_ISR);
     if resource.kind != ResourceType::Broker || value == existing.get(MIN_ISR) {
         return Ok(());
     }
     let text = match (resource.name.is_empty(), value) {
-        (true, None) => format!("the cluster-wide {MIN_ISR} cannot be deleted: set another value"),
+        (true, None) if !is_incremental => {
+            format!("the cluster-wide settings must include {MIN_ISR}")
+        }
         (false, Some(_)) => {
             format!("{MIN_ISR} cannot be set for one broker: set it cluster-wide or for a topic")
         }

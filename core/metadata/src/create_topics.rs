@@ -39,12 +39,18 @@ pub fn create_topics(
         }
     }
     let excessive = total_partitions(context, request) > MAX_PARTITIONS_PER_REQUEST;
+    // No topic is created if one must wait, so that the request can be repeated as it is.
+    let takes_default =
+        |it: &CreatableTopic| it.replication_factor == -1 && it.assignments.is_empty();
+    let too_early =
+        context.defaults.replicas().err().filter(|_| request.topics.iter().any(takes_default));
+    let refusal = excessive.then(too_many_partitions).or(too_early);
     let mut records = Vec::new();
     let mut results = Vec::new();
     let mut created = Vec::new();
     for topic in request.topics.iter().filter(|t| !duplicated.contains(&*t.name)) {
-        let planned = if excessive {
-            Err(too_many_partitions())
+        let planned = if let Some(refusal) = &refusal {
+            Err(refusal.clone())
         } else {
             check_case(context, &topic.name, created.iter().copied())
                 .and_then(|()| plan(context, topic))
@@ -182,7 +188,7 @@ fn place(
         n => n,
     };
     let replicas = match topic.replication_factor {
-        -1 => context.defaults.replication_factor,
+        -1 => context.defaults.replicas()?,
         n => n,
     };
     let mut placer = Placer::new(context.image, context.rng);

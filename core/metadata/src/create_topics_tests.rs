@@ -49,6 +49,19 @@ fn assert_rejected(topic: CreatableTopic, code: i16, message: &str) {
 }
 
 #[test]
+fn a_request_creates_nothing_while_a_topic_waits_for_the_default_replication_factor() {
+    let (image, rng) = (cluster(1), &mut FixedRng::default());
+    let context = &mut context(&image, rng);
+    context.defaults.replication_factor = None;
+    let request = |topics| CreateTopicsRequest::default().with_topics(topics);
+    let early = create_topics(context, &request(vec![topic("a", 1, 1), topic("b", 1, -1)]));
+    let codes = Vec::from_iter(early.response.topics.iter().map(|it| it.error_code));
+    assert_eq!((codes, early.records), (vec![TopicDefaults::TOO_EARLY.code(); 2], Vec::new()));
+    let own = create_topics(context, &request(vec![topic("a", 1, 1), assigned(&[(0, &[1])])]));
+    assert!(own.response.topics.iter().all(|it| it.error_code == 0));
+}
+
+#[test]
 fn numbers_are_refused_with_a_reason() {
     assert_rejected(topic("t", 1, 2), 38, "replication factor 2 exceeds the broker count of 1");
     let factor = "replication factor must be at least 1 (-1: the default)";

@@ -1,22 +1,32 @@
 //! Eligible leader replicas (ELR, KIP-966): replicas that left the ISR as or after it fell below
 //! `min.insync.replicas`. Nothing could be committed since, so they have all committed records.
 
-use ottla_wire::base::{BrokerId, TopicId};
+use ottla_wire::base::{BrokerId, Bug, TopicId};
 
 use super::image::{ConfigResource, MetadataImage, PartitionKey};
+use super::level::MetadataLevel;
 use super::partition_ref::PartitionRef;
 use super::record::{IsrExit, MetadataRecord, PartitionChangeRecord, Suspect};
 
 /// The key of the setting on which the ELR depends.
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
+/// Returns the records that must follow a change of `min.insync.replicas` from `before` to `after`.
+pub(super) fn follow_min_isr(before: &MetadataImage, after: &MetadataImage) -> Vec<MetadataRecord> {
+    if Bug::StaleElr.is_planted() {
+        return Vec::new();
+    }
+    let mut records = clear_outdated_elrs(before, after);
+    if after.metadata_level() >= MetadataLevel::LOG_MERGE {
+        records.extend(suspect_incomplete_replicas(before, after));
+    }
+    records
+}
+
 /// Returns the records that clear the ELR of each partition whose effective `min.insync.replicas`
 /// differs between `before` and `after`. With a different minimum, the leader may commit records
 /// that the ELR members lack.
-pub(super) fn clear_outdated_elrs(
-    before: &MetadataImage,
-    after: &MetadataImage,
-) -> Vec<MetadataRecord> {
+fn clear_outdated_elrs(before: &MetadataImage, after: &MetadataImage) -> Vec<MetadataRecord> {
     let clear = |key: &PartitionKey| {
         let old = before.partition_ref(key.topic_id, key.partition)?;
         let new = after.partition_ref(key.topic_id, key.partition)?;
@@ -35,7 +45,7 @@ pub(super) fn clear_outdated_elrs(
 /// Returns the records that make each incomplete replica [`Suspect`] where the effective
 /// `min.insync.replicas` has risen. A merge after a power loss would otherwise count on more copies
 /// than the records that the replica lacks were committed with.
-pub(super) fn suspect_incomplete_replicas(
+fn suspect_incomplete_replicas(
     before: &MetadataImage,
     after: &MetadataImage,
 ) -> Vec<MetadataRecord> {

@@ -81,7 +81,8 @@ fn a_broker_gets_no_minimum_of_its_own_and_the_cluster_keeps_its() {
     let (image, all) = (healthy(), ConfigResource::all_brokers());
     let rejected = Err(ResponseError::InvalidConfig);
     assert_eq!(alter(&image, &ConfigResource::broker(BrokerId(1)), Some("1")), rejected);
-    assert_eq!(alter(&image, &all, None), rejected);
+    let deleted = alter(&image, &all, None).unwrap();
+    assert_eq!(deleted.setting(&all, MIN_ISR), Some(1));
     assert_eq!(run(&image, request(&all, ConfigAlteration::Replace([].into()))), rejected);
 }
 

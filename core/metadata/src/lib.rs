@@ -38,6 +38,7 @@ mod log_extent;
 mod loss;
 mod loss_rules;
 mod merge;
+mod min_isr;
 pub mod mirror;
 mod names;
 mod nodes;
@@ -115,6 +116,7 @@ pub use log_bound::{BoundReport, BoundRequest, LogBound, record_log_bounds};
 pub use log_extent::{EpochRange, EpochStart, LogExtent};
 pub use loss::{KnownPartitions, LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
+pub use min_isr::{DEFAULT_MIN_ISR, SAFE_REPLICAS, update_min_isr};
 pub use names::{
     CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
     InvalidTopicName, SCHEMAS, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE,

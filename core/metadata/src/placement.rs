@@ -71,6 +71,14 @@ struct Candidate {
     substitutions: usize,
 }
 
+impl MetadataImage {
+    /// How many brokers can get new replicas. Fenced ones count: they catch up when they return.
+    #[must_use]
+    pub fn placeable_brokers(&self) -> usize {
+        self.brokers().filter(|it| it.has_broker_role() && !self.is_cordoned(it.id)).count()
+    }
+}
+
 /// Generates the replica sets for the partitions of one request.
 pub(super) struct Placer {
     racks: Vec<Rack>,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::error::ResponseError;
+
 use super::ApiError;
 use super::image::ConfigResource;
 
@@ -37,6 +39,16 @@ pub trait ConfigRules {
 pub struct TopicDefaults {
     /// `num.partitions`.
     pub partitions: i32,
-    /// `default.replication.factor`.
-    pub replication_factor: i16,
+    /// `default.replication.factor`; `None` while it depends on brokers that have yet to register.
+    pub replication_factor: Option<i16>,
+}
+
+impl TopicDefaults {
+    /// The error of a creation that must be repeated once more brokers have registered.
+    pub const TOO_EARLY: ResponseError = ResponseError::BrokerNotAvailable;
+
+    pub(super) fn replicas(self) -> Result<i16, ApiError> {
+        let too_early = || ApiError::new(Self::TOO_EARLY, "the cluster is waiting for its brokers");
+        self.replication_factor.ok_or_else(too_early)
+    }
 }

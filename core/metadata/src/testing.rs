@@ -84,7 +84,7 @@ pub(super) fn context<'a>(image: &'a MetadataImage, rng: &'a mut FixedRng) -> De
         image,
         broker: BrokerId(1),
         rules: &FewRules,
-        defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
+        defaults: TopicDefaults { partitions: 1, replication_factor: Some(1) },
         rng,
     }
 }

@@ -267,7 +267,6 @@ def one_node() -> None:
     assert pod.stop() == 0
     release.start(0)
     release.pods[0].admin("cluster balance --replication-factor 3 --execute")
-    release.pods[0].admin("configs --alter --broker-defaults --add-config min.insync.replicas=2")
     assert release.pods[0].stop() == 0
     load.verify()
 

@@ -144,7 +144,6 @@ def updates() -> None:
     assert "cluster balance" in helm(UPGRADE)
     kubelet.wait_for_ready(3)
     first = kubelet.pods["ottla-0"]
-    first.admin("configs --alter --broker-defaults --add-config min.insync.replicas=2")
     load = Load(first, login(passwords))
 
     print("A bad setting stops at one pod, and its correction replaces one pod at a time.")

@@ -1,4 +1,4 @@
-//! What a growing cluster keeps: its topic defaults, its producers and its schemas' durability.
+//! What a growing cluster keeps: its topic defaults, its producers and enough copies.
 
 use std::time::Duration;
 
@@ -86,6 +86,58 @@ fn the_schemas_require_two_replicas_once_they_get_three() {
             command_output("topics --describe --topic _schemas", &bootstrap)
         });
     }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_grown_broker_keeps_three_copies_of_new_topics_and_doctor_names_the_cure_for_old_ones() {
+    let options = OttlaOptions::default();
+    let mut cluster = OttlaCluster::start_single(&options);
+    let bootstrap = cluster.bootstrap();
+    let run = |command: &str| command_output(command, &bootstrap);
+    for (topic, replicas, minimum) in [("one", 1, 1), ("two", 2, 1), ("three", 3, 2)] {
+        if replicas > 1 {
+            cluster.join(&options, false);
+        }
+        run(&format!("topics --create --topic {topic}"));
+        let expected = format!("Factor: {replicas}\tConfigs: min.insync.replicas={minimum}\n");
+        wait_for_line(&expected, || run(&format!("topics --describe --topic {topic}")));
+    }
+    assert!(!run("configs --describe --topic three").contains("min.insync.replicas"));
+    let settings = run("configs --describe --all --broker 1");
+    assert!(settings.contains("  default.replication.factor=3 "), "{settings}");
+
+    let (report, cure) = (run("doctor"), "cluster balance --replication-factor 3 --execute");
+    assert!(report.contains("2 topics have fewer than 3") && report.contains(cure), "{report}");
+    run(&format!("{cure} --sample 0"));
+    for topic in ["one", "two"] {
+        let describe = || run(&format!("topics --describe --topic {topic}"));
+        wait_for_line("Factor: 3\tConfigs: min.insync.replicas=2\n", describe);
+    }
+    assert!(!run("doctor").contains("new topics would keep"));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_new_topic_waits_for_the_brokers_that_the_settings_list() {
+    // This cluster is started and killed only to obtain the settings for three nodes.
+    let mut cluster = OttlaCluster::start(3, &OttlaOptions::default());
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    OttlaOptions::default().data_dir(dirs[0].path().join("data")).start().stop();
+    let bootstrap = cluster.node(1).bootstrap();
+    let mut spawn = |id: u64| cluster.node(id).options().spawn(dirs[id as usize - 1].path());
+    let first = spawn(1);
+    wait_for_line(" serves ", || first.output());
+    std::thread::scope(|scope| {
+        let creation = scope.spawn(|| command_output("topics --create --topic t", &bootstrap));
+        // A topic with its own replication factor does not wait.
+        command_output("topics --create --topic own --replication-factor 1", &bootstrap);
+        assert!(!creation.is_finished());
+        let _others = [spawn(2), spawn(3)];
+        creation.join().unwrap();
+        wait_for_line("Factor: 3", || command_output("topics --describe --topic t", &bootstrap));
+    });
 }
 
 /// The producer id of a transactional id, which changes if the cluster replaces its ids.

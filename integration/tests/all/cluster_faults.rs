@@ -144,19 +144,21 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     let mut spawn = |id: u64| cluster.node(id).options().spawn(dirs[id as usize - 1].path());
     let new = [spawn(2), spawn(3)];
     new.iter().for_each(|node| wait_for_line("waiting for all quorum voters", || node.output()));
-    let first = spawn(1);
+    let _first = spawn(1);
     new.iter().for_each(|node| wait_for_line(" serves ", || node.output()));
     let ids = dirs.each_ref().map(|dir| cluster_id(&dir.path().join("data")));
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
     let third = cluster.node(3).bootstrap();
     assert_eq!(command_output("topics", &third), format!("{TOPIC}\n"));
 
-    // The cluster keeps the `min.insync.replicas` that the single broker started with, so the value
-    // in the environment has no effect and must be reported.
-    let unused = "min.insync.replicas=2";
-    wait_for_line(&format!("{unused} (set "), || first.output());
-    wait_for_line(&format!("{unused} has no effect"), || command_output("doctor", &third));
-    command_output(&format!("configs --alter --broker-defaults --add-config {unused}"), &third);
+    // The value in the environment applies, although the single broker started without it.
+    let given = "min.insync.replicas=2";
+    wait_for_line(given, || command_output("topics --describe", &third));
+    // A dynamic value takes precedence, which must be reported.
+    let alter = "configs --alter --broker-defaults";
+    command_output(&format!("{alter} --add-config min.insync.replicas=1"), &third);
+    wait_for_line(&format!("{given} has no effect"), || command_output("doctor", &third));
+    command_output(&format!("{alter} --delete-config min.insync.replicas"), &third);
     wait_for("the cure", LIMIT, || {
         (!command_output("doctor", &third).contains("has no effect")).then_some(())
     });

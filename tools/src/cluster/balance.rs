@@ -6,9 +6,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use ottla_client::Admin;
-use ottla_client::admin::ResourceKind;
+use ottla_client::admin::{ConfigChange, ConfigSource, ResourceKind};
 use ottla_inspect::state::{ClusterState, Partition, some_of};
-use ottla_metadata::InternalTopic;
+use ottla_metadata::{InternalTopic, SAFE_REPLICAS};
 use ottla_placement::{
     Amounts, Goal, LOW_DISK_PERCENT, Move, Obstacle, Placement, Plan, Planner, Reason,
 };
@@ -40,7 +40,8 @@ pub(super) fn spec(connection: Spec) -> Spec {
             "replication-factor",
             Kind::Text,
             "count",
-            "Add replicas to partitions that have fewer than this many.",
+            "Add replicas to partitions that have fewer than this many. Topics with three or more \
+             get min.insync.replicas=2, unless it is set.",
         )
         .ottla_only()
         .value("exclude", Kind::Text, "4,5", "Leave no replicas on these brokers.")
@@ -84,6 +85,9 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     };
     moves::check_room(&plan, is_required).map_err(Stop::error)?;
     warn_of_skipped(&state, &plan);
+    if given.has("replication-factor") {
+        reset_min_isr(admin, &state, given.has("execute"), out).await?;
+    }
 
     let [current, proposed] = placement_files(&state, &plan);
     let targets = &plan.targets;
@@ -321,6 +325,38 @@ async fn replication_factors(
         key.and_then(|key| of(&key)?.parse::<usize>().ok()).max(others)
     };
     Ok(state.partitions.keys().filter_map(|at| Some((at.clone(), wanted(at)?))).collect())
+}
+
+/// Gives the default `min.insync.replicas` to the topics that got their three replicas under an
+/// earlier release. The controller gives it to the others when they get their third.
+async fn reset_min_isr(
+    admin: &Admin,
+    state: &ClusterState,
+    executes: bool,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    const KEY: &str = "min.insync.replicas";
+    let replicated = state.partitions.iter().filter(|(_, it)| it.original().len() >= SAFE_REPLICAS);
+    let mut names: Vec<_> = replicated.map(|(at, _)| at.topic.to_string()).collect();
+    names.dedup();
+    let described = admin.describe_config_keys(ResourceKind::Topic, &names, &[KEY], false).await?;
+    let lenient = names.iter().zip(&described).filter(|(_, entries)| {
+        let entry = entries.iter().flatten().find(|it| it.name == KEY);
+        entry.is_some_and(|it| it.source != ConfigSource::TOPIC && it.value.as_deref() == Some("1"))
+    });
+    let lenient: Vec<_> = lenient.map(|(name, _)| name).collect();
+    if lenient.is_empty() {
+        return Ok(());
+    }
+    for name in lenient.iter().filter(|_| executes) {
+        let reset = [ConfigChange::Delete(KEY.to_owned())];
+        if let Err(refusal) = admin.alter_configs(ResourceKind::Topic, name, &reset).await? {
+            return Err(Stop::error(format!("cannot change {KEY} of {name}: {refusal}")));
+        }
+    }
+    let (verb, topics) =
+        (if executes { "Gave" } else { "--execute gives" }, counted(lenient.len(), "topic"));
+    out.line(format!("{verb} {topics} the default {KEY}: 2, unless 1 is set for the cluster"))
 }
 
 /// Prints the changes to the partitions in `targets`, with their reasons.

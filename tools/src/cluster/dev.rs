@@ -184,9 +184,7 @@ impl Broker {
             format!("node.id={}", self.id),
             format!("log.dirs={}", self.dir.join(self.id.to_string()).display()),
             format!("advertised.listeners=PLAINTEXT://{address}"),
-            format!("default.replication.factor={replicas}"),
             format!("offsets.topic.replication.factor={replicas}"),
-            format!("min.insync.replicas={}", replicas.min(2)),
             "group.initial.rebalance.delay.ms=0".to_owned(),
         ];
         // A single broker needs no controller quorum.

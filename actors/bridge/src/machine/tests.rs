@@ -106,7 +106,7 @@ impl World {
             image: &self.image,
             broker: BrokerId(0),
             rules: &TopicRules,
-            defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
+            defaults: TopicDefaults { partitions: 1, replication_factor: Some(1) },
             rng: &mut self.ids,
         })
     }

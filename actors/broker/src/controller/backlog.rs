@@ -5,7 +5,7 @@
 //! in the backlog, so that no burst of them delays a failover.
 
 use actix::Context;
-use ottla_metadata::{Decision, MetadataRecord, replace_ids_after_election};
+use ottla_metadata::{Decision, MetadataRecord, replace_ids_after_election, update_min_isr};
 use ottla_runtime::monotonic_ms;
 
 use super::commands::{Basis, Command, Origin};
@@ -88,7 +88,12 @@ impl ControllerActor {
     /// Decides `command` on the newest image, including pending records.
     pub(super) fn decide(&self, command: &Command, origin: &Origin) -> Decision<Encoded> {
         let (image, voters) = (self.pipeline.tip(), &self.quorum_voters());
-        let basis = Basis { image, voters, active_controller: self.quorum_leader() };
+        let basis = Basis {
+            image,
+            voters,
+            active_controller: self.quorum_leader(),
+            awaits_brokers: self.awaits_brokers(),
+        };
         let mut decision = command.decide(origin, basis);
         self.append_due_records(&mut decision.records, origin);
         decision
@@ -97,6 +102,7 @@ impl ControllerActor {
     /// Adds `records` to the next entry. Returns false if they conflict with the metadata.
     pub(super) fn stage(&mut self, mut records: Vec<MetadataRecord>) -> bool {
         records.extend(replace_ids_after_election(self.pipeline.tip(), &records));
+        records.extend(update_min_isr(self.pipeline.tip(), &records));
         let staged = self.pipeline.stage(records);
         if let Err(error) = &staged {
             tracing::error!(%error, "a decision conflicts with the metadata it was based on");

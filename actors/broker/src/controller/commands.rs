@@ -99,6 +99,8 @@ pub(super) struct Basis<'a> {
     /// The voters of the metadata quorum.
     pub(super) voters: &'a [BrokerId],
     pub(super) active_controller: Option<BrokerId>,
+    /// Whether the default replication factor is about to rise, because more brokers are starting.
+    pub(super) awaits_brokers: bool,
 }
 
 fn respond<T: Serialize>(Decision { records, response }: Decision<T>) -> Decision<Encoded> {
@@ -146,7 +148,8 @@ impl Command {
     /// Returns the records that carry out this command of `origin`, and its response.
     pub(super) fn decide(&self, origin: &Origin, basis: Basis<'_>) -> Decision<Encoded> {
         let (Origin { broker, rules, bootstrap_users }, image) = (origin, basis.image);
-        let (broker, defaults, rng) = (*broker, rules.topic_defaults(), &mut RuntimeRandom);
+        let defaults = rules.topic_defaults(image, basis.awaits_brokers);
+        let (broker, rng) = (*broker, &mut RuntimeRandom);
         let context = &mut DecisionContext { image, broker, rules, defaults, rng };
         match self {
             Self::CreateTopics(Kafka(request)) => {

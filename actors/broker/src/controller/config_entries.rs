@@ -7,6 +7,7 @@ use ottla_config::{
     Definition, Holder, Kind, Layer, SchemaRules, Scope, Settings, Standing, inherited_value,
     is_queue_extension,
 };
+use ottla_metadata::DEFAULT_MIN_ISR;
 use ottla_runtime::{LOGGERS, ROOT_LOGGER, log_levels};
 
 /// Kafka's codes for the source of a value (`ConfigEntry.ConfigSource`).
@@ -41,6 +42,14 @@ pub(crate) struct Entry {
     pub(crate) layers: Vec<Synonym>,
     pub(crate) kind: i8,
     pub(crate) doc: &'static str,
+}
+
+impl Entry {
+    /// This entry with its value as the only layer, for a default that depends on the cluster.
+    pub(crate) fn with_only_source(self, source: i8) -> Self {
+        let layer = Synonym { name: self.name.clone(), value: self.value.clone(), source };
+        Self { source, layers: vec![layer], ..self }
+    }
 }
 
 /// Groups of keys that configure the same thing in different units, highest precedence first
@@ -158,6 +167,13 @@ pub(crate) fn some_topic_entries(
         overrides.contains_key(it.name) || !it.internal && is_listed(it.name, overrides)
     });
     let known = keys.map(|definition| {
+        // This default is stored as an override, which tools would try to remove or to copy.
+        if definition.name == "min.insync.replicas"
+            && let Some(text) = overrides.get(definition.name).filter(|it| *it == DEFAULT_MIN_ISR)
+        {
+            let entry = entry(definition, Some(text.clone()), false, Vec::new());
+            return entry.with_only_source(source::DYNAMIC_DEFAULT_BROKER);
+        }
         let (layer, own) =
             own_layer(Holder::Topic, overrides, definition.name, source::DYNAMIC_TOPIC);
         let server = definition.synonyms.first();

@@ -18,6 +18,7 @@ use ottla_metadata::mirror::{MirrorChange, MirrorOutcome};
 use ottla_metadata::{
     ApiError, ClientQuotaRecord, FeatureUpdates, KafkaCluster, LossReport, MetadataImport,
     PRODUCER_ID_BLOCK, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ScramChange,
+    TopicDefaults,
 };
 use ottla_runtime::{FatalError, OfferError, now, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -50,6 +51,10 @@ const MIRROR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before a failed command is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+
+/// How often a creation is repeated while the controller waits for brokers, which it does for a
+/// limited time.
+const BROKER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the controller did not complete a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -284,7 +289,14 @@ impl ControllerHandle {
         &self,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ControllerError> {
-        self.ask(Command::CreateTopics(Kafka(request))).await.map(|Kafka(response)| response)
+        loop {
+            let Kafka::<CreateTopicsResponse>(response) =
+                self.ask(Command::CreateTopics(Kafka(request.clone()))).await?;
+            if response.topics.iter().all(|it| it.error_code != TopicDefaults::TOO_EARLY.code()) {
+                return Ok(response);
+            }
+            sleep(BROKER_POLL_INTERVAL).await;
+        }
     }
 
     /// Creates the topics that do not exist, with the broker's defaults (internal topics: with
@@ -293,9 +305,15 @@ impl ControllerHandle {
         &self,
         topics: Vec<TopicName>,
     ) -> Result<Vec<AutoCreated>, ControllerError> {
-        let created: Vec<AutoCreated> = self.ask(Command::AutoCreate(topics)).await?;
-        self.creation_failures.lock().log(&created, now());
-        Ok(created)
+        let is_early = |error: &ApiError| error.code == TopicDefaults::TOO_EARLY;
+        loop {
+            let created: Vec<AutoCreated> = self.ask(Command::AutoCreate(topics.clone())).await?;
+            if !created.iter().any(|(_, outcome)| outcome.as_ref().is_err_and(is_early)) {
+                self.creation_failures.lock().log(&created, now());
+                return Ok(created);
+            }
+            sleep(BROKER_POLL_INTERVAL).await;
+        }
     }
 
     /// Creates a coordinator's topic, and logs a failure. One that may pass is reported as

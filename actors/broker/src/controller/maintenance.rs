@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    INTERNAL_TOPICS, MetadataImage, MetadataRecord, SERVICE_TOPICS, bootstrap_scram,
+    INTERNAL_TOPICS, MetadataImage, MetadataRecord, SAFE_REPLICAS, SERVICE_TOPICS, bootstrap_scram,
     grow_internal_topic, mark_controller_only_nodes, upgrade_level,
 };
-use ottla_runtime::run_interval;
+use ottla_runtime::{monotonic_ms, run_interval};
 use ottla_wire::base::BrokerId;
 
 use super::ControllerActor;
@@ -22,8 +22,8 @@ use super::submission::Submission;
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The replicas that the registry and the connectors ask for when there are enough brokers.
-const SERVICE_REPLICAS: usize = 3;
+/// How long after the first broker new topics wait for the other known ones.
+const BROKER_WAIT_MS: u64 = 30_000;
 
 /// What the active controller saw at its previous check, so that it logs each change once.
 #[derive(Default)]
@@ -39,12 +39,27 @@ impl ControllerActor {
             return;
         }
         let mut reported = Reported::default();
+        self.brokers_due_ms = monotonic_ms() + BROKER_WAIT_MS;
         run_interval(ctx, CHECK_INTERVAL, move |controller, ctx| {
+            match controller.pipeline.tip().brokers().filter(|it| it.has_broker_role()).count() {
+                // Dedicated controllers may start long before any broker.
+                0 => controller.brokers_due_ms = monotonic_ms() + BROKER_WAIT_MS,
+                SAFE_REPLICAS.. => controller.brokers_due_ms = 0,
+                _ => {}
+            }
             controller.submit_due_changes(ctx);
             if controller.quorum_leader() == Some(controller.context.origin.broker) {
                 controller.warn_of_missing_replicas(&mut reported);
             }
         });
+    }
+
+    /// Whether a topic that is created now would get fewer replicas than in a moment.
+    pub(super) fn awaits_brokers(&self) -> bool {
+        let image = self.pipeline.tip();
+        monotonic_ms() < self.brokers_due_ms
+            && image.placeable_brokers() < SAFE_REPLICAS
+            && self.cluster.as_ref().is_some_and(|it| it.knows_unregistered_node(image))
     }
 
     pub(super) fn quorum_leader(&self) -> Option<BrokerId> {
@@ -89,8 +104,7 @@ impl ControllerActor {
         if let Some(broker) = registered {
             let rules = &origin.rules;
             let internal = INTERNAL_TOPICS.iter().map(|it| (it.name, rules.internal_replicas(it)));
-            for (topic, replicas) in internal.chain(SERVICE_TOPICS.map(|it| (it, SERVICE_REPLICAS)))
-            {
+            for (topic, replicas) in internal.chain(SERVICE_TOPICS.map(|it| (it, SAFE_REPLICAS))) {
                 records.extend(grow_internal_topic(&image, topic, replicas, broker));
             }
         }

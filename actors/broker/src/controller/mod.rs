@@ -56,7 +56,9 @@ use ottla_metadata::{MetadataImage, Pipeline, RandomSource};
 use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
 pub use producer_ids::ProducerIds;
-pub(crate) use rules::{SettingsRules, overrides_on, settings_under};
+pub(crate) use rules::{
+    REPLICATION_FACTOR, SettingsRules, default_replicas, overrides_on, settings_under,
+};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
@@ -114,6 +116,8 @@ pub(crate) struct ControllerActor {
     deciding_ms: u64,
     /// The commands of clients that are not decided yet, the oldest first.
     backlog: VecDeque<backlog::Undecided>,
+    /// Until when new topics wait for brokers that are known but have not registered.
+    brokers_due_ms: u64,
     /// Whether this broker is registering again, after it was fenced.
     is_registering: bool,
     /// Records why the metadata log cannot be opened.
@@ -138,6 +142,7 @@ impl ControllerActor {
             stale_proposals: 0,
             deciding_ms: 0,
             backlog: VecDeque::new(),
+            brokers_due_ms: 0,
             is_registering: false,
             failure: handle::Failure::default(),
             event_counts: Arc::default(),

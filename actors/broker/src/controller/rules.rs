@@ -11,7 +11,7 @@ use ottla_config::{
 };
 use ottla_metadata::{
     ApiError, BACKUP_EXCLUDE, ConfigResource, ConfigRules, InternalTopic, MetadataImage,
-    MetadataLevel, MetadataRecord, ResourceType, SERVICE_TOPICS, TopicDefaults,
+    MetadataLevel, MetadataRecord, ResourceType, SAFE_REPLICAS, SERVICE_TOPICS, TopicDefaults,
     excludes_from_backup,
 };
 use ottla_wire::base::{BrokerId, TopicName};
@@ -74,6 +74,17 @@ pub(crate) fn overrides_on(
     let mut all = ottla_config::restored_topic_defaults(settings, &image.saved_topic_defaults());
     all.extend(Arc::unwrap_or_clone(own));
     Arc::new(all)
+}
+
+/// The key whose default is [`default_replicas`].
+pub(crate) const REPLICATION_FACTOR: &str = "default.replication.factor";
+
+/// The replication factor of a topic that is created without one, under the effective `settings`.
+pub(crate) fn default_replicas(settings: &Settings, image: &MetadataImage) -> usize {
+    match settings.values().given(REPLICATION_FACTOR) {
+        Some(_) => usize::try_from(settings.default_replication_factor).unwrap_or(0),
+        None => image.placeable_brokers().clamp(1, SAFE_REPLICAS),
+    }
 }
 
 fn refusal(code: ResponseError, error: &SettingError) -> ApiError {
@@ -225,12 +236,17 @@ impl SettingsRules {
     }
 
     /// The defaults for what a request leaves unspecified.
-    pub(super) fn topic_defaults(&self) -> TopicDefaults {
+    pub(super) fn topic_defaults(
+        &self,
+        image: &MetadataImage,
+        awaits_brokers: bool,
+    ) -> TopicDefaults {
         let settings = self.dynamic.load_full();
+        let is_known = !awaits_brokers || settings.values().given(REPLICATION_FACTOR).is_some();
+        let replicas = i16::try_from(default_replicas(&settings, image)).unwrap_or(i16::MAX);
         TopicDefaults {
             partitions: settings.num_partitions,
-            replication_factor: i16::try_from(settings.default_replication_factor)
-                .unwrap_or(i16::MAX),
+            replication_factor: is_known.then_some(replicas),
         }
     }
 
@@ -280,12 +296,8 @@ impl SettingsRules {
             configs.push(setting("min.insync.replicas", &number("min.isr")));
             configs.push(setting("unclean.leader.election.enable", &false));
         }
-        // Fenced brokers count: they catch up when they return. Brokers that register later are
-        // added then.
-        let brokers = image
-            .brokers()
-            .filter(|node| node.has_broker_role() && !image.is_cordoned(node.id))
-            .count();
+        // Brokers that register later are added then.
+        let brokers = image.placeable_brokers();
         let configured = i16::try_from(number("replication.factor")).unwrap_or(i16::MAX);
         let replication_factor = Settings::internal_replication_factor(configured, brokers);
         AutoTopic { partitions: number("num.partitions"), replication_factor, configs }

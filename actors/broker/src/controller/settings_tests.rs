@@ -65,7 +65,8 @@ impl Cluster {
     }
 
     fn decide<T>(&self, decide: impl FnOnce(&mut DecisionContext<'_>) -> T) -> T {
-        let (image, rules, defaults) = (&self.image, &self.rules, self.rules.topic_defaults());
+        let (image, rules, defaults) =
+            (&self.image, &self.rules, self.rules.topic_defaults(&self.image, false));
         decide(&mut DecisionContext {
             image,
             broker: BROKER,

@@ -161,6 +161,9 @@ fn registration(node: &Node, last_run: LastRun) -> RegisterBrokerRecord {
     if node.settings.values().given(ottla_config::UNCLEAN_ELECTION).is_some() {
         record.declare_unclean_elections(node.settings.unclean_leader_election_enable);
     }
+    if node.settings.values().given("min.insync.replicas").is_some() {
+        record.declare_min_isr(node.settings.min_insync_replicas);
+    }
     let configured = bucket::configured_use(&node.settings);
     record.declare_bucket_use(configured.after(last_run.bucket_use, last_run.is_copy));
     for dir in node.storage.dirs().iter().filter(|dir| dir.is_online()) {

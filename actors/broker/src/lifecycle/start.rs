@@ -216,8 +216,8 @@ fn warn_of_changed_roles(node: &Node) {
     }
 }
 
-/// Warns if the settings promise another durability than is in effect. A cluster keeps the value
-/// that it was formed with, as Kafka does: the ELR is safe only if all brokers use the same.
+/// Warns if the settings promise another durability than is in effect. A dynamic value or another
+/// node's higher one may take precedence: the ELR is safe only if all brokers use the same.
 fn compare_min_in_sync(node: &Node) {
     const KEY: &str = "min.insync.replicas";
     let given = node.settings.min_insync_replicas;

@@ -48,7 +48,7 @@ pub(crate) fn handle(mut request: Request) {
     }
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();
     let described = body.topics.iter().filter(|_| request.header.version >= SETTINGS);
-    let overrides: BTreeMap<_, _> =
+    let mut overrides: BTreeMap<_, _> =
         described.map(|it| (it.name.clone(), overrides_of(it))).collect();
     ottla_runtime::spawn(async move {
         response.topics = match request.node.controller.create_topics(body).await {
@@ -66,9 +66,13 @@ pub(crate) fn handle(mut request: Request) {
             }
         };
         for result in &mut response.topics {
-            if let Some(overrides) = overrides.get(&result.name).filter(|_| result.error_code == 0)
+            if let Some(overrides) =
+                overrides.remove(&result.name).filter(|_| result.error_code == 0)
             {
-                result.configs = Some(effective_settings(&request, overrides));
+                let (image, replicas) = (request.node.image.load(), result.replication_factor);
+                let overrides =
+                    image.with_default_min_isr(overrides, replicas.unsigned_abs().into());
+                result.configs = Some(effective_settings(&request, &overrides));
             }
             hide_unauthorized(&request, result);
         }

@@ -24,8 +24,9 @@ use ottla_wire::base::{HashMap, HashSet};
 use super::{Request, denied};
 use crate::controller::config_entries::{
     Entry, broker_entries, default_broker_entries, logger_entries, resource_entries,
-    some_topic_entries,
+    some_topic_entries, source,
 };
+use crate::controller::{REPLICATION_FACTOR, default_replicas};
 use crate::node::Node;
 
 /// The approximate number of settings per resource.
@@ -142,7 +143,14 @@ fn entries(
         }
         ResourceType::Broker => {
             this_broker(node, &name)?;
-            Ok(broker_entries(&settings))
+            let resolve = |entry: Entry| match (entry.name.as_str(), entry.source) {
+                (REPLICATION_FACTOR, source::DEFAULT) => {
+                    let value = Some(default_replicas(&settings, image).to_string());
+                    Entry { value, ..entry }.with_only_source(source::DEFAULT)
+                }
+                _ => entry,
+            };
+            Ok(broker_entries(&settings).into_iter().map(resolve).collect())
         }
         ResourceType::BrokerLogger if name.is_empty() => invalid("missing broker id"),
         ResourceType::BrokerLogger => this_broker(node, &name).map(|()| logger_entries()),

@@ -8,8 +8,9 @@ use ottla_config::{DEAD_LETTER_TOPIC, Holder, Layer, Settings};
 use ottla_metadata::acl::{Operation, Resource, ResourceKind};
 use ottla_metadata::reports::{SettingNotice, SettingsReport};
 use ottla_metadata::{
-    ApiError, CORDONED_LOG_DIRS, ConfigAlteration, ConfigOperation, ConfigResource,
-    ResourceAlteration, ResourceType, altered_settings,
+    ApiError, CORDONED_LOG_DIRS, ConfigAlteration, ConfigOperation, ConfigResource, MetadataImage,
+    ResourceAlteration, ResourceType, SAFE_REPLICAS, TopicImage, altered_settings,
+    is_internal_topic,
 };
 use ottla_runtime::blocking;
 
@@ -17,6 +18,7 @@ use super::operations::serve;
 use super::tls_changes::{self, is_tls};
 use super::{Request, denied};
 use crate::access::record_dead_letter_owner;
+use crate::controller::default_replicas;
 use crate::node::Node;
 use crate::protocol::{OVERRIDES, resolve_overrides};
 
@@ -163,10 +165,12 @@ fn check_tiering(node: &Node, topic: &str, alteration: &ConfigAlteration) -> Res
 pub(super) fn report(request: Request, json: &[u8]) {
     let right = |_: &bool| Operation::DescribeConfigs;
     serve(request, SettingsReport::TAG, json, right, async |request: &Request, is_full: bool| {
-        let image = request.node.image.load_full();
+        let (image, settings) = (request.node.image.load_full(), request.node.dynamic.load_full());
         let found = blocking(move || {
             let all = image.configured_resources().take_while(|_| is_full);
             let all = all.map(|it| (image.setting_notices(&it), it));
+            let exposed = is_full.then(|| exposed_topics(&image, &settings)).flatten();
+            let all = all.chain([(Vec::from_iter(exposed), ConfigResource::all_brokers())]);
             Vec::from_iter(all.filter(|(notices, _)| !notices.is_empty()))
         });
         let found = found.await.map_err(|_| ApiError::bare(ResponseError::UnknownServerError))?;
@@ -178,6 +182,38 @@ pub(super) fn report(request: Request, json: &[u8]) {
         let shared = visible.flat_map(|(notices, _)| notices);
         Ok(SettingsReport::of(shared.chain(own_notices(&request.node)).collect()))
     });
+}
+
+/// The notice about the topics that keep fewer copies than a new one would. It names none, because
+/// the caller may have no right to know them.
+fn exposed_topics(image: &MetadataImage, settings: &Settings) -> Option<SettingNotice> {
+    let wanted =
+        default_replicas(settings, image).min(image.placeable_brokers()).min(SAFE_REPLICAS);
+    // The coordinators' topics have replication factors of their own.
+    let lacks_replicas = |topic: &TopicImage| {
+        !is_internal_topic(&topic.name)
+            && image.target_replication_factor(&topic.name).is_some_and(|it| it < wanted)
+    };
+    let short = image.topics().filter(|it| lacks_replicas(it)).count();
+    let lenient = image.topics().filter(|it| image.lacks_default_min_isr(it)).count();
+    let found = [
+        (short, format!("fewer than {wanted} replicas")),
+        (lenient, "3 or more replicas but min.insync.replicas=1".to_owned()),
+    ];
+    let found = found.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| {
+        format!("{count} {} {what}", if count == 1 { "topic has" } else { "topics have" })
+    });
+    let found = Vec::from_iter(found).join(", and ");
+    (!found.is_empty()).then(|| SettingNotice {
+        place: "topics".to_owned(),
+        what: format!("{found}, so failed disks can lose records that new topics would keep"),
+        advice: match short {
+            0 => "`ottla configs --alter --broker-defaults --add-config min.insync.replicas=2`"
+                .into(),
+            _ => format!("`ottla cluster balance --replication-factor {wanted} --execute`"),
+        },
+        is_warning: true,
+    })
 }
 
 /// The valid dynamic settings that this broker does not apply.

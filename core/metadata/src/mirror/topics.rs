@@ -126,7 +126,7 @@ fn sync_topic(
     }
     let factor = match partitions.first() {
         Some(first) => first.target_replicas().len(),
-        None => replication_factor(context, mirror, source),
+        None => replication_factor(context, mirror, source)?,
     };
     let mut placer = Placer::new(image, context.rng);
     for (&epoch, partition) in source.epochs.iter().zip(0..) {
@@ -153,14 +153,12 @@ fn replication_factor(
     context: &DecisionContext<'_>,
     mirror: &Mirror,
     source: &SourceTopic,
-) -> usize {
+) -> Result<usize, ApiError> {
     if let Some(factor) = mirror.options.replication_factor {
-        return factor.unsigned_abs().into();
+        return Ok(factor.unsigned_abs().into());
     }
-    let image = context.image;
-    let brokers = image.brokers().filter(|it| it.has_broker_role() && !image.is_cordoned(it.id));
-    let default = usize::from(context.defaults.replication_factor.unsigned_abs());
-    source.replication_factor.min(brokers.count()).max(default)
+    let default = usize::from(context.defaults.replicas()?.unsigned_abs());
+    Ok(source.replication_factor.min(context.image.placeable_brokers()).max(default))
 }
 
 /// Adds the records for the settings that have changed at the source, and returns the names of

@@ -6,8 +6,7 @@ use ottla_log::storage::check::Severity;
 
 use super::report::Section;
 
-/// The setting to check. A cluster keeps the value that it was bootstrapped with, so later changes
-/// to it in the brokers' properties files have no effect.
+/// The setting to check. All brokers use one value: a dynamic one, or the highest in their files.
 const KEY: &str = "min.insync.replicas";
 
 /// Warns if a broker's static `min.insync.replicas` differs from the effective value. `settings` is

@@ -208,7 +208,10 @@ fn size_limits(topics: &[&str], section: &mut Section) {
 /// Checks that there are enough brokers to auto-create a topic with the default replication factor.
 fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
     let of = |name| value_of(settings, name);
-    let replicas = of("default.replication.factor").and_then(|text| text.parse::<usize>().ok());
+    let factor = settings.iter().find(|it| it.name == "default.replication.factor");
+    // The default never exceeds the registered brokers, of which `brokers` may lack some.
+    let factor = factor.filter(|it| it.source != ConfigSource::DEFAULT);
+    let replicas = factor.and_then(|it| it.value.as_ref()?.parse::<usize>().ok());
     if let Some(replicas) = replicas.filter(|replicas| *replicas > brokers)
         && of("auto.create.topics.enable") == Some("true")
     {
@@ -344,7 +347,10 @@ mod tests {
     fn replicas_that_no_new_topic_can_have_are_found() {
         let found = |replicas: &str, automatic: &str, brokers| {
             let settings = [
-                entry("default.replication.factor", replicas),
+                ConfigEntry {
+                    source: ConfigSource::STATIC_BROKER,
+                    ..entry("default.replication.factor", replicas)
+                },
                 entry("auto.create.topics.enable", automatic),
             ];
             let mut section = Section::new("topics");

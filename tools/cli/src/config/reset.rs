@@ -53,15 +53,7 @@ async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Fa
             said += &format!("{key}: was {} for {whom}\n", shown(key, &changed[*key]));
         }
         if !back.is_empty() {
-            // The cluster-wide `min.insync.replicas` cannot be deleted, so set it to the value from
-            // the broker's static settings instead.
-            let reset = |key: &&String| match key.as_str() {
-                "min.insync.replicas" if resource.name.is_empty() => {
-                    let value = node.settings.min_insync_replicas.to_string();
-                    ((*key).clone(), ConfigOperation::Set(value))
-                }
-                _ => ((*key).clone(), ConfigOperation::Delete),
-            };
+            let reset = |key: &&String| ((*key).clone(), ConfigOperation::Delete);
             let operations = back.iter().map(reset).collect();
             resources.push(ResourceAlteration {
                 kind: ResourceType::Broker.code(),

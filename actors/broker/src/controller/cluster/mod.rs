@@ -423,6 +423,16 @@ impl Cluster {
         self.voter.load().as_ref().map_or_else(Vec::new, |voter| voter.members().voters())
     }
 
+    /// Whether a node is listed in the settings or in ZooKeeper, votes, or polls this one, but is not
+    /// in `image`. Only its registration tells whether it is a broker.
+    pub(super) fn knows_unregistered_node(&self, image: &MetadataImage) -> bool {
+        let published = self.directory.published.load();
+        let listed = self.directory.listed().chain(published.keys().copied());
+        let mut known = listed.chain(self.voters()).chain(self.inbound.sessions.connected());
+        known.any(|id| image.broker(id).is_none())
+            || self.directory.settings.bootstrap.len() > image.brokers().count()
+    }
+
     /// Warns if the settings list other voters than the metadata, which takes precedence.
     pub(crate) fn compare_voters(&self) {
         let voters = self.voters();

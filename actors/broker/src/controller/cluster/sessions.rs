@@ -142,6 +142,11 @@ impl ObserverSessions {
         Some(Arc::clone(&session.queue))
     }
 
+    /// The observers that have a connection.
+    pub(super) fn connected(&self) -> Vec<BrokerId> {
+        self.sessions.lock().iter().filter(|(_, it)| it.is_connected()).map(|(id, _)| *id).collect()
+    }
+
     /// Ends the session of a node that has become a voter.
     pub(super) fn end(&self, node: BrokerId) {
         self.sessions.lock().remove(&node);

@@ -119,7 +119,12 @@ impl ControllerActor {
         let (own, voters) = (&self.context.origin, &self.quorum_voters());
         own.rules.record_verdicts(|rules| {
             let image = expected.get_or_insert_with(|| MetadataImage::clone(self.pipeline.tip()));
-            let basis = Basis { image, voters, active_controller: self.quorum_leader() };
+            let basis = Basis {
+                image,
+                voters,
+                active_controller: self.quorum_leader(),
+                awaits_brokers: false,
+            };
             let decision = command.decide(&Origin { rules, ..own.clone() }, basis);
             if let Ok((changed, _)) = image.apply(&decision.records) {
                 *image = changed;

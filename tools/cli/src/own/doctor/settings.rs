@@ -8,6 +8,7 @@ use ottla_config::{Loaded, Notice, Settings};
 use ottla_inspect::doctor::{Replication, Section};
 use ottla_log::storage::RealDisk;
 use ottla_log::storage::check::Severity;
+use ottla_metadata::SAFE_REPLICAS;
 
 use crate::failure::Failure;
 
@@ -82,6 +83,9 @@ fn replication(settings: &Settings, section: &mut Section) {
     else {
         return;
     };
+    // The default depends on the brokers, which one node's settings do not list.
+    let is_set = settings.values().given("default.replication.factor").is_some();
+    let replicas = if is_set || settings.quorum.is_none() { replicas } else { SAFE_REPLICAS };
     let replication = Replication { replicas, min_isr };
     replication.note_if_capped("default.replication.factor", section);
     if replication.effective_min_isr() == replicas && replicas > 1 {
