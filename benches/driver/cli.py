@@ -5,7 +5,8 @@ Measures Ottla, beside Apache Kafka where that applies, and writes benches/resul
 Without a name, runs `matrix`. `all` runs the published benchmarks on one binary, and skips those
 whose file is already complete for the same binary, machine and options. A lost record fails a
 benchmark. A run with CPU steal is repeated and left out. If a broker has no other run, all runs of
-that row count, the file says so, and the exit status is 3.
+that row count, the file says so, and the exit status is 3. Brokers run with
+ottla.fsync.enable=false, to promise what Kafka does, except in `durable`, `failover` and `soak`.
 
 Builds Ottla unless given a binary, and downloads other programs into target/. Kafka needs a JDK of
 17 or later and Maven. Data goes to TMPDIR, up to 30 GB, and is removed at the end.
@@ -37,6 +38,7 @@ from .run import Run
 MODULES = {
     "matrix": "matrix",
     "applications": "applications",
+    "durable": "durable",
     **dict.fromkeys(["replicated", "slow-fsync"], "produce"),
     **dict.fromkeys(["transactions", "cleaning", "tls", "groups"], "workloads"),
     **dict.fromkeys(["counts", "acls"], "callgrind"),
@@ -58,7 +60,9 @@ MODULES = {
     **dict.fromkeys(["paths", "cold", "failover", "http", "handles", "growth", "sim"], "programs"),
     "soak": "soak",
 }
-NEED_LIBRDKAFKA = {"applications", "balancer", "callgrind", "quotas", "soak", "transactions"}
+NEED_LIBRDKAFKA = {
+    "applications", "balancer", "callgrind", "durable", "quotas", "soak", "transactions"
+}
 MATRIX_ROWS = "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,tail,p1-1conn,topics,conns"
 # What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
 PUBLISHED = [

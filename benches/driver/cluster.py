@@ -48,6 +48,8 @@ class Setup:
     # A directory that `ottla init --secure` wrote, for TLS.
     stores: Path | None = None
     http: bool = False
+    # Whether Ottla keeps its default of fsync. Without it, it promises what Kafka does by default.
+    fsync: bool = False
 
 
 @dataclass(eq=False)
@@ -66,6 +68,7 @@ class Cluster:
 
     def __post_init__(self) -> None:
         self.nodes = range(self.setup.nodes)
+        self.is_kafka = self.name.startswith(KAFKA)
         self.ports, self.controller_ports, self.http_ports = (
             [free_port() for _ in self.nodes] for _ in range(3)
         )
@@ -93,7 +96,9 @@ class Cluster:
                 ssl.keystore.type=PEM ssl.keystore.location={stores}/node.pem
                 ssl.truststore.type=PEM ssl.truststore.location={stores}/ca.crt"""
             # Kafka would choose AES-256, which costs more than the AES-128 that Ottla chooses.
-            text += " ssl.cipher.suites=TLS_AES_128_GCM_SHA256" * (self.name == KAFKA)
+            text += " ssl.cipher.suites=TLS_AES_128_GCM_SHA256" * self.is_kafka
+        if not (self.setup.fsync or self.is_kafka):
+            text += " ottla.fsync.enable=false"
         if self.setup.http:
             text += f" ottla.http.listener=http://127.0.0.1:{self.http_ports[node]}"
         settings = dict(it.split("=", 1) for it in f"{text} {self.setup.settings}".split())
@@ -106,7 +111,7 @@ class Cluster:
             return [self.program, "bench", "bare", "--dir", self.root, *place]
         file = self.root / f"{node}.properties"
         file.write_text(self.properties(node), "utf-8")
-        if self.name != KAFKA:
+        if not self.is_kafka:
             return [self.program, "start", file]
         jvm = [
             f"-Dlog4j2.configurationFile={BENCHES}/kafka/log4j2.yaml",

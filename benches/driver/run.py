@@ -2,6 +2,7 @@
 
 import argparse
 import itertools
+import json
 import re
 import signal
 import statistics
@@ -53,6 +54,8 @@ class Run:
         self.seconds: float = given.seconds
         # The measurements that had CPU steal in every attempt.
         self.disturbed: list[str] = []
+        # A file that also gets each line of figures, as JSON.
+        self.raw: TextIO | None = None
 
     def say(self, line: str) -> None:
         """Adds a line to the result file, and prints it."""
@@ -64,6 +67,9 @@ class Run:
         """Adds a line of figures."""
         values = " ".join(f"{key}={number(value)}" for key, value in figures.items())
         self.say(f"{kind:7} {name:10} {row}: {values}")
+        if self.raw:
+            line = {"kind": kind, "broker": name, "row": row, **figures}
+            print(json.dumps(line), file=self.raw, flush=True)
 
     def relay(self, *command: object, **options: Any) -> None:
         """Runs a program that prints results, and adds them."""
@@ -107,12 +113,15 @@ class Run:
         raise Failure(f"no {file}: cargo build --release {cargo_arguments}")
 
     @contextmanager
-    def started(self, programs: dict[str, Path], setup: Setup) -> Iterator[list[Cluster]]:
-        """Runs a cluster of each program."""
+    def started(
+        self, programs: dict[str, Path], setup: Setup, disk: Path | None = None
+    ) -> Iterator[list[Cluster]]:
+        """Runs a cluster of each program, with its files on `disk` if that is given."""
         with ExitStack() as stack:
             clusters = []
             for name, program in programs.items():
-                root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=self.scratch)))
+                directory = tempfile.TemporaryDirectory(dir=disk or self.scratch)
+                root = Path(stack.enter_context(directory))
                 clusters.append(Cluster(name, program, self.ottla, root, setup))
                 stack.enter_context(clusters[-1].running())
             yield clusters
@@ -136,7 +145,7 @@ class Run:
     def warmup(self, cluster: Cluster, usual: float) -> float:
         """The seconds of unmeasured load. Only Kafka has a JIT compiler to wait for."""
         seconds = usual if self.given.warmup is None else float(self.given.warmup)
-        return max(seconds if cluster.name == KAFKA else min(seconds, 2), 0.1)
+        return max(seconds if cluster.is_kafka else min(seconds, 2), 0.1)
 
     def lasting(self, seconds: float | None = None) -> Iterator[int]:
         """Counts from 1, at least once, for the length of a run or the given time."""
@@ -162,10 +171,10 @@ class Run:
 
     def turns(
         self, row: str, sides: Iterable[Side], measure: Callable[[Side], Figures], rounds: int = 0
-    ) -> None:
-        """Measures the sides by turns, in rotating order, and adds their medians."""
+    ) -> dict[str, Figures]:
+        """Measures the sides by turns, in rotating order, and adds and returns their medians."""
         if not self.wants(row):
-            return
+            return {}
         order = [(it if isinstance(it, str) else it.name, it) for it in sides]
         runs: dict[str, list[Attempt]] = {name: [] for name, _ in order}
         for _ in range(rounds or self.given.rounds):
@@ -180,6 +189,7 @@ class Run:
             ratios = {key: value / ours[key] for key, value in figures.items() if ours.get(key)}
             if name != base and ratios:
                 self.show("ratio", name, f"{row}, over {base}", ratios)
+        return medians
 
 
 def is_disturbed(attempts: list[Attempt]) -> bool:

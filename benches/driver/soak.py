@@ -297,8 +297,8 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
     bucket.mkdir()
     settings += f" ottla.remote.url={bucket.as_uri()}"
     with (
-        run.cluster(Setup(settings=SOURCE_SETTINGS)) as source,
-        run.cluster(Setup(3, settings, http=True)) as cluster,
+        run.cluster(Setup(settings=SOURCE_SETTINGS, fsync=True)) as source,
+        run.cluster(Setup(3, settings, http=True, fsync=True)) as cluster,
     ):
         source.call("topics create mirrored --partitions 4")
         cluster.call(f"mirror create source --from {source.address} --topic mirrored")
