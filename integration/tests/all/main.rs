@@ -91,6 +91,7 @@ mod performance_limits;
 mod placement;
 #[cfg(test)]
 mod postgres;
+mod power_loss;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]
 mod queues;
