@@ -9,8 +9,7 @@ use actix_web::{App, HttpResponse, HttpServer, web};
 use ottla::Engine;
 use ottla::client::{Error, TopicHandle};
 
-/// Takes an order. The response is sent once the order is in the log and, with the settings in
-/// `main`, flushed to disk, so it survives a power loss.
+/// Takes an order. The response is sent once the order is on the disk, so it survives a power loss.
 async fn order(
     table: web::Path<u32>,
     drink: web::Bytes,
@@ -48,7 +47,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     actix_web::rt::System::new().block_on(async {
         let engine = Engine::builder()
             .config("log.dirs", std::env::temp_dir().join("ottla-web-service").display())
-            .config("log.flush.interval.messages", 1)
             .start()
             .await?;
         let (server, addresses) = serve(engine.client().topic("orders"), "127.0.0.1:8080")?;

@@ -66,11 +66,11 @@ pub use stored::{Holder, Remark, UNCLEAN_ELECTION, check_change, stored_items};
 pub use table::{broker, definitions, lookup, resource_definitions, topic, topic_definitions};
 #[doc(hidden)]
 pub use tiering::{TieringConfig, validate_tiered_topic, validate_tiering};
-#[doc(hidden)]
-pub use topic::inherited_value;
 pub use topic::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, topic_config, validate_topic,
 };
+#[doc(hidden)]
+pub use topic::{FSYNC_ENABLE, inherited_value, is_fsync_enabled};
 #[doc(hidden)]
 pub use topic_defaults::{differing_topic_defaults, restored_topic_defaults, topic_defaults};
 pub use value::Value;

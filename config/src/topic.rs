@@ -134,6 +134,15 @@ topic_config! {
     unclean_leader_election_enable: bool = "unclean.leader.election.enable",
 }
 
+/// The key that makes the high watermark wait for the leader's fsync.
+pub const FSYNC_ENABLE: &str = "ottla.fsync.enable";
+
+/// The value of [`FSYNC_ENABLE`] for a topic with these overrides.
+#[must_use]
+pub fn is_fsync_enabled(settings: &Settings, overrides: &BTreeMap<String, String>) -> bool {
+    read(settings, overrides, FSYNC_ENABLE)
+}
+
 /// Resolves one key: the topic's override, then the broker's value, then the default.
 pub(crate) fn read<T: FromValue>(
     settings: &Settings,

@@ -25,9 +25,12 @@ impl Embedder for Engines {
             };
             let directory = directory.map_err(|error| error.to_string())?;
             // Start from `Engine::builder`, which has the settings of a production broker, rather
-            // than from `Engine::ephemeral`, which is meant for tests.
-            let builder =
-                Engine::builder().config("log.dirs", directory.path().display()).without_listener();
+            // than from `Engine::ephemeral`, which is meant for tests. An fsync would hide the
+            // differences between the paths that are measured.
+            let builder = Engine::builder()
+                .config("log.dirs", directory.path().display())
+                .config("ottla.fsync.enable", false)
+                .without_listener();
             let builder = match place {
                 BrokerThreads::Threads(cores) => builder.config("ottla.cores", cores),
                 BrokerThreads::CurrentArbiter => builder.on_current_arbiter(),

@@ -317,7 +317,7 @@ async fn start(
     Ok(Broker { info, address, started })
 }
 
-/// Returns the command that runs this executable as a broker with default settings.
+/// Returns the command that runs this executable as a broker with Kafka's guarantees.
 pub(crate) fn ottla(port: u16, scratch: &Path) -> Result<Command, BenchError> {
     let mut command = Command::new(own_program()?);
     command.arg("start");
@@ -325,6 +325,7 @@ pub(crate) fn ottla(port: u16, scratch: &Path) -> Result<Command, BenchError> {
         format!("listeners=PLAINTEXT://127.0.0.1:{port}"),
         format!("log.dirs={}", scratch.join("ottla").display()),
         "offsets.topic.num.partitions=8".to_owned(),
+        "ottla.fsync.enable=false".to_owned(),
         // reclaim a deleted topic's disk space before the next benchmark
         "log.segment.delete.delay.ms=1000".to_owned(),
     ] {

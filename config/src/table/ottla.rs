@@ -135,6 +135,14 @@ pub(super) static KEYS: &[Definition] = &[
     .default("8388608")
     .at_least(0),
     key(
+        "ottla.fsync.enable",
+        Kind::Boolean,
+        "Whether records are on the leader's disk before they are acknowledged with acks=all or \
+         given to consumers. If false, a power loss can take them. A topic may override it.",
+    )
+    .default("true")
+    .cluster_wide(),
+    key(
         "ottla.http.advertised.url",
         Kind::String,
         "The URL at which clients reach this node's HTTP server, with a proxy's prefix, for the \

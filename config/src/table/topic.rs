@@ -225,6 +225,15 @@ pub(super) static KEYS: &[Definition] = &[
     .default("false")
     .scope(Scope::Topic),
     key(
+        "ottla.fsync.enable",
+        Kind::Boolean,
+        "Whether records are on the leader's disk before they are acknowledged with acks=all or \
+         given to consumers. If false, a power loss can take them.",
+    )
+    .default("true")
+    .scope(Scope::Topic)
+    .synonyms(&[same("ottla.fsync.enable")]),
+    key(
         "ottla.key.payload.validation",
         Kind::Boolean,
         "Like confluent.key.schema.validation, and the key must also match that schema.",

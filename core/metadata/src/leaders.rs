@@ -8,7 +8,9 @@ use super::image::MetadataImage;
 use super::level::MetadataLevel;
 use super::loss::resign_leader;
 use super::partition_ref::PartitionRef;
-use super::reassignment::{completing_reassignments, maybe_complete_reassignment};
+use super::reassignment::{
+    completing_reassignments, maybe_complete_reassignment, on_sync_confirmed,
+};
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord};
 
 /// Fences brokers that are down or shutting down: moves their leaderships to other ISR members and
@@ -156,7 +158,8 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// The ISR on which the leader based its request.
     pub from: Vec<BrokerId>,
-    /// The proposed ISR; empty if the leader resigns because its log lacks records.
+    /// The proposed ISR; empty if the leader resigns because its log lacks records. The same as
+    /// `from` if it confirms that every committed record is on its disk.
     pub to: Vec<BrokerId>,
     /// The broker epoch with which the joining replica fetched (KIP-903). If that broker has
     /// registered again since, it may have lost data.
@@ -194,7 +197,11 @@ pub fn alter_isr(
         if !is_valid {
             continue;
         }
-        let record = maybe_complete_reassignment(partition, &change.to).or_else(|| {
+        let next_step = match change.to == change.from {
+            true => on_sync_confirmed(partition),
+            false => maybe_complete_reassignment(partition, &change.to),
+        };
+        let record = next_step.or_else(|| {
             let mut record = partition.change();
             partition.set_isr(&mut record, &change.to, &[]);
             record.isr.is_some().then_some(MetadataRecord::PartitionChange(record))

@@ -1,4 +1,8 @@
 //! Admin operations on single partitions: leader election and reassignment.
+//!
+//! Only leaders fsync, so a replica that leaves may have the only durable copy of committed records.
+//! A reassignment therefore ends in steps: the leadership goes to a replica that stays, that leader
+//! confirms that it has synced what it inherited, and only then are the others removed.
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, Bug, TopicName};
@@ -9,7 +13,17 @@ use super::assignment::validate_manual;
 use super::decision::{Decision, Draft};
 use super::image::MetadataImage;
 use super::partition_ref::PartitionRef;
-use super::record::{MetadataRecord, PartitionChangeRecord};
+use super::record::{MetadataRecord, PartitionChangeRecord, RegisterBrokerRecord};
+
+/// The registered feature of a broker that confirms its fsync before replicas are removed.
+const CONFIRMS_SYNC: &str = "ottla.confirms.sync";
+
+impl RegisterBrokerRecord {
+    /// Marks the broker as one whose confirmation a reassignment can wait for.
+    pub fn declare_sync_confirmation(&mut self) {
+        self.features.push((CONFIRMS_SYNC.to_owned(), 1, 1));
+    }
+}
 
 /// One item of an ElectLeaders or AlterPartitionReassignments request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -174,16 +188,17 @@ pub(super) fn reassign(
             let text = "no reassignment is in progress";
             return Err(ApiError::new(ResponseError::NoReassignmentInProgress, text));
         }
-        return try_set_replicas(partition, &before, &partition.isr).ok_or_else(|| {
-            let text = match partition.is_merging() {
-                true => "cannot cancel the reassignment while the replicas' logs are merged",
-                false if partition.isr.iter().any(|id| before.contains(id)) => {
-                    "cannot cancel the reassignment until an original replica is repaired"
-                }
-                false => "cannot cancel the reassignment: no original replica is in the ISR",
-            };
-            ApiError::new(ResponseError::InvalidReplicaAssignment, text)
-        });
+        if try_set_replicas(partition, &before, &partition.isr).is_some() {
+            return Ok(start_reassignment(partition, &before));
+        }
+        let text = match partition.is_merging() {
+            true => "cannot cancel the reassignment while the replicas' logs are merged",
+            false if partition.isr.iter().any(|id| before.contains(id)) => {
+                "cannot cancel the reassignment until an original replica is repaired"
+            }
+            false => "cannot cancel the reassignment: no original replica is in the ISR",
+        };
+        return Err(ApiError::new(ResponseError::InvalidReplicaAssignment, text));
     };
     validate_manual(image, target, None)?;
     image.reject_cordoned(target.iter().filter(|id| !partition.replicas.contains(id)))?;
@@ -203,9 +218,12 @@ pub(super) fn start_reassignment(
     partition: PartitionRef<'_>,
     target: &[BrokerId],
 ) -> MetadataRecord {
-    if let Some(record) = try_set_replicas(partition, target, &partition.isr) {
-        return record;
-    }
+    let successor = match try_set_replicas(partition, target, &partition.isr) {
+        Some(last) if !must_await_sync(partition, &last) => {
+            return MetadataRecord::PartitionChange(last);
+        }
+        last => last.and_then(|last| successor(partition, &last)),
+    };
     let before = without(&partition.replicas, &partition.adding_replicas);
     // Every present replica stays until the reassignment completes, also one that an earlier target
     // was adding: it may be the leader, or the only replica with all records.
@@ -215,21 +233,60 @@ pub(super) fn start_reassignment(
     let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
     let adding = without(&replicas, &before);
     let mut record = partition.change();
+    record.leader = successor;
     set_replicas(partition, &mut record, &replicas);
     record.adding_replicas = Some(adding);
     record.removing_replicas = Some(removing);
     MetadataRecord::PartitionChange(record)
 }
 
-/// Completes an ongoing reassignment if all adding replicas are in `isr`; otherwise returns `None`.
+/// Takes the next step of an ongoing reassignment if all adding replicas are in `isr`: completes
+/// it, or hands the leadership to a replica that stays. A record that it returns also sets `isr`.
 pub(super) fn maybe_complete_reassignment(
     partition: PartitionRef<'_>,
     isr: &[BrokerId],
 ) -> Option<MetadataRecord> {
-    if !partition.is_reassigning() {
-        return None;
+    let last = last_step(partition, isr)?;
+    if !must_await_sync(partition, &last) {
+        return Some(MetadataRecord::PartitionChange(last));
     }
-    try_set_replicas(partition, &partition.target_replicas(), isr)
+    let mut handover = partition.change();
+    handover.leader = Some(successor(partition, &last)?);
+    partition.set_isr(&mut handover, isr, &[]);
+    Some(MetadataRecord::PartitionChange(handover))
+}
+
+/// Like [`maybe_complete_reassignment`], when the leader has confirmed that every committed record
+/// is on its disk.
+pub(super) fn on_sync_confirmed(partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+    match partition.removing_replicas.contains(&partition.leader) {
+        true => maybe_complete_reassignment(partition, &partition.isr),
+        false => last_step(partition, &partition.isr).map(MetadataRecord::PartitionChange),
+    }
+}
+
+fn last_step(partition: PartitionRef<'_>, isr: &[BrokerId]) -> Option<PartitionChangeRecord> {
+    let target = partition.is_reassigning().then(|| partition.target_replicas())?;
+    try_set_replicas(partition, &target, isr)
+}
+
+/// Whether `last`, which completes a reassignment, needs the confirmation of a leader that stays.
+/// A new replica that is still catching up holds no last copy, and a broker of the previous release
+/// would never confirm.
+fn must_await_sync(partition: PartitionRef<'_>, last: &PartitionChangeRecord) -> bool {
+    let target = last.replicas.as_deref().unwrap_or_default();
+    let may_have_led = |id| partition.isr.contains(id) || !partition.adding_replicas.contains(id);
+    let confirms = |id: &BrokerId| {
+        let broker = partition.image.broker(*id);
+        broker.is_none_or(|it| it.features.iter().any(|(name, ..)| name == CONFIRMS_SYNC))
+    };
+    partition.replicas.iter().any(|id| !target.contains(id) && may_have_led(id))
+        && target.iter().all(confirms)
+}
+
+/// The replica to which `last` would give the leadership, unless the leader stays.
+fn successor(partition: PartitionRef<'_>, last: &PartitionChangeRecord) -> Option<BrokerId> {
+    last.leader.filter(|id| id.0 >= 0 && *id != partition.leader)
 }
 
 /// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`, and
@@ -238,7 +295,7 @@ fn try_set_replicas(
     partition: PartitionRef<'_>,
     target: &[BrokerId],
     isr: &[BrokerId],
-) -> Option<MetadataRecord> {
+) -> Option<PartitionChangeRecord> {
     let is_new =
         |id: &BrokerId| !partition.replicas.contains(id) || partition.adding_replicas.contains(id);
     let isr: Vec<_> = isr.iter().copied().filter(|id| target.contains(id)).collect();
@@ -270,7 +327,7 @@ fn try_set_replicas(
     partition.set_isr(&mut record, &isr, &[]);
     record.adding_replicas = Some(Vec::new());
     record.removing_replicas = Some(Vec::new());
-    Some(MetadataRecord::PartitionChange(record))
+    Some(record)
 }
 
 /// Puts `replicas` into `record`. Those that already exist keep their log directories.

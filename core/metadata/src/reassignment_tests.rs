@@ -243,3 +243,55 @@ fn a_reassignment_completes_when_a_registration_elects_its_only_target() {
     assert_eq!((back.leader, &back.replicas), (BrokerId(3), &ids(&[3])));
     assert!(!back.is_reassigning());
 }
+
+/// Like [`image`], with brokers that confirm their fsyncs.
+fn confirming_image() -> MetadataImage {
+    let registrations = (1..=4).map(|id| {
+        let MetadataRecord::RegisterBroker(mut record) = with_directory(id) else { panic!() };
+        record.declare_sync_confirmation();
+        MetadataRecord::RegisterBroker(record)
+    });
+    image().apply(&registrations.collect::<Vec<_>>()).expect("fits").0
+}
+
+fn leader_and_replicas(image: &MetadataImage) -> (i32, Vec<i32>) {
+    let partition = partition(image);
+    (partition.leader.0, partition.replicas.iter().map(|id| id.0).collect())
+}
+
+#[test]
+fn a_former_leader_stays_until_its_successor_has_confirmed_its_fsync() {
+    let image = confirming_image();
+    let begun = after(&image, &reassign(&image, "t", 0, Some(&ids(&[3])), false).expect("allowed"));
+    let handed_over = with_isr(&begun, &[1, 2, 3]);
+    assert_eq!(leader_and_replicas(&handed_over), (3, vec![3, 1, 2]));
+    let shrunk = with_isr(&handed_over, &[1, 3]);
+    assert_eq!(leader_and_replicas(&shrunk), (3, vec![3, 1, 2]), "no confirmation");
+    let confirmed = with_isr(&shrunk, &[1, 3]);
+    assert_eq!(leader_and_replicas(&confirmed), (3, vec![3]));
+    assert!(!partition(&confirmed).is_reassigning());
+}
+
+#[test]
+fn a_removal_that_needs_no_copy_still_waits_for_the_confirmation() {
+    let image = confirming_image();
+    for kept in [1, 2] {
+        let begun = reassign(&image, "t", 0, Some(&ids(&[kept])), false).expect("allowed");
+        let begun = after(&image, &begun);
+        assert_eq!(leader_and_replicas(&begun), (kept, vec![kept, 3 - kept]));
+        assert_eq!(leader_and_replicas(&with_isr(&begun, &[1, 2])), (kept, vec![kept]));
+    }
+}
+
+#[test]
+fn a_cancellation_waits_only_if_a_new_replica_may_have_led() {
+    let image = confirming_image();
+    let begun = reassign(&image, "t", 0, Some(&ids(&[3, 4])), false).expect("allowed");
+    let begun = after(&image, &begun);
+    let cancel = |image| after(image, &reassign(image, "t", 0, None, false).expect("allowed"));
+    assert_eq!(leader_and_replicas(&cancel(&begun)), (1, vec![1, 2]));
+    let joined = with_isr(&begun, &[1, 2, 3]);
+    let cancelled = cancel(&joined);
+    assert_eq!(partition(&cancelled).removing_replicas, ids(&[3, 4]));
+    assert_eq!(leader_and_replicas(&with_isr(&cancelled, &[1, 2, 3])), (1, vec![1, 2]));
+}

@@ -144,7 +144,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
 fn is_listed(key: &str, overrides: &BTreeMap<String, String>) -> bool {
     let is_own = SchemaRules::has_key(key)
         || is_queue_extension(key)
-        || key == ottla_metadata::BACKUP_EXCLUDE;
+        || [ottla_metadata::BACKUP_EXCLUDE, ottla_config::FSYNC_ENABLE].contains(&key);
     !is_own || overrides.contains_key(key)
 }
 

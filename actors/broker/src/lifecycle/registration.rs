@@ -169,6 +169,9 @@ fn registration(node: &Node, last_run: LastRun) -> RegisterBrokerRecord {
     for dir in node.storage.dirs().iter().filter(|dir| dir.is_online()) {
         record.declare_files(dir.id(), dir.log_dir().file_identity());
     }
+    if node.controller.cluster().is_some() {
+        record.declare_sync_confirmation();
+    }
     if node.settings.cordoned_log_dirs == node.settings.log_dirs {
         record.cordon();
     }

@@ -17,7 +17,7 @@ use ottla_wire::base::{Bug, LeaderEpoch};
 
 use super::messages::Append;
 use super::{ParkedAck, PartitionActor, Refusable, deadline};
-use crate::storage::events::{LogAppended, LogAppendedTogether};
+use crate::storage::events::{LogAppended, LogAppendedTogether, LogFlushed};
 use crate::storage::replies::AppendRejected;
 use crate::storage::{AckPort, AppendLog};
 
@@ -224,6 +224,15 @@ impl Handler<LogAppendedTogether> for PartitionActor {
             // A fetch that is still short of `min_bytes` must watch again before the next append.
             self.apply_outputs();
         }
+        self.run(ctx);
+    }
+}
+
+impl Handler<LogFlushed> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, LogFlushed { epoch, upto }: LogFlushed, ctx: &mut Context<Self>) {
+        self.machine.on_flushed(epoch, upto, &mut self.out);
         self.run(ctx);
     }
 }

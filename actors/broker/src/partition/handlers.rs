@@ -247,7 +247,10 @@ impl Handler<SyncReplica> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, SyncReplica(reply): SyncReplica, _: &mut Context<Self>) {
-        self.tell_log(move |log| SyncLog { log, reply });
+        match self.machine.has_flushed_committed() {
+            true => reply.send(Some(())),
+            false => self.tell_log(move |log| SyncLog { log, reply }),
+        }
     }
 }
 

@@ -178,8 +178,8 @@ pub(crate) struct PruneLog {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Sent to the partition actor for a transaction of version 1: fsync this replica. Replies once
-/// that is done, and with `None` if it cannot be.
+/// Sent to the partition actor for a transaction of version 1: make this replica's committed
+/// records durable. Replies once they are, and with `None` if they cannot be.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SyncReplica(pub ReplyPort<Option<()>>);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32};
 use arc_swap::ArcSwap;
 use ottla_config::{
     CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
+    is_fsync_enabled,
 };
 use ottla_log::partition::{IsrProposal, Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
@@ -68,7 +69,8 @@ pub(crate) struct TopicSpec {
 }
 
 impl TopicSpec {
-    /// Builds the spec from the topic's and the broker's settings.
+    /// Builds the spec from the topic's and the broker's settings. Unless the disk `is_durable`,
+    /// nothing waits for an fsync.
     #[must_use]
     pub(crate) fn new(
         name: &str,
@@ -76,7 +78,9 @@ impl TopicSpec {
         topic: &TopicConfig,
         overrides: &BTreeMap<String, String>,
         settings: &Settings,
+        is_durable: bool,
     ) -> Self {
+        let fsync = is_durable && is_fsync_enabled(settings, overrides);
         let schemas = SchemaRules::of(overrides);
         let internal = InternalTopic::find(name);
         let rules = PartitionRules {
@@ -87,8 +91,10 @@ impl TopicSpec {
             unclean_election: topic.unclean_leader_election_enable,
             writers: Writers::All,
             mirrored_end: None,
+            fsync,
+            is_removing_replicas: false,
         };
-        let mut log = log_config(topic);
+        let mut log = log_config(topic, fsync);
         if let Some(internal) = internal {
             // Retention would delete a coordinator's live state, whatever settings the topic has.
             (log.compact, log.delete) = (internal.is_compacted, false);
@@ -162,7 +168,7 @@ impl PartitionSpec {
     }
 }
 
-fn log_config(topic: &TopicConfig) -> LogConfig {
+fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
     let positive = |value: i64| u64::try_from(value).unwrap_or(u64::MAX);
     let size = |value: i32| u32::try_from(value).unwrap_or(0);
     LogConfig {
@@ -181,6 +187,7 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
         file_delete_delay_ms: positive(topic.file_delete_delay_ms),
         flush_messages: positive(topic.flush_messages),
         flush_ms: positive(topic.flush_ms),
+        fsync,
         delete: topic.cleanup_policy.delete,
         compact: topic.cleanup_policy.compact,
         replicated: false,

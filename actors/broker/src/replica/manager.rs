@@ -246,7 +246,8 @@ impl ReplicaManager {
 
     fn plan(&self, image: &MetadataImage, delta: Option<&ImageDelta>) -> Plan {
         let (settings, partitions) = (self.handles.dynamic.load(), &self.handles.partitions);
-        let planner = Planner { broker: self.handles.broker_id, image, settings: &settings };
+        let (broker, is_durable) = (self.handles.broker_id, self.handles.disk.is_durable());
+        let planner = Planner { broker, image, settings: &settings, is_durable };
         match delta {
             Some(delta) => planner.changes(delta),
             None => {

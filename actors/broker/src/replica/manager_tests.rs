@@ -382,7 +382,8 @@ async fn a_deleted_topic_is_also_stopped_on_brokers_outside_its_last_replicas() 
     let topic_id = before.topic("t").unwrap().id;
     let (image, delta) = before.apply(&[MetadataRecord::RemoveTopic { topic_id }]).unwrap();
     let settings = &broker.node().settings;
-    let plan = Planner { broker: BrokerId(99), image: &image, settings }.changes(&delta);
+    let plan =
+        Planner { broker: BrokerId(99), image: &image, settings, is_durable: true }.changes(&delta);
     assert_eq!(plan.delete, [TopicPartition::new("t", 0)]);
     broker.stop().await;
 }

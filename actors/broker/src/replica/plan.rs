@@ -68,6 +68,8 @@ pub(super) struct Planner<'a> {
     pub(super) broker: BrokerId,
     pub(super) image: &'a MetadataImage,
     pub(super) settings: &'a Settings,
+    /// Whether a sync of the broker's disk does anything.
+    pub(super) is_durable: bool,
 }
 
 impl Planner<'_> {
@@ -140,7 +142,14 @@ impl Planner<'_> {
         }
         let overrides = overrides_on(self.settings, self.image, self.broker, &topic.name);
         let config = topic_config(self.settings, &overrides);
-        let spec = TopicSpec::new(&topic.name, topic.id, &config, &overrides, self.settings);
+        let spec = TopicSpec::new(
+            &topic.name,
+            topic.id,
+            &config,
+            &overrides,
+            self.settings,
+            self.is_durable,
+        );
         out.extend(indexes.into_iter().filter_map(|index| self.hosted(topic, index, &spec)));
     }
 
@@ -162,6 +171,12 @@ impl Planner<'_> {
         spec.elr = self.image.elr(topic.id, index).to_vec();
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
         spec.is_adding = image.adding_replicas.contains(&self.broker);
+        let is_copying = |id| image.adding_replicas.contains(id) && !image.isr.contains(id);
+        spec.rules.is_removing_replicas = !image.removing_replicas.is_empty()
+            && image
+                .replicas
+                .iter()
+                .all(|id| image.removing_replicas.contains(id) || !is_copying(id));
         if let Some(mirrored) = self.image.mirrored_topic(topic.id) {
             spec.rules.writers =
                 if mirrored.state.is_copy() { Writers::Mirror } else { Writers::Markers };

@@ -286,7 +286,7 @@ fn own_logs(
     for topic in image.topics() {
         let overrides = overrides_on(settings, image, me, &topic.name);
         let config = topic_config(settings, &overrides);
-        let spec = TopicSpec::new(&topic.name, topic.id, &config, &overrides, settings);
+        let spec = TopicSpec::new(&topic.name, topic.id, &config, &overrides, settings, true);
         let partitions = topic.partitions.iter().zip(0..);
         for (_, partition) in partitions.filter(|(state, _)| state.replicas.contains(&me)) {
             let log = catalog.logs.get(&LogKey { topic_id: topic.id, partition });

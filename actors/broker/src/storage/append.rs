@@ -26,6 +26,9 @@ const MAX_APPENDS_PER_WRITE: usize = 64;
 /// The maximum bytes per combined write, because other logs wait meanwhile.
 const MAX_BYTES_PER_WRITE: usize = 1 << 20;
 
+/// The size from which a worker thread writes to a log that is flushed after every write.
+const BULK_WRITE_BYTES: usize = 256 << 10;
+
 impl Handler<AppendLog> for StorageActor {
     type Result = ();
 
@@ -81,7 +84,8 @@ impl StorageActor {
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
-        let may_block = slot.has_queued_abort() || slot.is_being_scrubbed();
+        let may_block =
+            slot.has_queued_abort() || slot.is_being_scrubbed() || slot.has_bulk_write();
         if should_offload || may_block && self.close_later.is_none() {
             return self.offload(id, OffloadTask::Write);
         }
@@ -106,9 +110,10 @@ impl StorageActor {
     /// Does the follow-up work after a write.
     pub(super) fn written(&mut self, id: LogId, written: Written) {
         let Some(slot) = self.slots.get_mut(id) else { return };
+        let flush = written.flush || slot.awaits_commit();
         self.sweep.touched(id, slot);
         self.handles.used(id, &mut self.slots);
-        if written.flush {
+        if flush {
             self.flush(id);
         }
         self.maybe_write_back(id);
@@ -158,6 +163,13 @@ impl Slot {
     /// Whether a queued append is an abort marker, whose write waits for an fsync.
     pub(super) fn has_queued_abort(&self) -> bool {
         self.inbox.iter().any(is_abort)
+    }
+
+    /// Whether the queued appends are so large that their write is likely to wait for the fsync of
+    /// the previous one.
+    fn has_bulk_write(&self) -> bool {
+        self.committing_epoch().is_some()
+            && self.inbox.iter().map(|it| it.records.size()).sum::<usize>() >= BULK_WRITE_BYTES
     }
 
     /// Writes all queued appends.

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::disk_latency::SlowDiskDetector;
 use super::events::{LogLost, LogOwner};
+use super::journal::JournalActor;
 use super::offload::OffloadedLogs;
 use super::room::Room;
 use super::write_back::Dirty;
@@ -32,6 +33,7 @@ pub(crate) struct DisplacedLog {
 pub(crate) struct StorageDir {
     log_dir: Arc<LogDir>,
     actors: Vec<ArcSwapOption<Addr<StorageActor>>>,
+    pub(super) journal: ArcSwapOption<Addr<JournalActor>>,
     /// For each core, the partitions whose logs its storage actor has, or had before a restart.
     attached: Vec<Mutex<HashMap<TopicPartition, Arc<dyn LogOwner>>>>,
     /// The logs that were found at startup and have not been opened since. The directory's
@@ -43,7 +45,7 @@ pub(crate) struct StorageDir {
     cleaning_paused: Mutex<Vec<TopicPartition>>,
     /// The logs displaced since the last reconciliation; one per directory that was found on disk.
     displaced: Mutex<Vec<DisplacedLog>>,
-    slow_disk_detector: SlowDiskDetector,
+    slow_disk_detector: Arc<SlowDiskDetector>,
     dirty: Arc<Dirty>,
     pub(super) room: Room,
     offloaded: OffloadedLogs,
@@ -65,7 +67,8 @@ impl StorageDir {
         leader_clocks: Arc<LeaderClocks>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),
+            slow_disk_detector: Arc::new(SlowDiskDetector::of(Arc::clone(&log_dir.env().disk))),
+            journal: ArcSwapOption::empty(),
             unopened: Mutex::new(log_dir.partitions().iter().cloned().collect()),
             log_dir,
             actors: (0..cores).map(|_| ArcSwapOption::empty()).collect(),
@@ -226,7 +229,7 @@ impl StorageDir {
     }
 
     /// The slow-disk detector.
-    pub(super) fn slow_disk_detector(&self) -> &SlowDiskDetector {
+    pub(super) fn slow_disk_detector(&self) -> &Arc<SlowDiskDetector> {
         &self.slow_disk_detector
     }
 

@@ -4,16 +4,25 @@
 //! threads would only make that worse, and the workers would then seem slow too. So a long
 //! operation is blamed on the disk only if its thread slept. That check costs a system call, so it
 //! is skipped unless an operation has recently taken long.
+//!
+//! A core must not be the one that finds out by blocking. So the disk also counts as slow while a
+//! worker thread's write, or an fsync that a commit waits for, is overdue.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::Disk;
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::Tick;
+use parking_lot::Mutex;
 
 /// A disk that blocks a core for this many milliseconds is slow.
 pub(super) const SLOW_MS: u64 = 8;
+
+/// A worker thread's write or fsync is overdue after this many milliseconds. An idle hard disk
+/// syncs in less.
+const OVERDUE_MS: u64 = 40;
 
 /// The disk counts as slow for this many milliseconds after the last slow operation.
 const COOLDOWN_MS: u64 = 1_000;
@@ -27,6 +36,31 @@ pub(super) struct SlowDiskDetector {
     disk: Arc<dyn Disk>,
     slow_until_ms: AtomicU64,
     watched_until_ms: AtomicU64,
+    /// When each watched job becomes overdue, earliest first.
+    deadlines_ms: Mutex<VecDeque<u64>>,
+    /// The first of those, for which a core takes no lock.
+    overdue_from_ms: AtomicU64,
+}
+
+/// A job on a worker thread, which is watched until this is dropped.
+pub(super) struct WatchedJob {
+    detector: Arc<SlowDiskDetector>,
+    deadline_ms: u64,
+    is_sync: bool,
+}
+
+impl Drop for WatchedJob {
+    fn drop(&mut self) {
+        self.detector.update_deadlines(|deadlines| {
+            if let Ok(at) = deadlines.binary_search(&self.deadline_ms) {
+                deadlines.remove(at);
+            }
+        });
+        let now_ms = monotonic_ms();
+        if self.is_sync && now_ms >= self.deadline_ms {
+            self.detector.note_slow(now_ms);
+        }
+    }
 }
 
 /// A file operation in progress on this thread.
@@ -38,7 +72,37 @@ pub(super) struct TimedOperation {
 
 impl SlowDiskDetector {
     pub(super) fn of(disk: Arc<dyn Disk>) -> Self {
-        Self { disk, slow_until_ms: 0.into(), watched_until_ms: 0.into() }
+        Self {
+            disk,
+            slow_until_ms: 0.into(),
+            watched_until_ms: 0.into(),
+            deadlines_ms: Mutex::default(),
+            overdue_from_ms: u64::MAX.into(),
+        }
+    }
+
+    /// Counts the disk as slow for as long as a job that starts now is overdue.
+    pub(super) fn watch(self: &Arc<Self>) -> WatchedJob {
+        let deadline_ms = monotonic_ms() + OVERDUE_MS;
+        self.update_deadlines(|deadlines| {
+            deadlines.insert(deadlines.partition_point(|it| *it <= deadline_ms), deadline_ms);
+        });
+        WatchedJob { detector: Arc::clone(self), deadline_ms, is_sync: false }
+    }
+
+    /// Like [`Self::watch`]. After an overdue fsync the disk stays slow for a while, because the
+    /// next one blocks appends before it is overdue itself.
+    pub(super) fn watch_sync(self: &Arc<Self>) -> WatchedJob {
+        let mut watched = self.watch();
+        watched.is_sync = true;
+        watched
+    }
+
+    fn update_deadlines(&self, update: impl FnOnce(&mut VecDeque<u64>)) {
+        let mut deadlines = self.deadlines_ms.lock();
+        update(&mut deadlines);
+        let first = deadlines.front().copied().unwrap_or(u64::MAX);
+        self.overdue_from_ms.store(first, Ordering::Relaxed);
     }
 
     pub(super) fn begin(&self, now: Tick) -> TimedOperation {
@@ -59,6 +123,10 @@ impl SlowDiskDetector {
         if work.sleeps.is_some() && work.sleeps == sleeps() {
             return;
         }
+        self.note_slow(now_ms);
+    }
+
+    fn note_slow(&self, now_ms: u64) {
         if self.slow_until_ms.swap(now_ms + COOLDOWN_MS, Ordering::Relaxed) < now_ms {
             tracing::debug!("slow disk: offloading writes to worker threads");
         }
@@ -72,6 +140,7 @@ impl SlowDiskDetector {
 
     pub(super) fn is_slow(&self, now: Tick) -> bool {
         now.monotonic_ms < self.slow_until_ms.load(Ordering::Relaxed)
+            || now.monotonic_ms >= self.overdue_from_ms.load(Ordering::Relaxed)
     }
 }
 
@@ -81,6 +150,18 @@ mod tests {
     use ottla_runtime::now;
 
     use super::*;
+
+    #[test]
+    fn the_disk_is_slow_for_as_long_as_a_job_is_overdue() {
+        let (detector, begun) = (Arc::new(SlowDiskDetector::of(Arc::new(ScratchDisk))), now());
+        let (first, second) = (detector.watch(), detector.watch());
+        let much_later = begun.plus_ms(60 * COOLDOWN_MS);
+        assert!(!detector.is_slow(begun));
+        drop(first);
+        assert!(detector.is_slow(much_later));
+        drop(second);
+        assert!(!detector.is_slow(much_later));
+    }
 
     #[test]
     fn long_work_is_blamed_on_the_disk_unless_its_thread_has_not_slept() {

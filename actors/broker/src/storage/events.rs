@@ -19,6 +19,7 @@ pub(crate) trait LogOwner:
     + Notify<NotOpenYet>
     + Notify<LogAppended>
     + Notify<LogAppendedTogether>
+    + Notify<LogFlushed>
     + Notify<LogFollowed>
     + Notify<LogStartMoved>
     + Notify<LogLost>
@@ -91,6 +92,15 @@ pub(crate) struct LogAppended {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogAppendedTogether(pub(crate) Vec<LogAppended>);
+
+/// Sent by the storage actor to the partition actor: the log of the leader of `epoch` is durable
+/// below `upto`. Only with `ottla.fsync.enable`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct LogFlushed {
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) upto: Offset,
+}
 
 /// Sent by the storage actor to the partition actor: the log start offset has advanced.
 #[derive(Message)]

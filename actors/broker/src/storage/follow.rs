@@ -109,6 +109,7 @@ impl StorageActor {
             return self.offload(msg.log, OffloadTask::RestartAtTieredEnd(end));
         }
         self.write_epoch_start(msg);
+        self.flush_inherited(msg.log, msg.epoch);
         let Some(Slot { log, .. }) = self.slots.get_mut(msg.log) else { return };
         // Without a power loss, an operator may yet restore the file that is missing.
         let fills = !msg.is_replicated
@@ -167,6 +168,9 @@ impl StorageActor {
         let should_offload = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return msg.reply.send(Err(NOT_OPEN)) };
         slot.was_mirrored |= msg.is_mirrored;
+        if !matches!(msg.action, FollowerAction::Mirror(_)) {
+            slot.leader_epoch = None;
+        }
         let (copier, bytes) = (slot.copier(&msg), msg.records().len() as u64);
         let is_paused = copier.is_some_and(|it| !slot.admit_copy(&self.dir, self.core, it, bytes))
             && !slot.allows_probe(&msg, now);
@@ -249,7 +253,10 @@ impl StorageActor {
             result,
             reply,
         });
-        let flush = slot.respond_when_synced(end, answer) || rolled || starts_sync;
+        let flush =
+            slot.respond_when_synced(end, answer) || rolled || starts_sync || slot.awaits_commit();
+        // A mirror's write may have truncated the log, and lowered the flushed offset with it.
+        slot.report_flushed();
         self.sweep.touched(id, slot);
         self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);

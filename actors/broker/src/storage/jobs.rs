@@ -15,6 +15,7 @@ use ottla_wire::base::{Bug, Offset};
 
 use super::dir::DisplacedLog;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
+use super::offload::OffloadTask;
 use super::write_back::MAX_WRITE_BACK_BYTES;
 use super::{ReplaceSegments, StorageActor, StorageDir};
 
@@ -48,7 +49,8 @@ pub(super) struct Jobs {
     prefetches: Lane,
     scans: Lane,
     offloads: Lane,
-    others: Lane,
+    flushes: Lane,
+    housekeeping: Lane,
     /// The running jobs of this actor and its predecessors that hold no claim on a log.
     unclaimed: InFlight,
 }
@@ -76,7 +78,8 @@ impl Jobs {
             prefetches: Lane::new(MAX_PREFETCHES),
             scans: Lane::new(1),
             offloads: Lane::new(MAX_OFFLOADS),
-            others: Lane::new(1),
+            flushes: Lane::new(1),
+            housekeeping: Lane::new(1),
             unclaimed,
         }
     }
@@ -85,6 +88,11 @@ impl Jobs {
     pub(super) fn unclaimed_done(&self) -> impl Future<Output = ()> + Send + use<> {
         let unclaimed = self.unclaimed.clone();
         async move { unclaimed.wait_until_empty().await }
+    }
+
+    /// Whether files are being deleted or checkpoints written.
+    pub(super) fn is_housekeeping(&self) -> bool {
+        self.housekeeping.running > 0
     }
 
     pub(super) fn push(&mut self, job: Job, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
@@ -115,7 +123,8 @@ impl Jobs {
             LaneName::Prefetch => &mut self.prefetches,
             LaneName::Scan => &mut self.scans,
             LaneName::Offload => &mut self.offloads,
-            LaneName::Other => &mut self.others,
+            LaneName::Flush => &mut self.flushes,
+            LaneName::Housekeeping => &mut self.housekeeping,
         }
     }
 }
@@ -129,8 +138,9 @@ impl JobDone {
             Self::Prefetched(..) | Self::ReadAhead(..) => LaneName::Prefetch,
             Self::Scanned(..) => LaneName::Scan,
             Self::OffloadDone(..) | Self::Replaced(_) => LaneName::Offload,
+            Self::Flushed(..) | Self::Closed(..) | Self::Released(_) => LaneName::Flush,
+            Self::Swept(_) | Self::LogStartWritten(..) | Self::Discarded => LaneName::Housekeeping,
             Self::Panicked(lane) => *lane,
-            _ => LaneName::Other,
         }
     }
 }
@@ -160,7 +170,13 @@ impl Lane {
                         dir.offloaded().await_return(&attach.spec.partition).await;
                     }
                 }
+                let watched = match &job {
+                    Job::Flush(_, _, true) => Some(dir.slow_disk_detector().watch_sync()),
+                    Job::Offload(_, OffloadTask::Write) => Some(dir.slow_disk_detector().watch()),
+                    _ => None,
+                };
                 let done = blocking(move || job.run(&dir)).await;
+                drop(watched);
                 tell(&me, done.unwrap_or(JobDone::Panicked(lane)));
                 drop(in_flight);
             });
@@ -192,7 +208,8 @@ impl Job {
             Self::Prefetch(..) | Self::ReadAhead(..) => LaneName::Prefetch,
             Self::Scan(..) => LaneName::Scan,
             Self::Offload(..) | Self::Replace(_) => LaneName::Offload,
-            _ => LaneName::Other,
+            Self::Flush(..) | Self::Close(..) | Self::Release(..) => LaneName::Flush,
+            Self::Sweep(..) | Self::WriteLogStart(..) | Self::Discard(_) => LaneName::Housekeeping,
         }
     }
 
@@ -225,7 +242,7 @@ impl Job {
                 reply.send(Err(ReplaceError::Stale));
                 JobDone::Discarded
             }
-            Self::Flush(log, job) => JobDone::Flushed(log, job.run()),
+            Self::Flush(log, job, _) => JobDone::Flushed(log, job.run()),
             Self::Sweep(deletions, checkpoints) => {
                 let deleted = deletions.into_iter().try_for_each(|job| job.run());
                 dir.log_dir().health().maintain_free_space();
@@ -315,15 +332,11 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     Ok(log)
 }
 
-/// With at least this many changed logs, the whole file system is synced instead of each file.
-const SYNCFS_THRESHOLD: usize = 64;
-
 /// Closes and fsyncs the logs one by one, to keep few files open. Their checkpoints are updated
 /// only afterwards.
 fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageError> {
-    let disk = &log_dir.env().disk;
     let changed = logs.iter().filter(|closing| closing.log.is_changed()).count();
-    let at_once = changed >= SYNCFS_THRESHOLD && disk.syncs_file_system();
+    let at_once = log_dir.prefers_syncfs(changed);
     for Closing { log, .. } in &mut logs {
         if let Some(job) = log.close(now())? {
             log.flushed(if at_once { job.skip() } else { job.run()? });

@@ -321,10 +321,12 @@ impl Handler<CloseAll> for StorageActor {
 }
 
 impl StorageActor {
-    /// Carries out a pending shutdown once no worker thread has a log or its segments.
+    /// Carries out a pending shutdown once no worker thread has a log or its segments, or changes
+    /// the directory's files.
     fn close_if_idle(&mut self) {
         if !self.slots.any_offloaded()
             && self.replacing == 0
+            && !self.jobs.is_housekeeping()
             && let Some(close) = self.close_later.take()
         {
             self.close_all(close);

@@ -144,6 +144,11 @@ pub(super) struct WriteOut(pub(super) LogId);
 #[rtype(result = "()")]
 pub(super) struct FlushDue(pub(super) LogId);
 
+/// Sent by the journal actor to the storage actor: the reply to `FlushToJournal`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Journaled(pub(super) LogId, pub(super) Option<Flushed>);
+
 /// Sent by the partition actor to the storage actor: read records; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -378,8 +383,10 @@ pub(super) enum LaneName {
     Scan,
     /// Tasks for which a log, or some of its segments, is handed to a worker thread.
     Offload,
-    /// Everything else.
-    Other,
+    /// Fsyncs of logs, and the closing of logs, which must follow them.
+    Flush,
+    /// Deleting files and writing checkpoints.
+    Housekeeping,
 }
 
 /// A job for a worker thread.
@@ -400,8 +407,8 @@ pub(super) enum Job {
     Replace(Box<ReplaceTask>),
     /// Remove the files of a refused replacement, and then refuse it.
     Discard(Box<ReplaceSegments>),
-    /// Fsync a log.
-    Flush(LogId, FlushJob),
+    /// Fsync a log. If the flag is set, the high watermark waits for that.
+    Flush(LogId, FlushJob, bool),
     /// Delete files and, if the flag is set, write the directory's checkpoints.
     Sweep(Vec<DeleteJob>, bool),
     /// Checkpoint the log start offsets, before this one is reported.

@@ -6,10 +6,11 @@
 //! whole directory offline: every partition in it answers KAFKA_STORAGE_ERROR from then on, and the
 //! rest of the broker keeps serving.
 //!
-//! Work that cannot run at once waits in its log's queue (`ops.rs`). At most one fsync per log is
-//! in flight. Once a core has waited 8 ms for the disk, logs are handed to worker threads for their
-//! writes ("offloaded"), until no operation has been slow for a second (`offload.rs`). After the
-//! storage actor panics, an offloaded log is not reopened before its worker is done with it.
+//! Work that cannot run at once waits in its log's queue (`ops.rs`). A leader's log is flushed
+//! after every write, through the directory's journal if that is small (`flush.rs`). While the disk
+//! is slow (`disk_latency.rs`), logs are handed to worker threads for their writes ("offloaded",
+//! `offload.rs`). After the storage actor panics, an offloaded log is not reopened before its
+//! worker is done with it.
 //!
 //! Only a real I/O failure takes a directory offline (see `ErrorClass`). On a full disk, appends
 //! fail with a retriable error and leave nothing behind, while the broker's own writes use the
@@ -34,6 +35,7 @@ mod group_commit;
 mod handles;
 mod in_doubt;
 mod jobs;
+mod journal;
 mod leader_clocks;
 mod lifecycle;
 mod listing;

@@ -72,6 +72,8 @@ pub(super) enum LogOp {
     /// Start an fsync.
     Flush,
     Flushed(Result<Flushed, StorageError>),
+    /// The journal has made the records durable, or with `None` has refused them.
+    Journaled(Option<Flushed>),
     WrittenBack(Result<u64, StorageError>),
     Scanned(Box<ScanResult>),
     Replaced(Box<ReplaceDone>),
@@ -120,6 +122,7 @@ impl LogOp {
             Self::Write
             | Self::Flush
             | Self::Flushed(_)
+            | Self::Journaled(_)
             | Self::WrittenBack(_)
             | Self::Scanned(_)
             | Self::Replaced(_) => Order::Continuation,
@@ -159,6 +162,7 @@ impl LogOp {
             | Self::Sync(_)
             | Self::Flush
             | Self::Flushed(_)
+            | Self::Journaled(_)
             | Self::WrittenBack(_)
             | Self::Scanned(_)
             | Self::Replaced(_) => false,
@@ -292,6 +296,7 @@ impl StorageActor {
             LogOp::Sync(reply) => self.sync(id, reply),
             LogOp::Flush => self.flush(id),
             LogOp::Flushed(result) => self.flushed(id, result),
+            LogOp::Journaled(done) => self.journaled(id, done),
             LogOp::WrittenBack(result) => self.write_back_done(id, result),
             LogOp::Scanned(found) => self.scan_done(id, *found),
             LogOp::Replaced(done) => self.replaced(id, *done),

@@ -12,7 +12,7 @@ use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
 use super::messages::CloseAll;
-use super::{DamagedLogs, LeaderClocks, OfflineWatch, StorageActor, StorageDir};
+use super::{DamagedLogs, LeaderClocks, OfflineWatch, StorageActor, StorageDir, journal};
 
 /// A storage actor's mailbox capacity; only its own partitions send to it.
 const MAILBOX: usize = 65_536;
@@ -100,7 +100,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Starts a storage actor for each directory and core.
+    /// Starts a journal actor for each directory, and a storage actor for each directory and core.
     #[must_use]
     pub(crate) fn start(
         supervisor: &Supervisor,
@@ -125,6 +125,7 @@ impl Storage {
         };
         let dirs: Vec<_> = dirs.into_iter().map(start).collect();
         for dir in &dirs {
+            journal::start(supervisor, dir);
             for core in 0..cores {
                 start_actor(supervisor, dir, core, options);
             }

@@ -5,12 +5,12 @@ use std::sync::{Arc, Weak};
 
 use ottla_log::storage::PartitionLog;
 use ottla_runtime::{ReplyPort, serial};
-use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
+use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::Waiting;
 use super::checkpoint::CheckpointStage;
 use super::commit_evidence::CommitEvidence;
-use super::events::{LogAppended, LogFollowed, LogOwner};
+use super::events::{LogAppended, LogFlushed, LogFollowed, LogOwner};
 use super::group_commit::GroupCommit;
 use super::handles::HandleUse;
 use super::messages::{AppendLog, HighWatermark, LogId, LogSize};
@@ -30,6 +30,12 @@ pub(super) struct Slot {
     pub(super) flushing: bool,
     /// Whether another fsync must follow the one in flight.
     pub(super) flush_again: bool,
+    /// Whether the journal has a job of this log. An fsync may be in flight beside it.
+    pub(super) journaling: bool,
+    /// The leader epoch, from its beginning until the log follows another replica.
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+    /// The flushed offset that the partition has been told in that epoch.
+    pub(super) reported_flushed: Option<Offset>,
     pub(super) group_commit: GroupCommit,
     pub(super) checkpoint: CheckpointStage,
     /// The replies to completed writes that wait for an fsync.
@@ -106,6 +112,9 @@ impl Slot {
             commits: CommitEvidence::default(),
             flushing: false,
             flush_again: false,
+            journaling: false,
+            leader_epoch: None,
+            reported_flushed: None,
             group_commit: GroupCommit::default(),
             checkpoint: CheckpointStage::Unlisted,
             waiting: VecDeque::new(),
@@ -139,9 +148,29 @@ impl Slot {
         upto.min(log.log_end_offset()) <= log.flushed_offset()
     }
 
-    /// Whether anything waits for an fsync.
+    /// The leader epoch, if the high watermark waits for this log's flushes.
+    pub(super) fn committing_epoch(&self) -> Option<LeaderEpoch> {
+        self.leader_epoch.filter(|_| self.log.log().config().fsync)
+    }
+
+    /// Whether the high watermark waits for a flush now.
+    pub(super) fn awaits_commit(&self) -> bool {
+        self.committing_epoch().is_some() && !self.is_synced(Offset(i64::MAX))
+    }
+
+    /// Whether anything waits for a flush.
     pub(super) fn awaits_sync(&self) -> bool {
-        !self.waiting.is_empty() || !self.sync_waiters.is_empty()
+        self.awaits_commit() || !self.waiting.is_empty() || !self.sync_waiters.is_empty()
+    }
+
+    /// Tells a leader's partition the flushed offset, unless it knows it.
+    pub(super) fn report_flushed(&mut self) {
+        let upto = self.log.log().flushed_offset();
+        if let Some(epoch) = self.committing_epoch()
+            && self.reported_flushed.replace(upto) != Some(upto)
+        {
+            self.partition.notify(LogFlushed { epoch, upto });
+        }
     }
 
     /// Replies to the `sync_waiters` whose fsync is done.

@@ -16,7 +16,7 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    fn pass(&self) {
+    pub(crate) fn pass(&self) {
         let mut shut = self.shut.lock();
         *self.waiting.lock() += 1;
         while *shut {

@@ -80,6 +80,11 @@ impl DirtyShare {
         Self { of: Arc::clone(of), counted: 0, running: false, is_held: false }
     }
 
+    /// Stops counting the bytes that an fsync has written, of which `bytes` are left.
+    pub(super) fn synced(&mut self, bytes: u64) {
+        self.count(bytes.min(self.counted));
+    }
+
     fn count(&mut self, bytes: u64) {
         let (of, before) = (&self.of.bytes, std::mem::replace(&mut self.counted, bytes));
         if bytes >= before {

@@ -148,6 +148,10 @@ pub struct PartitionRules {
     pub writers: Writers,
     /// The offset at which the partition was promoted, if a mirror has created it.
     pub mirrored_end: Option<Offset>,
+    /// `ottla.fsync.enable`: the high watermark does not pass the leader's flushed offset.
+    pub fsync: bool,
+    /// Whether a reassignment has copied the log, and is about to remove replicas.
+    pub is_removing_replicas: bool,
 }
 
 impl PartitionRules {
@@ -176,6 +180,8 @@ impl Default for PartitionRules {
             unclean_election: false,
             writers: Writers::All,
             mirrored_end: None,
+            fsync: false,
+            is_removing_replicas: false,
         }
     }
 }
@@ -474,6 +480,7 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.check();
         self.begin_leading();
         self.advance_high_watermark(out);
+        self.maybe_confirm_sync(out);
     }
 
     /// Handles the log becoming temporarily unavailable: its storage actor died and will reopen it.
@@ -481,6 +488,8 @@ impl<A, W> PartitionMachine<A, W> {
         self.log = LogState::Opening;
         if let Some(leading) = self.role.leading() {
             leading.commit(Offset(i64::MAX));
+            // The log may be shorter when it has been recovered.
+            leading.flushed = Offset::ZERO;
         }
         self.release_all(self.not_leader(), out);
     }
@@ -511,6 +520,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
         self.advance_high_watermark(out);
         self.complete_deletions(out);
+        self.confirm_sync_again(out);
     }
 
     /// Records the log end offset at which this broker became leader; followers must reach it to
@@ -806,15 +816,16 @@ impl<A, W> PartitionMachine<A, W> {
     }
 
     /// Advances the high watermark to the lowest log end offset in the ISR and among the replicas
-    /// that are about to join it. The high watermark never moves back, and does not advance while
-    /// the ISR is below `min.insync.replicas`, so any replica that has reached it may lead later
-    /// (KIP-966).
+    /// that are about to join it, but not past what the leader has flushed. The high watermark
+    /// never moves back, and does not advance while the ISR is below `min.insync.replicas`, so any
+    /// replica that has reached it may lead later (KIP-966).
     pub(super) fn advance_high_watermark(&mut self, out: &mut Vec<Output<A, W>>) {
         let may_advance =
             self.log == LogState::Ready && self.isr_size() >= self.effective_min_isr();
+        let own_end = self.committable_end();
         let Some(leading) = self.role.leading().filter(|_| may_advance) else { return };
         let followers = self.leadership.isr.iter().filter(|id| **id != self.local);
-        let committed = leading.min_log_end(followers, self.bounds.log_end);
+        let committed = leading.min_log_end(followers, own_end);
         if committed <= self.bounds.high_watermark {
             return;
         }

@@ -22,6 +22,7 @@
 #![deny(clippy::indexing_slicing)]
 
 mod deletions;
+mod durability;
 mod epochs;
 mod error;
 mod expired;

@@ -203,6 +203,7 @@ impl<A, W> PartitionMachine<A, W> {
         if !lagging.is_empty() {
             self.propose_isr_without(&lagging, out);
         }
+        self.confirm_sync_again(out);
     }
 
     /// Proposes an ISR shrink for follower `id`, which has stopped fetching, if it delays commits
@@ -224,7 +225,7 @@ impl<A, W> PartitionMachine<A, W> {
         self.propose_isr(to, None, out);
     }
 
-    fn propose_isr(
+    pub(super) fn propose_isr(
         &mut self,
         to: Vec<BrokerId>,
         joining_epoch: Option<i64>,
@@ -264,6 +265,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
         self.advance_high_watermark(out);
         self.complete_deletions(out);
+        self.maybe_confirm_sync(out);
     }
 }
 

@@ -43,6 +43,10 @@ pub(super) struct Leading {
     pub(super) has_resigned: bool,
     /// The highest log start offset that DeleteRecords has set under this leader.
     deleted_to: Offset,
+    /// The offset up to which the log has reported itself durable under this leader.
+    pub(super) flushed: Offset,
+    /// Whether the controller has been told that a reassignment may remove its replicas.
+    pub(super) has_confirmed_sync: bool,
 }
 
 /// A follower that has caught up, and may join the ISR with its next fetch.
@@ -113,6 +117,7 @@ impl Leading {
     /// Forgets what is known beyond `end`, to which the log of a mirrored partition was truncated.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.began_at = self.began_at.min(Some(end));
+        self.flushed = self.flushed.min(end);
         self.uncommitted.retain(|(to, _)| *to <= end);
         self.followers.values_mut().for_each(|known| known.end = known.end.min(end));
     }

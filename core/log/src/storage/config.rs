@@ -28,6 +28,8 @@ pub struct LogConfig {
     pub flush_messages: u64,
     /// `flush.ms`: the milliseconds after which a flush is due.
     pub flush_ms: u64,
+    /// `ottla.fsync.enable`: whether a leader flushes after every write.
+    pub fsync: bool,
     /// Whether `cleanup.policy` includes `delete`.
     pub delete: bool,
     /// Whether `cleanup.policy` includes `compact`.
@@ -45,10 +47,11 @@ pub struct LogConfig {
 }
 
 impl LogConfig {
-    /// Whether `flush.messages` or `flush.ms` is set. Kafka's default for both is `i64::MAX`.
+    /// Whether the log is fsynced without a request: by `ottla.fsync.enable`, `flush.messages` or
+    /// `flush.ms`. Kafka's default for the last two is `i64::MAX`.
     #[must_use]
     pub fn has_flush_policy(&self) -> bool {
-        self.flush_messages.min(self.flush_ms) < i64::MAX as u64
+        self.fsync || self.flush_messages.min(self.flush_ms) < i64::MAX as u64
     }
 }
 
@@ -66,6 +69,7 @@ impl Default for LogConfig {
             file_delete_delay_ms: 60_000,
             flush_messages: u64::MAX,
             flush_ms: u64::MAX,
+            fsync: false,
             delete: true,
             compact: false,
             replicated: false,

@@ -127,6 +127,11 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         None
     }
 
+    /// Whether a sync does anything. If not, no commit waits for one.
+    fn is_durable(&self) -> bool {
+        true
+    }
+
     /// Whether [`DirLock::sync_file_system`] works and reports every failure.
     fn syncs_file_system(&self) -> bool {
         false

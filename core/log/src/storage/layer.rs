@@ -211,6 +211,10 @@ impl<T: DiskLayer> Disk for T {
         DiskLayer::space(self, path)
     }
 
+    fn is_durable(&self) -> bool {
+        self.syncs()
+    }
+
     fn syncs_file_system(&self) -> bool {
         DiskLayer::syncs_file_system(self)
     }

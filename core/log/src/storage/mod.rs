@@ -12,6 +12,7 @@
 //!   ottla.directories                       the path of each log directory at the last start
 //!   ottla.generation                        recognises a rollback, if the metadata is elsewhere
 //!   ottla.incarnation                       the registered process that last used it (clusters)
+//!   ottla.journal                           flushed records that their segments have not synced
 //!   ottla.log-end-offsets                   where each log ended, to recognise a cut (clusters)
 //!   ottla.log-start-offsets                 a copy of their checkpoint, to recognise corruption
 //!   ottla.reserve                           space released for broker writes on a full disk
@@ -86,9 +87,9 @@ mod unsynced;
 pub use buffer_pool::{BufferPool, PooledBuffer};
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
-    ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, ScrubPosition, Trust, UncheckedLog,
-    base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
+    Checkpoint, CleanerState, DirOrigin, Incarnation, JournalWritten, LogDir, MetaProperties,
+    Owner, ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, ScrubPosition, Trust,
+    UncheckedLog, base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
     read_partition_metadata, read_topic_id_mark, write_atomically, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
@@ -107,8 +108,8 @@ pub use log::repair::{
 };
 pub use log::{
     AppendActivity, Appended, CleanedSegment, ColdRange, ColdRead, DeleteJob, FlushJob, Flushed,
-    Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob,
-    Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
+    JournalJob, Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError,
+    ReplaceJob, Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
     SegmentSnapshot, SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{

@@ -37,6 +37,8 @@ const PENDING_UNJOURNALED: &str = ".aside.pending.unjournaled";
 /// The file with a log's unsynced abort markers. In a log directory, an empty file of this name
 /// says that its logs keep one.
 pub(crate) const ABORT_JOURNAL: &str = "ottla.aborts";
+/// The file in a log directory with the flushed records that their segments have not synced.
+pub const JOURNAL: &str = "ottla.journal";
 /// The empty file in a log directory that may have lost writes while it kept no abort journals.
 pub(crate) const LEGACY_LOSS: &str = "ottla.legacy-loss";
 /// The empty file in a partition directory whose log fsyncs every write.

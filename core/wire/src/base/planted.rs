@@ -151,11 +151,19 @@ pub enum Bug {
     DamagedBatchWrittenTwice,
     /// After a failed truncation, a follower forgets that it has compacted its log.
     CompactionForgotten,
+    /// The high watermark passes records that the leader has not flushed.
+    CommitBeforeFlush,
+    /// A truncation leaves the journal's entries valid, so that a replay undoes it.
+    ReplayAfterTruncation,
+    /// Half of the journal is overwritten before its segments are synced.
+    JournalReusedEarly,
+    /// A reassignment drops a former leader before its successor has synced.
+    DroppedBeforeSuccessorSynced,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 72] = [
+    pub const ALL: [Self; 76] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -228,6 +236,10 @@ impl Bug {
         Self::AbandonedBatchAcknowledged,
         Self::DamagedBatchWrittenTwice,
         Self::CompactionForgotten,
+        Self::CommitBeforeFlush,
+        Self::ReplayAfterTruncation,
+        Self::JournalReusedEarly,
+        Self::DroppedBeforeSuccessorSynced,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -54,6 +54,8 @@ pub enum FindingKind {
     InUse,
     /// The directory was not shut down cleanly.
     Unclean,
+    /// A journal holds records that the segments may lack until the next start.
+    Journal,
     /// The directory has logs but no `meta.properties`.
     NoMeta,
     /// The directory of a log that was set aside as stray, because the broker's metadata did not
@@ -157,6 +159,9 @@ impl FindingKind {
             Self::Storage(_) => "see the message",
             Self::InUse => "check the broker with --bootstrap-server, or stop it for a full check",
             Self::Unclean => "no action needed: the broker recovers the logs when it starts",
+            Self::Journal => {
+                "keep the file, and start the broker before you read or copy single segments"
+            }
             Self::NoMeta => {
                 "start the broker with the node.id of these logs, or restore meta.properties"
             }
@@ -230,6 +235,9 @@ impl fmt::Display for FindingKind {
             Self::Storage(error) => error.fmt(f),
             Self::InUse => f.write_str("a broker has the directory open"),
             Self::Unclean => f.write_str("the directory was not shut down cleanly"),
+            Self::Journal => f.write_str(
+                "after a power loss, the newest records are only in this journal until a start",
+            ),
             Self::NoMeta => f.write_str("there are logs, but no meta.properties"),
             Self::Stray => f.write_str("a stray log that belongs to no topic"),
             Self::Batches { position, problem, bytes, torn: true, next: None, .. } => {

@@ -136,11 +136,17 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
     if is_log_dir && !clean && !in_use && !logs.is_empty() {
         checked.add(Severity::Note, path, FindingKind::Unclean);
     }
+    let has_rebooted = BootRecord::read(disk, path).has_changed();
+    let has_journal = !clean && entries.iter().any(|entry| entry.name == names::JOURNAL);
+    if has_journal && !in_use {
+        let severity = if has_rebooted { Severity::Warning } else { Severity::Note };
+        checked.add(severity, &path.join(names::JOURNAL), FindingKind::Journal);
+    }
     let partition = TopicPartition::new("", 0);
     // `checkpoints` reports a file that cannot be read.
     let first_dirty = read_checkpoint(disk, path, Checkpoint::Cleaner).unwrap_or_default();
     let may_be_torn = in_use || !clean;
-    let recovery_points = (!in_use && !clean && BootRecord::read(disk, path).has_changed())
+    let recovery_points = (!in_use && !clean && has_rebooted)
         .then(|| read_checkpoint(disk, path, Checkpoint::RecoveryPoint).unwrap_or_default());
     let mut context =
         Context { disk, partition, may_be_torn, in_use, recovery_points, first_dirty, read };
@@ -151,6 +157,10 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
             ends.insert(partition.clone(), range);
         }
         checked.partitions.push(partition);
+    }
+    // The checkpointed offsets also cover the records in the journal.
+    if has_journal && !in_use {
+        ends.clear();
     }
     checkpoints(&context, path, &ends, &mut checked);
     checked

@@ -9,6 +9,7 @@ mod epochs;
 mod evidence;
 mod generation;
 mod incarnation;
+mod journal;
 mod layout;
 mod meta;
 mod moved;
@@ -34,6 +35,8 @@ pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
 pub use incarnation::{Incarnation, RunState};
+pub use journal::JournalWritten;
+use journal::{Journal, JournalContents};
 pub(super) use layout::{has_segments, read_text, write_unsynced};
 pub use layout::{
     read_partition_metadata, read_topic_id_mark, write_atomically, write_partition_metadata,
@@ -68,6 +71,9 @@ pub(super) const LOCK: &str = ".lock";
 /// The clean shutdown marker.
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
+/// With at least this many files to sync, the whole file system is synced instead.
+const SYNCFS_THRESHOLD: usize = 64;
+
 /// The identity of the broker that opens a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
@@ -90,6 +96,7 @@ pub struct LogDir {
     incarnation: OnceLock<Uuid>,
     generation: Option<Generation>,
     log_ends: Option<Mutex<LogEnds>>,
+    journal: Journal,
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
@@ -195,7 +202,7 @@ impl Checkpoints {
 
 impl LogDir {
     /// Opens a log directory, creating it if missing: takes its lock, verifies its owner, decides
-    /// what to [trust](Trust), and removes the clean shutdown marker.
+    /// what to [trust](Trust), removes the clean shutdown marker, and replays the journal.
     ///
     /// A directory without `meta.properties` gets one, with `fresh_id` as its `directory.id`.
     pub fn open(
@@ -227,6 +234,7 @@ impl LogDir {
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
         let generation = (metadata_dir != path)
             .then(|| Generation::new(&disk, path, meta.directory_id, metadata_dir));
+        let journaled = JournalContents::read_at_start(&*disk, path)?;
         let evidence = Evidence::read(&*disk, path, !partitions.is_empty(), generation.as_ref())?;
         let trust = Trust::of(evidence);
         let boot_id = disk.boot_id().unwrap_or_else(|| boot::UNKNOWN.to_owned());
@@ -254,6 +262,7 @@ impl LogDir {
             incarnation: OnceLock::new(),
             generation,
             log_ends: None,
+            journal: Journal::new(&*disk, path),
             name_owners: NameOwners::probe(&*disk, path, &partitions)?,
             env: LogEnv { disk, health },
             path: path.to_owned(),
@@ -274,6 +283,7 @@ impl LogDir {
         this.record_start(evidence)?;
         this.checkpoints =
             Checkpoints::read(&*this.env.disk, path, &this.partitions, trust)?.into();
+        journaled.map_or(Ok(()), |contents| this.replay_journal(&contents))?;
         Ok(this)
     }
 
@@ -525,13 +535,14 @@ impl LogDir {
         Ok(())
     }
 
-    /// Durably clears the checkpoint entries of an earlier log of the same name. Call it before a
-    /// log is created: the files name no topic id, so an entry is valid only for the directory that
-    /// it was written for. Blocks on fsync if there are any.
+    /// Durably clears the checkpoint and journal entries of an earlier log of the same name. Call
+    /// it before a log is created, because an entry is valid only for the directory that it was
+    /// written for. Blocks on fsync if there are any.
     ///
     /// # Errors
     /// Fails if the checkpoint files cannot be written.
     pub fn clear_stale_checkpoints(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        self.forget_journaled(partition, Offset(i64::MAX))?;
         let start = self.checkpoint(Checkpoint::LogStart, partition);
         {
             let mut checkpoints = self.checkpoints.lock();
@@ -583,6 +594,9 @@ impl LogDir {
 
     fn lower_checkpoints(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
         log.begin_truncation()?;
+        if !Bug::ReplayAfterTruncation.is_planted() {
+            self.forget_journaled(log.partition(), Offset(i64::MAX))?;
+        }
         for which in Checkpoint::ALL.into_iter().filter(|it| *it != Checkpoint::DeleteHorizon) {
             let written = self.checkpoint(which, log.partition());
             if written.is_some_and(|written| written > offset) {
@@ -590,6 +604,12 @@ impl LogDir {
             }
         }
         self.write_checkpoints()
+    }
+
+    /// Whether [`Self::sync_file_system`] is available, and cheaper than syncing `count` logs.
+    #[must_use]
+    pub fn prefers_syncfs(&self, count: usize) -> bool {
+        count >= SYNCFS_THRESHOLD && self.env.disk.syncs_file_system()
     }
 
     /// Makes everything in the directory durable with one call. Requires
@@ -607,6 +627,7 @@ impl LogDir {
     /// checkpointed and synced. No marker is written if the directory is offline, or if logs that
     /// needed recovery were never opened or never reported.
     pub fn mark_clean(&self, broker_epoch: i64) -> Result<(), StorageError> {
+        self.close_journal()?;
         self.write_checkpoints()?;
         let unopened = self.unopened.lock().len() + self.progress.unreported_pending().len();
         if unopened > 0 {

@@ -16,8 +16,27 @@ use crate::storage::unsynced::Unsynced;
 use crate::storage::{DirHealth, Disk, StorageError};
 
 /// How often a log that is flushed continually also syncs its indexes. Syncing them with every
-/// flush would take three fsyncs instead of one, and recovery rebuilds them from the records.
+/// flush would take three fsyncs instead of one, and recovery rebuilds them from the records. With
+/// `ottla.fsync.enable` they are left to the checkpoints, or the journal would save no fsyncs.
 const INDEX_FLUSH_INTERVAL_MS: u64 = 1_000;
+
+/// A byte position in a segment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FilePosition {
+    pub(super) base_offset: Offset,
+    pub(super) position: u32,
+}
+
+/// What a flush makes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Covered {
+    /// A copy of the records in the journal.
+    Journal,
+    /// The records in their segment.
+    Records,
+    /// The records and their index entries.
+    Indexes,
+}
 
 /// A log's flush state.
 #[derive(Debug)]
@@ -26,6 +45,8 @@ pub(super) struct FlushState {
     recovery_point: Offset,
     /// The offset (exclusive) up to which the records are durable; at least the recovery point.
     flushed: Offset,
+    /// Where `flushed` is, if that segment is not empty and its directory entry is durable.
+    pub(super) flushed_position: Option<FilePosition>,
     /// The offset that a checkpoint wants the recovery point to reach.
     requested_point: Offset,
     /// The number of records appended since the last flush request.
@@ -45,7 +66,7 @@ pub(super) struct FlushState {
     /// The names of the auxiliary files (such as producer snapshots and the leader epoch
     /// checkpoint) replaced since the last flush.
     aux_files: Vec<Cow<'static, str>>,
-    /// The number of flush jobs in flight.
+    /// The number of [`FlushJob`]s in flight.
     in_flight: u32,
 }
 
@@ -54,6 +75,7 @@ impl FlushState {
         Self {
             recovery_point,
             flushed: recovery_point,
+            flushed_position: None,
             requested_point: Offset::ZERO,
             pending: 0,
             last_ms: now.monotonic_ms,
@@ -85,6 +107,7 @@ impl FlushState {
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
         self.flushed = self.flushed.min(end);
+        self.flushed_position = None;
         self.requested_point = self.requested_point.min(end);
     }
 
@@ -113,13 +136,10 @@ impl FlushState {
         self.new_files = true;
     }
 
-    /// Whether flushed records have index entries that may not be durable.
-    fn has_lagging_indexes(&self) -> bool {
-        self.recovery_point < self.flushed
-    }
-
-    fn has_unfinished_checkpoint(&self) -> bool {
-        self.recovery_point < self.requested_point
+    /// Records that a job for all records has been created.
+    pub(super) fn records_taken(&mut self, now: Tick) {
+        self.pending = 0;
+        self.last_ms = now.monotonic_ms;
     }
 
     fn is_index_flush_due(&self, now: Tick) -> bool {
@@ -133,29 +153,37 @@ pub struct FlushJob {
     files: Vec<Unsynced>,
     sync_dir: bool,
     sync_parent: bool,
-    covers_indexes: bool,
     dir: Arc<Path>,
-    stamp: Stamp,
     disk: Arc<dyn Disk>,
     health: Arc<DirHealth>,
-    /// The records before this offset are durable once the job completes.
-    pub upto: Offset,
+    outcome: Flushed,
 }
 
-/// The outcome of a [`FlushJob`].
+/// The outcome of a [`FlushJob`] or a [`JournalJob`](super::JournalJob).
 #[derive(Debug)]
 pub struct Flushed {
     /// The records that the log had before this offset when the job was created are durable.
     pub upto: Offset,
-    covers_indexes: bool,
-    stamp: Stamp,
+    /// Where the log ended then, if the job covers all of it.
+    end: Option<FilePosition>,
+    /// The bytes that the log had appended then, as the write-back counts them.
+    appended_bytes: u64,
+    pub(super) covered: Covered,
+    pub(super) stamp: Stamp,
+}
+
+impl Flushed {
+    /// Whether the records are durable only in the journal.
+    pub(in crate::storage) fn is_journaled(&self) -> bool {
+        self.covered == Covered::Journal
+    }
 }
 
 impl FlushJob {
     /// Completes the job without syncing, for a caller that syncs the whole file system instead.
     #[must_use]
     pub fn skip(self) -> Flushed {
-        Flushed { upto: self.upto, covers_indexes: self.covers_indexes, stamp: self.stamp }
+        self.outcome
     }
 
     /// Syncs the files. A failure takes the log directory offline, because the kernel may have
@@ -167,7 +195,7 @@ impl FlushJob {
             self.health.check()?;
             let Err(error) = self.sync() else { return Ok(self.skip()) };
             let is_gone = error.kind() == io::ErrorKind::NotFound;
-            if is_gone && self.stamp.is_renamed() {
+            if is_gone && self.outcome.stamp.is_renamed() {
                 return Ok(self.skip());
             }
             if !(is_out_of_descriptors(&error) && may_block()) {
@@ -213,18 +241,33 @@ impl Log {
         self.flush.requested_point = self.next_offset;
     }
 
-    /// Whether `flush.messages` or `flush.ms` require a flush now, or a checkpoint or the indexes
-    /// of flushed records do.
+    /// Whether a checkpoint waits for a flush of the whole log.
+    #[must_use]
+    pub fn has_unfinished_checkpoint(&self) -> bool {
+        self.flush.recovery_point < self.flush.requested_point
+    }
+
+    /// Whether flushed records have index entries that a timed flush is to make durable.
+    fn has_lagging_indexes(&self) -> bool {
+        !self.config.fsync && self.flush.recovery_point < self.flush.flushed
+    }
+
+    /// Whether `flush.messages` or `flush.ms` require a flush now.
+    #[must_use]
+    pub fn are_records_due(&self, now: Tick) -> bool {
+        self.flush.pending > 0
+            && (self.flush.pending >= self.config.flush_messages
+                || now.monotonic_ms.saturating_sub(self.flush.last_ms) >= self.config.flush_ms)
+    }
+
+    /// Whether the records, a checkpoint or the indexes of flushed records require a flush now.
     #[must_use]
     pub fn flush_due(&self, now: Tick) -> bool {
         let since_flush_ms = now.monotonic_ms.saturating_sub(self.flush.last_ms);
-        let are_records_due = self.flush.pending > 0
-            && (self.flush.pending >= self.config.flush_messages
-                || since_flush_ms >= self.config.flush_ms);
         // While the records are flushed more often, one of those flushes covers the indexes.
-        are_records_due
-            || self.flush.has_unfinished_checkpoint()
-            || self.flush.has_lagging_indexes() && since_flush_ms >= INDEX_FLUSH_INTERVAL_MS
+        self.are_records_due(now)
+            || self.has_unfinished_checkpoint()
+            || self.has_lagging_indexes() && since_flush_ms >= INDEX_FLUSH_INTERVAL_MS
     }
 
     /// Whether a flush will become due without further appends.
@@ -232,8 +275,8 @@ impl Log {
     pub fn awaits_timed_flush(&self) -> bool {
         const NEVER: u64 = i64::MAX as u64;
         self.flush.pending > 0 && self.config.flush_ms < NEVER
-            || self.flush.has_lagging_indexes()
-            || self.flush.has_unfinished_checkpoint()
+            || self.has_lagging_indexes()
+            || self.has_unfinished_checkpoint()
     }
 
     /// Returns the job that makes all records durable; `None` if they already are. Unlike
@@ -242,8 +285,8 @@ impl Log {
         let state = &self.flush;
         let has_only_appended = !(state.sealed || state.new_files || state.new_dir)
             && state.recovery_point >= self.active.base_offset();
-        if !has_only_appended || state.has_unfinished_checkpoint() || state.is_index_flush_due(now)
-        {
+        let are_indexes_due = !self.config.fsync && state.is_index_flush_due(now);
+        if !has_only_appended || self.has_unfinished_checkpoint() || are_indexes_due {
             return self.take_flush_job(now, self.next_offset);
         }
         if state.flushed == self.next_offset {
@@ -252,10 +295,8 @@ impl Log {
         self.env.health.check()?;
         let (location, _, active) = self.parts();
         let files = active.take_unsynced_records(location, false).into_iter().collect();
-        Ok(Some(FlushJob {
-            covers_indexes: false,
-            ..self.begin_flush(now, self.next_offset, files)
-        }))
+        let outcome = self.outcome_of_flush(self.next_offset, Covered::Records);
+        Ok(Some(self.begin_flush(now, outcome, files)))
     }
 
     /// Makes the next flush job sync what has changed below the recovery point.
@@ -284,7 +325,7 @@ impl Log {
         let mut files = Vec::new();
         let last = self.active.base_offset();
         // No reply waits for a checkpoint, and like a roll it may find very much to write.
-        let is_checkpoint = self.flush.has_unfinished_checkpoint();
+        let is_checkpoint = self.has_unfinished_checkpoint();
         let (location, segments) = self.segments_before(upto);
         for segment in segments {
             let is_paced = is_checkpoint || segment.base_offset() < last;
@@ -298,21 +339,48 @@ impl Log {
         if upto == self.next_offset {
             self.flush.indexes_ms = now.monotonic_ms;
         }
-        Ok(Some(self.begin_flush(now, upto, files)))
+        let outcome = self.outcome_of_flush(upto, Covered::Indexes);
+        Ok(Some(self.begin_flush(now, outcome, files)))
+    }
+
+    /// Makes the records that a crashed process has left durable, without their indexes. Blocks.
+    pub(crate) fn flush_recovered_records(&mut self) -> Result<(), StorageError> {
+        if self.flush.flushed < self.next_offset {
+            self.sync_records()?;
+            self.flush.flushed = self.next_offset;
+            self.flush.flushed_position = self.end_position();
+        }
+        Ok(())
+    }
+
+    /// The end of the active segment, unless that is empty and so may have no file yet.
+    pub(super) fn end_position(&self) -> Option<FilePosition> {
+        let (base_offset, position) = (self.active.base_offset(), self.active.size());
+        (position > 0).then_some(FilePosition { base_offset, position })
+    }
+
+    /// What a job that is created now will have achieved.
+    pub(super) fn outcome_of_flush(&self, upto: Offset, covered: Covered) -> Flushed {
+        Flushed {
+            upto,
+            end: self.end_position().filter(|_| upto == self.next_offset),
+            appended_bytes: self.write_back.appended_bytes(),
+            covered,
+            stamp: self.generation.stamp(),
+        }
     }
 
     /// Creates the job that syncs `files` and new directory entries, and counts it as in flight.
-    fn begin_flush(&mut self, now: Tick, upto: Offset, files: Vec<Unsynced>) -> FlushJob {
+    fn begin_flush(&mut self, now: Tick, outcome: Flushed, files: Vec<Unsynced>) -> FlushJob {
+        let upto = outcome.upto;
         let job = FlushJob {
             files,
             sync_dir: self.flush.new_files,
             sync_parent: self.flush.new_dir,
-            covers_indexes: true,
             dir: Arc::clone(&self.dir),
-            stamp: self.generation.stamp(),
             disk: Arc::clone(&self.env.disk),
             health: Arc::clone(&self.env.health),
-            upto,
+            outcome,
         };
         self.flush.in_flight += 1;
         self.flush.new_dir = false;
@@ -322,8 +390,7 @@ impl Log {
             // the active segment may run before that segment's file is created, so the directory
             // still needs a later sync.
             self.flush.new_files = false;
-            self.flush.pending = 0;
-            self.flush.last_ms = now.monotonic_ms;
+            self.flush.records_taken(now);
         }
         job
     }
@@ -347,12 +414,23 @@ impl Log {
     /// Completes a flush job. One of an earlier generation does not advance the recovery point,
     /// because its offsets may hold other records by now.
     pub fn flushed(&mut self, done: Flushed) {
-        assert!(self.flush.in_flight > 0, "a flush completed that was never started");
-        self.flush.in_flight -= 1;
+        if !done.is_journaled() {
+            assert!(self.flush.in_flight > 0, "a flush completed that was never started");
+            self.flush.in_flight -= 1;
+        }
         if self.generation.accepts(&done.stamp) {
             let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { done.upto };
+            if let Some(end) = done.end {
+                // A journal job may have overtaken a longer flush.
+                if done.upto >= self.flush.flushed {
+                    self.flush.flushed_position = Some(end);
+                }
+                if !done.is_journaled() {
+                    self.write_back.synced(done.appended_bytes, end);
+                }
+            }
             self.flush.flushed = self.flush.flushed.max(upto);
-            if done.covers_indexes {
+            if done.covered == Covered::Indexes {
                 self.flush.recovery_point = self.flush.recovery_point.max(upto);
             }
         }

@@ -27,6 +27,7 @@ mod fsync_mark;
 mod generation;
 mod headers;
 mod hold;
+mod journal_job;
 mod leftovers;
 mod manifest;
 mod progress;
@@ -57,6 +58,7 @@ pub use cold::{AppendActivity, ColdRange, ColdRead, NextRead};
 pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
 pub use flush::{FlushJob, Flushed};
 pub(crate) use hold::RetentionHold;
+pub use journal_job::JournalJob;
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
@@ -224,6 +226,7 @@ impl Log {
         self.next_offset = end;
         self.log_start = self.log_start.max(state.log_start);
         self.flush.opened_at(recovery_point, state.clean && end > Offset::ZERO);
+        self.flush.flushed_position = self.end_position().filter(|_| state.clean);
     }
 
     /// Records the log end offset in `slot`, now and whenever it changes.

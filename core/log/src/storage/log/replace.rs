@@ -178,6 +178,7 @@ impl ReplaceJob {
         let health = &snapshot.0.env.health;
         health.check()?;
         if let Some(dir) = dir {
+            dir.forget_journaled(snapshot.partition(), end)?;
             dir.checkpoint_recovery_point(snapshot.partition(), end)?;
         }
         if let Some(expired) = self.expired {

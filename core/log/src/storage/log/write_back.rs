@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 
 use super::Log;
+use super::flush::FilePosition;
 use crate::storage::{DirHealth, DiskFile, StorageError};
 
 /// The page size. The next append rewrites the active segment's last, partly filled page, so that
@@ -36,6 +37,19 @@ impl WriteBack {
 
     pub(super) fn appended(&mut self, size: usize) {
         self.appended = self.appended.saturating_add(size as u64);
+    }
+
+    pub(super) fn appended_bytes(&self) -> u64 {
+        self.appended
+    }
+
+    /// Records that an fsync has written the first `bytes` that were appended, up to `end`.
+    pub(super) fn synced(&mut self, bytes: u64, end: FilePosition) {
+        self.done = self.done.max(bytes);
+        if bytes > self.taken {
+            self.taken = bytes;
+            self.next = (end.base_offset, end.position - end.position % PAGE);
+        }
     }
 }
 

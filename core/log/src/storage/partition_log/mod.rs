@@ -43,8 +43,8 @@ pub use queries::{FoundOffset, LogRead, OffsetQuery};
 pub use tiered::LocalTier;
 
 use super::{
-    Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, Log, LogConfig, PendingBatches,
-    Recovery, Retired, ScanDecision, ScanResult, StorageError, TruncationReason,
+    Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, JournalJob, Log, LogConfig,
+    PendingBatches, Recovery, Retired, ScanDecision, ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{
     LeaderEpochCache, LogBounds, ProducerHistory, ProducerStates, UnstableOffsets, encode_snapshot,
@@ -250,6 +250,11 @@ impl PartitionLog {
     pub fn take_records_flush_job(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         let job = self.log.take_records_flush_job(now);
         self.note_sync(job)
+    }
+
+    /// See `Log::take_journal_job`.
+    pub fn take_journal_job(&mut self, now: Tick) -> Option<JournalJob> {
+        self.log.take_journal_job(now)
     }
 
     fn note_sync(

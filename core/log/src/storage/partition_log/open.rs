@@ -195,6 +195,11 @@ impl PartitionLog {
         {
             this.flushed(job.run()?);
         }
+        // Otherwise the first readers would miss the records above the checkpointed high watermark.
+        // A replicated log is flushed if it is elected.
+        if open.config.fsync && !open.config.replicated {
+            this.log.flush_recovered_records()?;
+        }
         if this.log.recovery_point() < this.log.log_end_offset() {
             this.set_recovered_backlog(open.now, recovery.bytes);
         }
