@@ -17,7 +17,7 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 use crate::trace::elapsed_text;
 
 /// Parts of the messages that report damaged or lost data.
-const ALARMS: [&str; 9] = [
+const ALARMS: [&str; 10] = [
     "a follower has records that this log has lost",
     "log tail is lost",
     "malformed leader epoch checkpoint",
@@ -26,11 +26,12 @@ const ALARMS: [&str; 9] = [
     "rebuilt a corrupt index",
     "records are lost: no other replica has supplied them",
     "segment file is missing",
+    "the journal is damaged",
     "the log is damaged",
 ];
 
 /// Parts of the messages of the other rare branches.
-const BRANCHES: [&str; 27] = [
+const BRANCHES: [&str; 28] = [
     "a core or a disk is unresponsive",
     "aborting a transaction that has timed out",
     "cannot append to the segment",
@@ -54,6 +55,7 @@ const BRANCHES: [&str; 27] = [
     "refusing a transaction of a retired producer id",
     "repaired the log from another replica",
     "replica recovery is waiting for a broker",
+    "restored records from the journal",
     "the leader has removed tombstones",
     "this broker was fenced although it is running",
     "truncated the metadata log",

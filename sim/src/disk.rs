@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{
-    Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
+    Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, LogDir, OpenMode, Owner, names,
     read_partition_metadata,
 };
 use ottla_runtime::{SimulatedWorld, random};
@@ -21,6 +21,7 @@ use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{BatchIter, verify_crc};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tracing::subscriber::NoSubscriber;
 
 use crate::trace::Trace;
 
@@ -96,6 +97,8 @@ pub(crate) struct SimDisk {
     /// Whether each write to a replica's segment takes [`STALL`], and hangs on a worker thread.
     is_stalling: Arc<Mutex<bool>>,
     segment_opened: Arc<Notify>,
+    /// The segments of replicas that a broker has truncated since they were last taken.
+    truncated: Arc<Mutex<Vec<PathBuf>>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
     trace: Trace,
@@ -119,6 +122,7 @@ impl SimDisk {
             is_metadata_full: Arc::default(),
             is_stalling: Arc::default(),
             segment_opened: Arc::default(),
+            truncated: Arc::default(),
             broken: Arc::default(),
             trace,
         }
@@ -142,6 +146,30 @@ impl SimDisk {
     /// Returns a copy made file by file, which a broker can tell from the original.
     pub(crate) fn copy_files(&self) -> Self {
         Self { disk: self.disk.copy_files(), ..Self::new(self.trace.clone()) }
+    }
+
+    /// Returns a snapshot in which the journals have been replayed, as a start would do it.
+    pub(crate) fn replayed(&self) -> Self {
+        let mut dirs = self.subdirs(Path::new(ROOT));
+        dirs.retain(|dir| self.disk.exists(&dir.join(names::JOURNAL)).unwrap_or(false));
+        if dirs.is_empty() {
+            return self.clone();
+        }
+        let copy = self.backup();
+        for dir in dirs {
+            let Ok(Some(meta)) = LogDir::peek(&copy.disk, &dir) else { continue };
+            let owner = Owner { node_id: meta.node_id, cluster_id: meta.cluster_id };
+            let disk = Arc::new(copy.disk.clone());
+            let open = || LogDir::open(disk, &dir, &owner, meta.directory_id, crate::START_TIME);
+            // A directory that cannot be opened keeps what it has.
+            drop(tracing::subscriber::with_default(NoSubscriber::new(), open));
+        }
+        copy
+    }
+
+    /// Returns the segments of replicas that a broker has truncated since the last call.
+    pub(crate) fn take_truncated(&self) -> Vec<PathBuf> {
+        std::mem::take(&mut self.truncated.lock())
     }
 
     /// Makes all that was written durable, as the kernel does by itself in time.
@@ -486,6 +514,9 @@ impl DiskLayer for SimDisk {
             FileCall::SetLen(len) => {
                 self.trace.note("cut", len, &[]);
                 let freed = file.len()?.saturating_sub(len);
+                if freed > 0 && is_replica_segment(path) {
+                    self.truncated.lock().push(path.to_owned());
+                }
                 if let Some(rest) = self.full.lock().as_mut().filter(|rest| !rest.consumes_freed) {
                     rest.free += freed;
                 }

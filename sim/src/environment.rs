@@ -77,7 +77,7 @@ impl Environment {
             jobs: RefCell::default(),
             tenant_topics: RefCell::default(),
             observer: RefCell::default(),
-            losses: RefCell::new(Losses::new(config.syncs, topology.is_cluster())),
+            losses: RefCell::new(Losses::new(&config, topology.is_cluster())),
             config,
             topology,
             actions: RefCell::default(),

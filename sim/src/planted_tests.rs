@@ -14,6 +14,7 @@ use crate::machine::Shutdown;
 use crate::run_config::RunConfig;
 use crate::scenarios::losses::{
     Damage, cut_after_crash, election_by_log_ends, last_leader_loses, lost_pages,
+    power_loss_after_reassignment,
 };
 use crate::scenarios::{
     Scenario, compaction, damage, failover, first_seed, queues, single, startup, transactions,
@@ -61,6 +62,7 @@ fn scenario(bug: Bug) -> Option<(Scenario, &'static str)> {
         Bug::LaggardLeads => (election_by_log_ends(), INCOMPLETE),
         // a cluster would repair the hole
         Bug::HoleStaysInLog => (lost_pages(1), "cannot read the logs"),
+        Bug::DroppedBeforeSuccessorSynced => (power_loss_after_reassignment(), LOST),
         Bug::LogsNotMerged => (lost_pages(3), LOST),
         Bug::ResumesBelowExpired => (compaction::missed_tombstone(), "which was deleted by"),
         Bug::MarkerBeforeCommit => (transactions::stalled_decision(), "before its decision"),
@@ -93,6 +95,7 @@ fn options(bug: Bug) -> Options {
         Bug::OldMetadataApplied => (3, &[Fault::LoseMetadata]),
         Bug::StaleElr => (3, &[Fault::MinIsr]),
         Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
+        Bug::DroppedBeforeSuccessorSynced => (3, &[Fault::Reassign, Fault::PowerAll]),
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
         Bug::ResumesBelowExpired => (3, &[Fault::RestoreNode]),
         Bug::HoleStaysInLog | Bug::LogsNotMerged => (3, &[Fault::PowerAll]),

@@ -22,8 +22,10 @@ pub(crate) struct RunConfig {
     pub(crate) retention: Option<u64>,
     /// The interval between recovery point checkpoints.
     pub(crate) checkpoint_ms: u64,
-    /// Whether records are fsynced before they are acknowledged.
+    /// Whether every replica fsyncs each write: `flush.messages` is 1.
     pub(crate) syncs: bool,
+    /// Whether a record is committed only after the leader's fsync, as it is by default.
+    pub(crate) leader_syncs: bool,
     /// The number of replica fetchers per leader.
     pub(crate) fetchers: u8,
     /// Whether a client keeps asking for the latest offsets, which makes a run slower.
@@ -87,9 +89,9 @@ fn is_mild(fault: Fault) -> bool {
 }
 
 impl RunConfig {
-    /// Derives the settings. Enables fsync if the machine faults could otherwise lose every
-    /// replica of an acknowledged record, unless an outage is planned for that very purpose. For
-    /// a single broker, odd seeds are such outages.
+    /// Derives the settings. One run in four turns the leader's fsync off. Every replica fsyncs if
+    /// the machine faults could otherwise lose every copy of an acknowledged record, unless an
+    /// outage is planned for that very purpose. For a single broker, odd seeds are such outages.
     pub(crate) fn draw(seed: u64, plan: &[Event], options: &Options) -> Self {
         let machines = options.machines;
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7368_6170);
@@ -99,10 +101,16 @@ impl RunConfig {
         let losses = plan.iter().filter(|event| event.fault.loses_data()).count();
         let is_outage = |event: &Event| matches!(event.fault, Fault::LoseTail | Fault::PowerAll);
         let has_outage = plan.iter().any(is_outage) || machines == 1 && !seed.is_multiple_of(2);
-        let syncs = (losses > usize::from(machines > 1) || two_replicas_fail(plan)) && !has_outage;
+        let has = |fault| plan.iter().any(|event| event.fault == fault);
+        let leader_syncs = fastrand::Rng::with_seed(seed ^ 0x6673_796e).u8(..4) != 0;
+        let may_lose_copies =
+            losses > usize::from(machines > 1) && (!leader_syncs || has(Fault::NewDisks));
+        let syncs = (may_lose_copies || two_replicas_fail(plan)) && !has_outage;
         let fetchers = [1, 1, 1, 3][rng.usize(..4)];
         let polls_offsets = machines > 1 && rng.u8(..6) == 0;
-        let has = |fault| plan.iter().any(|event| event.fault == fault);
+        let only_loses_power = plan.iter().all(|event| {
+            !event.fault.damages_files() || event.fault == Fault::Power || is_outage(event)
+        });
         let has_clock_skew = has(Fault::Clock);
         let tombstone_ms = [2_000, 5_000][rng.usize(..2)];
         let variation = Variation::draw(seed, options);
@@ -112,6 +120,7 @@ impl RunConfig {
             retention,
             checkpoint_ms,
             syncs,
+            leader_syncs,
             fetchers,
             polls_offsets,
             inspects_commits: rng.u8(..4) == 0 && machines > 1,
@@ -135,7 +144,9 @@ impl RunConfig {
             has_bucket: options.backup,
             stale_copy_at: plan.iter().find(|it| it.fault == Fault::StaleCopy).map(|it| it.at),
             backup_retention_ms: [20_000, 3_600_000][rng.usize(..2)],
-            may_lose_records: has_outage && (machines > 1 || losses > 0),
+            may_lose_records: has_outage
+                && (machines > 1 || losses > 0)
+                && !(leader_syncs && only_loses_power),
             damages_files: plan.iter().any(|event| event.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
             has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
@@ -253,6 +264,9 @@ impl RunConfig {
         }
         if self.syncs {
             settings.push(("log.flush.interval.messages", "1".to_owned()));
+        }
+        if !self.leader_syncs {
+            settings.push((ottla_config::FSYNC_ENABLE, "false".to_owned()));
         }
         let varied = &self.variation.settings;
         settings.retain(|(key, _)| varied.iter().all(|(other, _)| other != key));

@@ -12,7 +12,7 @@ use crate::swarm::outage::Outage;
 use crate::swarm::variation::Variation;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 17] = [
+pub(crate) const BUGS: [Bug; 20] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -30,6 +30,9 @@ pub(crate) const BUGS: [Bug; 17] = [
     Bug::SettingParsedTwice,
     Bug::QuotaGoesToFastest,
     Bug::RowLacksRight,
+    Bug::CommitBeforeFlush,
+    Bug::ReplayAfterTruncation,
+    Bug::JournalReusedEarly,
 ];
 
 #[test]
@@ -178,6 +181,9 @@ fn lead(bug: Bug) -> Option<(Lead, u64)> {
         Bug::SelfFencedObserverPolls => (Lead::Fault(Fault::ControllerOnly), 74),
         Bug::SuccessorRenewsSession => (Lead::Outage(Outage::SlowStart), 160),
         Bug::SettingParsedTwice => (Lead::Fault(Fault::Restart), 173),
+        Bug::CommitBeforeFlush => (Lead::Fault(Fault::Power), 0),
+        Bug::ReplayAfterTruncation => (Lead::Fault(Fault::Cut), 0),
+        Bug::JournalReusedEarly => (Lead::Fault(Fault::Power), 0),
         _ => return None,
     })
 }

@@ -3,8 +3,9 @@
 //! A batch that a fault removes from one disk is at risk until every replica has it again. Its loss
 //! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
 //! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
-//! write. A copy behind a lost page or in an `.aside` file excuses nothing: its disk has the
-//! batch, but no consumer gets it.
+//! write. If leaders fsync, no number of power losses excuses anything until a fault has also
+//! destroyed files. A copy behind a lost page or in an `.aside` file excuses nothing: its disk has
+//! the batch, but no consumer gets it.
 //!
 //! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
 //! batch that its cleaner has rewritten or removed.
@@ -44,7 +45,7 @@ pub(crate) struct Contents(Vec<(TopicPartition, Batches, Quarantined)>);
 
 impl Contents {
     pub(crate) fn of(disk: &SimDisk, config: &RunConfig) -> Self {
-        let all = topics::all_partitions(config).into_iter();
+        let (disk, all) = (disk.replayed(), topics::all_partitions(config).into_iter());
         let contents = |partition: TopicPartition| {
             let pending = disk.log_files(&partition, |suffix| suffix.starts_with(".aside.pending"));
             let pending = pending.iter().flat_map(SegmentFile::batches).collect();
@@ -105,10 +106,9 @@ fn header(batch: &[u8]) -> BatchHeader {
 struct Cuts(BTreeMap<(HostId, TopicPartition), Batches>);
 
 impl Cuts {
-    /// Returns the batches that a stopped node has when it has recovered.
-    fn recoverable(&self, id: HostId, partition: &TopicPartition, observer: &Observer) -> Batches {
-        let Some(disk) = observer.disks.get(&id) else { return Batches::new() };
-        let mut batches = disk.batches(partition);
+    /// Returns the batches that a stopped node with the `replayed` disk has when it has recovered.
+    fn recoverable(&self, id: HostId, partition: &TopicPartition, replayed: &SimDisk) -> Batches {
+        let mut batches = replayed.batches(partition);
         let cut = self.0.get(&(id, partition.clone()));
         batches.retain(|base, _| cut.is_none_or(|cut| !cut.contains_key(base)));
         batches
@@ -161,6 +161,8 @@ pub(crate) struct Losses {
     cuts: Cuts,
     /// Whether the brokers fsync every write.
     syncs: bool,
+    /// Whether every acknowledged record is still in the synced files of a replica.
+    has_synced_copies: bool,
     /// The number of faults that may have destroyed a copy of an acknowledged record.
     faults: usize,
     /// The fewest copies that an acknowledged record was ever promised.
@@ -168,12 +170,13 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) fn new(syncs: bool, is_cluster: bool) -> Self {
+    pub(crate) fn new(config: &RunConfig, is_cluster: bool) -> Self {
         let (partitions, cuts) = Default::default();
         Self {
             partitions,
             cuts,
-            syncs,
+            syncs: config.syncs,
+            has_synced_copies: config.leader_syncs && !config.corrupts_files,
             faults: 0,
             fewest_copies: if is_cluster { MIN_ISR } else { 1 },
         }
@@ -195,10 +198,11 @@ impl Losses {
     ) {
         let (observer, mut is_hit) = (env.observer.borrow(), false);
         env.ledger.borrow_mut().transactions.on_fault(loss == Loss::Files);
+        let replayed = observer.disks[&node].replayed();
         for (partition, batches, pending) in before.0 {
             let replica = (node, partition.clone());
             self.cuts.0.remove(&replica);
-            let mut left = self.cuts.recoverable(node, &partition, &observer);
+            let mut left = self.cuts.recoverable(node, &partition, &replayed);
             if loss != Loss::Files
                 && let Some(&cut) = batches.keys().find(|base| !left.contains_key(base))
             {
@@ -228,6 +232,7 @@ impl Losses {
         }
         let is_harmless = self.syncs && matches!(loss, Loss::Power | Loss::Tail);
         self.faults += usize::from(is_hit && !is_harmless);
+        self.has_synced_copies &= !(is_hit && loss == Loss::Files);
         self.review(&observer, env);
     }
 
@@ -261,7 +266,7 @@ impl Losses {
 
     /// Reviews the batches at risk in the partitions whose leadership has changed.
     pub(crate) fn review(&mut self, observer: &Observer, env: &Environment) {
-        let may_lose = self.faults >= self.fewest_copies;
+        let may_lose = self.faults >= self.fewest_copies && !self.has_synced_copies;
         for (partition, at_risk) in self.partitions.iter_mut().filter(|it| !it.1.batches.is_empty())
         {
             let Some(image) = observer.image.partition(&partition.topic, partition.partition)
@@ -276,7 +281,7 @@ impl Losses {
                 let disk = observer.disks.get(&id)?;
                 Some(match observer.running.contains_key(&id) {
                     true => (id, disk.batches(partition)),
-                    false => (id, self.cuts.recoverable(id, partition, observer)),
+                    false => (id, self.cuts.recoverable(id, partition, &disk.replayed())),
                 })
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));

@@ -156,7 +156,7 @@ impl<'a> Driver<'a> {
 
     /// The batches of a replica that would survive any power loss.
     pub(super) fn synced(&self, node: HostId, partition: &TopicPartition) -> Batches {
-        self.disk(node).backup().restart(Survival::Synced).batches(partition)
+        self.disk(node).backup().restart(Survival::Synced).replayed().batches(partition)
     }
 
     /// The offset that the checkpoint file `name` on `node` has for [`Self::partition`].

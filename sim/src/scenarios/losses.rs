@@ -38,6 +38,7 @@ pub(crate) fn last_leader_loses(damage: Damage) -> Scenario {
         Ok(())
     })
     .with_separate_quorum()
+    .with_leader_fsync(false)
 }
 
 /// No replica is known to be complete, so that their logs are compared. The preferred one lags, the
@@ -80,6 +81,35 @@ pub(crate) fn cut_after_crash() -> Scenario {
         driver.boot(&[complete]).await
     })
     .with_separate_quorum()
+    .with_leader_fsync(false)
+}
+
+/// A reassignment removes the leader, which has the only synced copy, while its successors' disks
+/// are slow. They lose power as soon as it has deleted its log.
+pub(crate) fn power_loss_after_reassignment() -> Scenario {
+    Scenario::new(3, async |driver| {
+        driver.write_batches(3).await?;
+        let [leader, successors @ ..] = driver.replicas(&driver.partition);
+        let mut clocks = Vec::new();
+        for node in successors {
+            clocks.push(driver.cluster.hold(node).await.clock.clone());
+        }
+        clocks.iter().for_each(|clock| driver.env.world.slow_work(clock, 200));
+        let target = [(driver.partition.clone(), Some(successors.map(i32::from).to_vec()))].into();
+        driver.cluster.admin()?.reassign(&target, false).await.map_err(text)?;
+        let has_log = || driver.disk(leader).log_dirs(&driver.partition).next().is_some();
+        until("the former leader has deleted its log", || !has_log()).await?;
+        for node in successors {
+            driver.shut_down(node, Shutdown::Kill).await;
+        }
+        clocks.iter().for_each(|clock| driver.env.world.slow_work(clock, 1));
+        for node in successors {
+            driver.lose_unsynced(node, Loss::Power, &driver.partition, ..).await?;
+        }
+        driver.boot(&successors).await
+    })
+    .with_separate_quorum()
+    .with_leader_fsync(true)
 }
 
 /// Takes a node down, and makes it lose at least the records from `offset` on.
@@ -132,6 +162,7 @@ pub(crate) fn lost_pages(brokers: u8) -> Scenario {
         driver.write_batches(8).await?;
         lose_one_batch_each(driver).await
     })
+    .with_leader_fsync(false)
 }
 
 /// Like [`lost_pages`], but the lost batches precede the log start offset, so that recovery leaves
@@ -145,6 +176,7 @@ pub(crate) fn lost_pages_before_log_start() -> Scenario {
         until("the log start offset is checkpointed", || (1..=3).all(is_stored)).await?;
         lose_one_batch_each(driver).await
     })
+    .with_leader_fsync(false)
 }
 
 /// Cuts the power of all brokers. Each loses the batch whose offset is its id.

@@ -76,6 +76,8 @@ pub(crate) struct Scenario {
     plan: Vec<Event>,
     /// Whether the settings of a seed suit the scenario.
     suits: fn(&RunConfig) -> bool,
+    /// Whether leaders must fsync before they commit, or must not; `None` if either will do.
+    leader_syncs: Option<bool>,
     script: Arc<Script>,
 }
 
@@ -88,6 +90,7 @@ impl Scenario {
             options: Options { machines, ..crate::tests::options(&[], &[Workload::Records]) },
             plan: Vec::new(),
             suits: |config| config.retention.is_none(),
+            leader_syncs: None,
             script: Arc::new(move |driver| Box::pin(async move { script(driver).await })),
         };
         // without any planned fault, the clients report every error as a violation
@@ -114,9 +117,16 @@ impl Scenario {
         Self { suits, ..self }
     }
 
+    fn with_leader_fsync(self, is_enabled: bool) -> Self {
+        Self { leader_syncs: Some(is_enabled), ..self }
+    }
+
     /// The seeds to try. Only even ones give a separate quorum, or a single broker that fsyncs.
     pub(crate) fn seeds(&self) -> impl Iterator<Item = u64> {
-        let suits = |seed: &u64| (self.suits)(&RunConfig::draw(*seed, &self.plan, &self.options));
+        let suits = |seed: &u64| {
+            let config = RunConfig::draw(*seed, &self.plan, &self.options);
+            (self.suits)(&config) && self.leader_syncs.is_none_or(|it| it == config.leader_syncs)
+        };
         (first_seed().next_multiple_of(2)..).step_by(2).filter(suits).take(ATTEMPTS)
     }
 

@@ -173,7 +173,7 @@ pub(crate) fn writes_during_fsync() -> Scenario {
 /// A power loss takes the last records of a log whose high watermark is checkpointed, and nothing
 /// is written afterwards.
 pub(crate) fn lost_tail() -> Scenario {
-    Scenario::new(1, async |driver| lose_tail(driver).await)
+    Scenario::new(1, async |driver| lose_tail(driver).await).with_leader_fsync(false)
 }
 
 /// Like [`lost_tail`], and then the log moves to another directory.
@@ -194,6 +194,7 @@ pub(crate) fn move_of_log_with_lost_tail() -> Scenario {
             .map_err(text)?;
         until("the log has moved", || is_in(target)).await
     })
+    .with_leader_fsync(false)
 }
 
 async fn lose_tail(driver: &Driver<'_>) -> Step {

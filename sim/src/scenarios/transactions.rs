@@ -138,6 +138,7 @@ pub(crate) fn power_loss_after_decision() -> Scenario {
         Application::start(driver).await.map(drop)
     })
     .with_workload(Workload::Transactions)
+    .with_leader_fsync(false)
 }
 
 /// A single broker loses power during a producer's second transaction, and with it the commit
@@ -160,6 +161,7 @@ pub(crate) fn power_loss_after_marker() -> Scenario {
     .with_workload(Workload::Transactions)
     // with expiring ids, a lost marker excuses more
     .with_settings(|config| !config.expires_ids)
+    .with_leader_fsync(false)
 }
 
 /// Like [`power_loss_after_marker`], for a marker whose fsync is deferred because its producer
@@ -191,4 +193,5 @@ pub(crate) fn power_loss_after_deferred_marker() -> Scenario {
     })
     .with_workload(Workload::Transactions)
     .with_settings(|config| !config.expires_ids)
+    .with_leader_fsync(false)
 }
