@@ -101,7 +101,11 @@ fn new_partitions_avoid_a_full_broker() {
     let mut topics = (0..).map(|index| format!("t{index}"));
     wait_for("a topic that is only on broker 1", LIMIT, || {
         let topic = topics.next()?;
-        assert_says(&first, &format!("topics create {topic} --partitions 2"), "Created");
+        assert_says(
+            &first,
+            &format!("topics create {topic} --partitions 2 --replication-factor 1"),
+            "Created",
+        );
         let described = command_output(&format!("topics --describe --topic {topic}"), &first);
         (described.matches("Replicas: 1").count() == 2).then_some(())
     });
