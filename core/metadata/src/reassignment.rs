@@ -271,8 +271,8 @@ fn last_step(partition: PartitionRef<'_>, isr: &[BrokerId]) -> Option<PartitionC
 }
 
 /// Whether `last`, which completes a reassignment, needs the confirmation of a leader that stays.
-/// A new replica that is still catching up holds no last copy, and a broker of the previous release
-/// would never confirm.
+/// A broker of the previous release would never confirm. A new replica outside the ISR is dropped
+/// at once, as in Kafka: if it has led at all, its successor began to sync when it left the ISR.
 fn must_await_sync(partition: PartitionRef<'_>, last: &PartitionChangeRecord) -> bool {
     let target = last.replicas.as_deref().unwrap_or_default();
     let may_have_led = |id| partition.isr.contains(id) || !partition.adding_replicas.contains(id);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actix::{AsyncContext, Context, Handler};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use ottla_log::partition::{Isolation, PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
@@ -119,6 +119,27 @@ impl Handler<ListOffset> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {
+        self.after_answered_writes(ctx, move |actor, ctx| actor.list_offset(msg, ctx));
+    }
+}
+
+impl PartitionActor {
+    /// Calls `resume` once a single replica has committed what it has acknowledged with `acks=1`,
+    /// so that a client finds the offsets of its own writes.
+    fn after_answered_writes(
+        &mut self,
+        ctx: &mut Context<Self>,
+        resume: impl FnOnce(&mut Self, &mut Context<Self>) + Send + 'static,
+    ) {
+        if !self.machine.has_unflushed_answers() {
+            return resume(self, ctx);
+        }
+        let (reply, synced) = ReplyPort::<Option<()>>::oneshot();
+        self.tell_log(move |log| SyncLog { log, reply });
+        ctx.spawn(synced.into_actor(self).map(|_, actor, ctx| resume(actor, ctx)));
+    }
+
+    fn list_offset(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {
         let (epoch, machine) = (msg.current_leader_epoch, &self.machine);
         let (checked, end_is_known, isolation) = match msg.inspects {
             true => (machine.check_replica(epoch), Ok(()), Isolation::LogEnd),
@@ -166,7 +187,13 @@ impl Handler<ListOffset> for PartitionActor {
 impl Handler<ListBoundaries> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: ListBoundaries, _: &mut Context<Self>) {
+    fn handle(&mut self, msg: ListBoundaries, ctx: &mut Context<Self>) {
+        self.after_answered_writes(ctx, move |actor, _| actor.list_boundaries(msg));
+    }
+}
+
+impl PartitionActor {
+    fn list_boundaries(&mut self, msg: ListBoundaries) {
         let ListBoundaries { timestamp, max_count, inspects, reply } = msg;
         let has_end = timestamp != special::EARLIEST && !inspects;
         let (checked, isolation) = match inspects {
@@ -196,13 +223,15 @@ impl Handler<DeleteRecords> for PartitionActor {
 
     fn handle(&mut self, msg: DeleteRecords, ctx: &mut Context<Self>) {
         let DeleteRecords { before, timeout_ms, reply } = msg;
-        let (epoch, if_synced) = (self.machine.leader_epoch(), Offset::NONE);
-        match self.machine.plan_delete(before) {
-            Ok(before) => {
-                self.handle(PruneLog { epoch, before, if_synced, timeout_ms, reply }, ctx)
+        self.after_answered_writes(ctx, move |actor, ctx| {
+            let (epoch, if_synced) = (actor.machine.leader_epoch(), Offset::NONE);
+            match actor.machine.plan_delete(before) {
+                Ok(before) => {
+                    actor.handle(PruneLog { epoch, before, if_synced, timeout_ms, reply }, ctx);
+                }
+                Err(refusal) => reply.send(Err(refusal)),
             }
-            Err(refusal) => reply.send(Err(refusal)),
-        }
+        });
     }
 }
 

@@ -184,8 +184,9 @@ impl StorageActor {
         while let Some(response) = slot.pop_synced() {
             response.send(&*slot.partition);
         }
-        slot.release_sync_waiters();
+        // Those who wait may rely on the partition's high watermark.
         slot.report_flushed();
+        slot.release_sync_waiters();
         let is_waiting = slot.awaits_sync() && !slot.journaling;
         if is_waiting || slot.flush_again && !slot.flushing {
             self.flush(id);

@@ -11,10 +11,10 @@ use ottla_log::partition::PartitionRules;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{Disk, DiskFile, DiskLayer, DiskSpace, FileCall, LogConfig, names};
 use ottla_runtime::ReplyPort;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::partition::PartitionSpec;
-use crate::partition::messages::SyncReplica;
+use crate::partition::messages::{DeleteRecords, SyncReplica};
 use crate::partition::testing::{Rig, batch, parked, spec, until};
 use crate::storage::slow_disk::{Gate, SlowDisk};
 
@@ -108,6 +108,25 @@ fn only_acks_1_is_answered_before_the_fsync() {
         disk.syncs.set(false);
         acknowledged.await.unwrap();
         assert_eq!(rig.offsets(&partition).await, [0, 1]);
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
+fn a_deletion_covers_what_was_acknowledged_before_its_fsync() {
+    actix_rt::System::new().block_on(async {
+        let (disk, spec) = (WatchedDisk::default(), durable(0));
+        let (rig, partition) = (disk.rig(), spec.partition.clone());
+        rig.open(spec).await;
+        disk.syncs.set(true);
+        rig.append(&partition, 1, batch(3)).await.unwrap();
+        let (reply, deleted) = ReplyPort::oneshot();
+        let request = DeleteRecords { before: Offset::NONE, timeout_ms: 10_000, reply };
+        rig.partitions.send(&partition, request);
+        // The partition has the request by the time that it answers this one.
+        parked(&rig.partitions, &partition).await;
+        disk.syncs.set(false);
+        assert_eq!(deleted.await, Ok(Offset(3)));
         assert!(rig.close().await);
     });
 }

@@ -38,6 +38,15 @@ impl<A, W> PartitionMachine<A, W> {
         self.rules.fsync && committed.is_some_and(|committed| leading.flushed >= committed)
     }
 
+    /// Whether only the leader's flush hides records that were answered with `acks=1`. Kafka would
+    /// have committed them before its response.
+    #[must_use]
+    pub fn has_unflushed_answers(&self) -> bool {
+        let Role::Leading(leading) = &self.role else { return false };
+        self.isr_size() == 1
+            && self.committable_end() < leading.answered_end.min(self.bounds.log_end)
+    }
+
     /// Tells the controller once that a reassignment may remove its replicas, by proposing the ISR
     /// as it is.
     pub(super) fn maybe_confirm_sync(&mut self, out: &mut Vec<Output<A, W>>) {

@@ -636,6 +636,9 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.log_start = self.bounds.log_start.max(effect.log_start);
         if let Some(leading) = self.role.leading() {
             leading.appended(effect.log_end, effect.bytes);
+            if ack.is_none() {
+                leading.answered_end = effect.log_end;
+            }
         }
         wake(&mut self.followers, effect.log_end, WakeReason::Changed, out);
         self.advance_high_watermark(out);

@@ -45,6 +45,8 @@ pub(super) struct Leading {
     deleted_to: Offset,
     /// The offset up to which the log has reported itself durable under this leader.
     pub(super) flushed: Offset,
+    /// The end of the last append that was answered without waiting for the high watermark.
+    pub(super) answered_end: Offset,
     /// Whether the controller has been told that a reassignment may remove its replicas.
     pub(super) has_confirmed_sync: bool,
 }

@@ -209,7 +209,7 @@ impl LogDir {
             let Some(created) = created.filter(|_| !is_closed()) else { return Ok(()) };
             disk.rename(&temp, &path).map_err(|error| StorageError::io("rename", &temp, error))?;
             *file = Some(created);
-            self.sync_blocking(&self.path, || disk.sync_dir(&self.path))?;
+            self.sync_journal_entry()?;
             health.record_written(journal.size);
             journal.has_room.store(true, Ordering::Relaxed);
             tracing::debug!(path = %path.display(), bytes = journal.size, "created the journal");
@@ -271,7 +271,7 @@ impl LogDir {
         let removed = disk.remove_file(&path);
         removed
             .map_err(|it| self.env.health.handle_error(StorageError::io("delete", &path, it)))?;
-        self.sync_blocking(&self.path, || disk.sync_dir(&self.path))
+        self.sync_journal_entry()
     }
 
     fn sync_segments(&self, segments: &BTreeSet<SegmentId>) -> Result<(), StorageError> {
@@ -285,21 +285,28 @@ impl LogDir {
     /// One that is gone needs no records: it has expired, moved, or been deleted with its replica.
     fn sync_segment(&self, (partition, base_offset): &SegmentId) -> Result<(), StorageError> {
         let path = self.segment_path(partition, *base_offset);
-        self.sync_blocking(&path, || Unsynced::Closed(path.clone()).sync(&*self.env.disk))
+        let (health, segment) = (&self.env.health, Unsynced::Closed(path.clone()));
+        if let Err(error) = segment.sync(&*self.env.disk) {
+            let has_not_begun = is_out_of_descriptors(&error);
+            let error = StorageError::io("sync", &path, error);
+            return Err(if has_not_begun {
+                health.handle_error(error)
+            } else {
+                health.fail(error)
+            });
+        }
+        // Linux does not tell a new handle of an error that the log's handle has already received.
+        health.check()
     }
 
-    /// Runs a sync of `path`, and like a flush waits out a shortage of file descriptors.
-    fn sync_blocking(
-        &self,
-        path: &Path,
-        sync: impl Fn() -> std::io::Result<()>,
-    ) -> Result<(), StorageError> {
+    /// Syncs the journal's directory entry, and like a flush waits out a shortage of descriptors.
+    fn sync_journal_entry(&self) -> Result<(), StorageError> {
         loop {
-            match sync() {
+            match self.env.disk.sync_dir(&self.path) {
                 Ok(()) => return Ok(()),
                 Err(error) if is_out_of_descriptors(&error) && may_block() => {}
                 Err(error) => {
-                    return Err(self.env.health.fail(StorageError::io("sync", path, error)));
+                    return Err(self.env.health.fail(StorageError::io("sync", &self.path, error)));
                 }
             }
         }

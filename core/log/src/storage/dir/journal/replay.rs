@@ -128,7 +128,13 @@ impl Run {
             {
                 continue;
             }
-            let other = intact_batch_at(file, start + range.start as u64)?;
+            // A power loss leaves zeros, so only other bytes call for a search of the segment.
+            let mut pairs = present.iter().skip(range.start).zip(batch.bytes);
+            let mut position = start + range.start as u64;
+            if lacking.is_none() && pairs.any(|(found, wanted)| *found != 0 && found != wanted) {
+                position = start_of_batch_over(file, position)?;
+            }
+            let other = intact_batch_at(file, position)?;
             if other.is_some_and(|it| it.get(EPOCH_POSITION..) != batch.bytes.get(EPOCH_POSITION..))
             {
                 break;
@@ -158,11 +164,25 @@ fn read_range(file: &dyn DiskFile, position: u64, len: usize) -> io::Result<Vec<
     Ok(bytes)
 }
 
-fn intact_batch_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<Vec<u8>>> {
+fn batch_size_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<usize>> {
     let header = read_range(file, position, BatchHeader::SIZE)?;
-    let Ok(size) = BatchHeader::parse_any(&header).map(|it| it.size_in_bytes()) else {
-        return Ok(None);
-    };
+    Ok(BatchHeader::parse_any(&header).ok().map(|header| header.size_in_bytes()))
+}
+
+/// Follows the batch headers to the one that covers `position`. Returns `position` if they break off.
+fn start_of_batch_over(file: &dyn DiskFile, position: u64) -> io::Result<u64> {
+    let mut start = 0;
+    while let Some(size) = batch_size_at(file, start)? {
+        if start + size as u64 > position {
+            return Ok(start);
+        }
+        start += size as u64;
+    }
+    Ok(position)
+}
+
+fn intact_batch_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<Vec<u8>>> {
+    let Some(size) = batch_size_at(file, position)? else { return Ok(None) };
     if position + size as u64 > file.len()? {
         return Ok(None);
     }

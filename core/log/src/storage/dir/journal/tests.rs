@@ -289,18 +289,24 @@ fn a_log_that_is_created_again_gets_no_records_of_its_predecessor() {
     assert_eq!(rig.restart(Survival::Synced).values(0), ["again"]);
 }
 
-/// A release without a journal may have run in between.
+/// A release without a journal may have run in between, and have truncated the log.
 #[test]
 fn a_replay_overwrites_no_intact_batch() {
-    let mut rig = Rig::new();
-    rig.commit_to_all("journaled").unwrap();
-    let (path, disk) = (rig.dir.journal_path(), rig.disk.restart(Survival::Synced));
-    let hidden = path.with_file_name("hidden");
-    disk.rename(&path, &hidden).unwrap();
-    let mut older = Rig::open(&disk).unwrap();
-    older.commit_to_all("written later").unwrap();
-    disk.rename(&hidden, &path).unwrap();
-    assert_eq!(older.restart(Survival::Written).values(0), ["first", "written later"]);
+    for expected in [&["first", "written later"][..], &["a batch that covers the entry's position"]]
+    {
+        let mut rig = Rig::new();
+        rig.commit_to_all("journaled").unwrap();
+        let (path, disk) = (rig.dir.journal_path(), rig.disk.restart(Survival::Synced));
+        let hidden = path.with_file_name("hidden");
+        disk.rename(&path, &hidden).unwrap();
+        let mut older = Rig::open(&disk).unwrap();
+        older.logs[0].truncate_in(&older.dir, NOW, Offset::ZERO, Diverged).unwrap();
+        for value in expected {
+            older.append(0, value).unwrap();
+        }
+        disk.rename(&hidden, &path).unwrap();
+        assert_eq!(older.restart(Survival::Written).values(0), expected);
+    }
 }
 
 #[test]
