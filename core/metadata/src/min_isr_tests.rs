@@ -1,5 +1,6 @@
 //! Tests which minimum a topic has as replicas, static settings and dynamic ones change.
 
+use ottla_wire::base::BrokerId;
 use uuid::Uuid;
 
 use super::super::testing::{FixedRng, context, ids, placed};

@@ -225,8 +225,9 @@ impl Run {
 
     fn complete(&mut self, job: Option<FlushJob>) -> Result<(), StorageError> {
         if let Some(job) = job {
-            let upto = job.upto;
-            self.log.flushed(job.run()?);
+            let done = job.run()?;
+            let upto = done.upto;
+            self.log.flushed(done);
             self.model.flushed = self.model.flushed.max(upto.0);
             if upto == self.log.log_end_offset() {
                 self.model.older.clear();
