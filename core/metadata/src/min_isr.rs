@@ -21,7 +21,7 @@ use super::record::{ConfigRecord, MetadataRecord, RegisterBrokerRecord};
 pub const SAFE_REPLICAS: usize = 3;
 
 /// The default minimum of a topic with [`SAFE_REPLICAS`], as it is stored among the topic's
-/// overrides. Every release reads it as 2, and the spelling tells it from a 2 that the user has set.
+/// overrides. Every release reads it as 2, and the spelling tells it from a user's own 2.
 pub const DEFAULT_MIN_ISR: &str = "+02";
 
 /// The prefix of the registered feature whose name ends in the node's static value.

@@ -423,8 +423,8 @@ impl Cluster {
         self.voter.load().as_ref().map_or_else(Vec::new, |voter| voter.members().voters())
     }
 
-    /// Whether a node is listed in the settings or in ZooKeeper, votes, or polls this one, but is not
-    /// in `image`. Only its registration tells whether it is a broker.
+    /// Whether a node is listed in the settings or in ZooKeeper, votes, or polls this one, but is
+    /// not in `image`. Only its registration tells whether it is a broker.
     pub(super) fn knows_unregistered_node(&self, image: &MetadataImage) -> bool {
         let published = self.directory.published.load();
         let listed = self.directory.listed().chain(published.keys().copied());
