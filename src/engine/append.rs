@@ -39,7 +39,8 @@ pub enum Acks {
     /// As soon as the batch is sent (acks=0). No offset is returned, and later errors are not
     /// reported.
     None,
-    /// Once the leader has written the batch to its log (acks=1).
+    /// Once the leader has written the batch to its log (acks=1). Readers see it a moment later,
+    /// when it has been fsynced and replicated.
     Leader,
     /// Once all in-sync replicas have the batch (acks=all).
     #[default]

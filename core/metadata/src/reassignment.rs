@@ -1,6 +1,6 @@
 //! Admin operations on single partitions: leader election and reassignment.
 //!
-//! Only leaders fsync, so a replica that leaves may have the only durable copy of committed records.
+//! Only leaders fsync, so a replica that leaves may have the only durable copy of some records.
 //! A reassignment therefore ends in steps: the leadership goes to a replica that stays, that leader
 //! confirms that it has synced what it inherited, and only then are the others removed.
 

@@ -40,7 +40,7 @@ fn produce(client: &mut RawClient) -> i32 {
     let data = vec![PartitionProduceData::default().with_records(Some(records))];
     let topic = TopicProduceData::default().with_name(StrBytes::from_static_str("t").into());
     let request = ProduceRequest::default().with_topic_data(vec![topic.with_partition_data(data)]);
-    let response = client.call(9, &request.with_acks(1)).unwrap();
+    let response = client.call(9, &request.with_acks(-1).with_timeout_ms(30_000)).unwrap();
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     response.throttle_time_ms
 }

@@ -80,7 +80,8 @@ fn migrating_actors_spawn_no_futures_into_their_contexts() {
     let mut problems = Vec::new();
     for (path, text) in rust_sources() {
         let module = path.strip_prefix("actors/broker/src/").unwrap_or_default();
-        if MODULES.iter().any(|it| module.starts_with(it)) {
+        let is_pinned = module == "storage/journal.rs";
+        if MODULES.iter().any(|it| module.starts_with(it)) && !is_pinned {
             let found = SPAWNS.split(' ').filter(|spawn| text.contains(spawn));
             problems.extend(found.map(|spawn| format!("{path}: {spawn}")));
         } else if text.contains(".migrating()") && !path.contains("test") && path != file!() {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actix::{ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
+use actix::{AsyncContext, Context, Handler, Message};
 use ottla_log::partition::{Isolation, PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_runtime::{ReplyPort, monotonic_ms, tell};
@@ -115,6 +115,21 @@ mod special {
     pub(super) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 }
 
+type Resume = Box<dyn FnOnce(&mut PartitionActor, &mut Context<PartitionActor>) + Send>;
+
+/// Sent by the storage actor to the partition actor: the flush that a request waits for has ended.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct ResumeAfterFlush(Resume);
+
+impl Handler<ResumeAfterFlush> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, ResumeAfterFlush(resume): ResumeAfterFlush, ctx: &mut Context<Self>) {
+        resume(self, ctx);
+    }
+}
+
 impl Handler<ListOffset> for PartitionActor {
     type Result = ();
 
@@ -134,9 +149,9 @@ impl PartitionActor {
         if !self.machine.has_unflushed_answers() {
             return resume(self, ctx);
         }
-        let (reply, synced) = ReplyPort::<Option<()>>::oneshot();
+        let me = ctx.address();
+        let reply = ReplyPort::new(move |_| tell(&me, ResumeAfterFlush(Box::new(resume))));
         self.tell_log(move |log| SyncLog { log, reply });
-        ctx.spawn(synced.into_actor(self).map(|_, actor, ctx| resume(actor, ctx)));
     }
 
     fn list_offset(&mut self, msg: ListOffset, ctx: &mut Context<Self>) {

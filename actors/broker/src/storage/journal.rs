@@ -71,7 +71,7 @@ impl Handler<FlushToJournal> for JournalActor {
         self.jobs.push((msg.topic_id, msg.job));
         self.replies.push(msg.reply);
         if !std::mem::replace(&mut self.is_writing, true) {
-            // A spawned future runs when the mailbox is empty, so the group takes all that is in it.
+            // A spawned future runs when the mailbox is empty, so the group takes all its jobs.
             ctx.spawn(fut::ready(()).map(|(), actor: &mut Self, ctx| actor.write_group(ctx)));
         }
     }

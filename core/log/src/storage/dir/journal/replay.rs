@@ -169,7 +169,7 @@ fn batch_size_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<usize>
     Ok(BatchHeader::parse_any(&header).ok().map(|header| header.size_in_bytes()))
 }
 
-/// Follows the batch headers to the one that covers `position`. Returns `position` if they break off.
+/// Follows the headers to the batch that covers `position`. Returns `position` if they break off.
 fn start_of_batch_over(file: &dyn DiskFile, position: u64) -> io::Result<u64> {
     let mut start = 0;
     while let Some(size) = batch_size_at(file, start)? {
