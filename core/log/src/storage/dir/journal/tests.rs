@@ -334,7 +334,7 @@ fn only_damage_before_the_last_group_makes_the_logs_incomplete() {
         let killed = Rig::open(&rig.disk.copy(Survival::Written)).unwrap();
         assert_eq!(killed.dir.lost_power(), is_damage, "block {block}");
         let mut recovered = rig.restart(Survival::Synced);
-        let end = Offset(i64::try_from(kept).unwrap());
+        let end = Offset(kept);
         assert!(recovered.logs[0].log().log_end_offset() >= end, "block {block}");
         recovered.commit_to_all("after the start").unwrap();
     }
