@@ -17,6 +17,7 @@ mod replay;
 mod segments;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -26,12 +27,11 @@ pub(super) use replay::JournalContents;
 
 use self::file::{JournalFile, WriteError};
 use self::format::{BLOCK, GROUP_HEADER_BYTES, GroupBuilder, Place};
-use self::segments::{JournaledSegments, SegmentId};
+use self::segments::{JournaledSegments, SYNC_BATCH, SegmentId};
 use super::{LogDir, layout};
 use crate::storage::names::{self, JOURNAL};
 use crate::storage::shortage::is_out_of_descriptors;
-use crate::storage::unsynced::Unsynced;
-use crate::storage::{Disk, Flushed, JournalJob, StorageError};
+use crate::storage::{Disk, DiskFile, Flushed, JournalJob, OpenMode, StorageError};
 
 /// The size of the journal, unless the disk is small.
 const MAX_BYTES: u64 = 64 << 20;
@@ -178,7 +178,7 @@ impl LogDir {
         };
         let due = journal.segments.lock().due(percent_used);
         if !Bug::JournalReusedEarly.is_planted() {
-            due.segments.iter().try_for_each(|segment| self.sync_segment(segment))?;
+            due.segments.chunks(SYNC_BATCH).try_for_each(|batch| self.sync_batch(batch))?;
         }
         journal.segments.lock().on_synced(&due);
         if !journal.segments.lock().is_older_half_synced() {
@@ -278,22 +278,31 @@ impl LogDir {
         if self.prefers_syncfs(segments.len()) {
             return self.sync_file_system();
         }
-        segments.iter().try_for_each(|segment| self.sync_segment(segment))
+        segments.iter().try_for_each(|segment| self.on_segment(segment, |file| file.sync_data()))
     }
 
-    /// Syncs a segment through a handle of its own, so that the log's handle still gets any error.
-    /// One that is gone needs no records: it has expired, moved, or been deleted with its replica.
-    fn sync_segment(&self, (partition, base_offset): &SegmentId) -> Result<(), StorageError> {
-        let path = self.segment_path(partition, *base_offset);
-        let (health, segment) = (&self.env.health, Unsynced::Closed(path.clone()));
-        if let Err(error) = segment.sync(&*self.env.disk) {
-            let has_not_begun = is_out_of_descriptors(&error);
-            let error = StorageError::io("sync", &path, error);
-            return Err(if has_not_begun {
-                health.handle_error(error)
-            } else {
-                health.fail(error)
-            });
+    /// Writes all segments back before it syncs the first, so that one commit of the file system's
+    /// journal covers them.
+    fn sync_batch(&self, segments: &[SegmentId]) -> Result<(), StorageError> {
+        for segment in segments {
+            self.on_segment(segment, |file| file.write_back(0, u32::MAX.into()))?;
+        }
+        segments.iter().try_for_each(|segment| self.on_segment(segment, |file| file.sync_data()))
+    }
+
+    /// Runs `sync` on a new handle of a segment, so that the log's handle still gets any error. One
+    /// that is gone needs no records: it has expired, moved, or been deleted with its replica.
+    fn on_segment(
+        &self,
+        (partition, base_offset): &SegmentId,
+        sync: impl FnOnce(&dyn DiskFile) -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        let (health, path) = (&self.env.health, self.segment_path(partition, *base_offset));
+        let failed = |error| StorageError::io("sync", &path, error);
+        match self.env.disk.open(&path, OpenMode::Write) {
+            Ok(file) => sync(&*file).map_err(|error| health.fail(failed(error)))?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(health.handle_error(failed(error))),
         }
         // Linux does not tell a new handle of an error that the log's handle has already received.
         health.check()

@@ -8,6 +8,10 @@ use ottla_wire::base::{Offset, TopicPartition};
 /// rest leaves time for their fsyncs.
 const ALL_DUE_AT_PERCENT: usize = 75;
 
+/// Segments are synced this many at a time, because a file system commits its own journal once for
+/// all files that have been written back.
+pub(super) const SYNC_BATCH: usize = 32;
+
 /// A partition, and the base offset of one of its segments.
 pub(super) type SegmentId = (TopicPartition, Offset);
 
@@ -56,10 +60,7 @@ impl JournaledSegments {
     /// them would delay the journal's own.
     pub(super) fn due_count(&self, percent_used: usize) -> usize {
         let wanted = (self.older.len() * percent_used).div_ceil(ALL_DUE_AT_PERCENT);
-        match percent_used >= ALL_DUE_AT_PERCENT {
-            true => self.older.len(),
-            false => wanted.saturating_sub(self.synced),
-        }
+        wanted.next_multiple_of(SYNC_BATCH).min(self.older.len()).saturating_sub(self.synced)
     }
 
     pub(super) fn due(&self, percent_used: usize) -> DueSegments {

@@ -14,7 +14,7 @@ use crate::storage::TruncationReason::Diverged;
 use crate::storage::check::{FindingKind, check_dir};
 use crate::storage::crash::{CrashDisk, Fault, Survival};
 use crate::storage::{
-    LogConfig, OpenLog, OpenMode, Owner, PartitionLog, PartitionLogRules, write_partition_metadata,
+    LogConfig, OpenLog, Owner, PartitionLog, PartitionLogRules, write_partition_metadata,
 };
 
 const NOW: Tick = Tick { monotonic_ms: 1_000, wall_ms: 1_000 };
@@ -156,8 +156,8 @@ impl Rig {
 /// Where the value of a batch's only record starts, if that is short and has no key.
 const VALUE_POSITION: usize = 67;
 
-fn io_error(error: impl std::fmt::Display) -> std::io::Error {
-    std::io::Error::other(error.to_string())
+fn io_error(error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(error.to_string())
 }
 
 fn is_flushed(log: &PartitionLog) -> bool {
