@@ -201,11 +201,14 @@ fn search(bug: Bug) -> Option<(u64, String)> {
     })
 }
 
+/// Whether `OTTLA_SIM_BUG` names `bug`, or is not set.
+pub(crate) fn is_named(bug: Bug) -> bool {
+    std::env::var("OTTLA_SIM_BUG").ok().is_none_or(|name| name == format!("{bug:?}"))
+}
+
 /// Searches for each bug whose runs `is_selected`, on two threads.
 fn assert_found(is_selected: fn(&Options) -> bool) {
-    let only = std::env::var("OTTLA_SIM_BUG").ok();
-    let is_named = |bug: &Bug| only.as_ref().is_none_or(|name| *name == format!("{bug:?}"));
-    let bugs = Bug::ALL.into_iter().filter(is_named).filter(|bug| is_selected(&options(*bug)));
+    let bugs = Bug::ALL.into_iter().filter(|bug| is_named(*bug) && is_selected(&options(*bug)));
     // `check/admin.rs` finds this one with a plan of its own.
     let bugs = bugs.filter(|bug| *bug != Bug::UnansweredProposalRepeated);
     // `mirror_tests.rs` finds this one with a second cluster.

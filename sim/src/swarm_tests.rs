@@ -193,7 +193,8 @@ fn lead(bug: Bug) -> Option<(Lead, u64)> {
 #[test]
 #[ignore = "full"]
 fn planted_bugs_are_found_within_a_thousand_seeds() {
-    for (bug, (lead, last_seed)) in BUGS.into_iter().filter_map(|bug| Some((bug, lead(bug)?))) {
+    let bugs = BUGS.into_iter().filter(|bug| crate::planted_tests::is_named(*bug));
+    for (bug, (lead, last_seed)) in bugs.filter_map(|bug| Some((bug, lead(bug)?))) {
         let is_likely = |seed: &u64| match lead {
             Lead::Outage(it) => outage(*seed) == Some(it),
             Lead::Fault(fault) => Options::swarm(*seed).faults.contains(&fault),
