@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
-use ottla_config::{DEAD_LETTER_TOPIC, Holder, Layer, Settings};
+use ottla_config::{DEAD_LETTER_TOPIC, FSYNC_ENABLE, Holder, Layer, Settings, is_fsync_enabled};
 use ottla_metadata::acl::{Operation, Resource, ResourceKind};
 use ottla_metadata::reports::{SettingNotice, SettingsReport};
 use ottla_metadata::{
@@ -180,7 +180,8 @@ pub(super) fn report(request: Request, json: &[u8]) {
         };
         let visible = found.into_iter().filter(|(_, resource)| is_visible(resource));
         let shared = visible.flat_map(|(notices, _)| notices);
-        Ok(SettingsReport::of(shared.chain(own_notices(&request.node)).collect()))
+        let unsynced = is_full.then(|| unsynced_topics(&request.node)).flatten();
+        Ok(SettingsReport::of(shared.chain(own_notices(&request.node)).chain(unsynced).collect()))
     });
 }
 
@@ -213,6 +214,16 @@ fn exposed_topics(image: &MetadataImage, settings: &Settings) -> Option<SettingN
             _ => format!("`ottla cluster balance --replication-factor {wanted} --execute`"),
         },
         is_warning: true,
+    })
+}
+
+/// The notice that this broker's settings turn the fsync off, which its topics do not show.
+fn unsynced_topics(node: &Node) -> Option<SettingNotice> {
+    (!is_fsync_enabled(&node.dynamic.load(), &BTreeMap::new())).then(|| SettingNotice {
+        place: ConfigResource::broker(node.broker_id).label(),
+        what: format!("{FSYNC_ENABLE} is false, so a power loss can take acknowledged records"),
+        advice: "remove that setting, or set it to true on the topics that matter".into(),
+        is_warning: false,
     })
 }
 

@@ -56,6 +56,8 @@ pub enum FindingKind {
     Unclean,
     /// A journal holds records that the segments may lack until the next start.
     Journal,
+    /// The journal cannot be replayed in full.
+    DamagedJournal,
     /// The directory has logs but no `meta.properties`.
     NoMeta,
     /// The directory of a log that was set aside as stray, because the broker's metadata did not
@@ -159,6 +161,10 @@ impl FindingKind {
             Self::Storage(_) => "see the message",
             Self::InUse => "check the broker with --bootstrap-server, or stop it for a full check",
             Self::Unclean => "no action needed: the broker recovers the logs when it starts",
+            Self::DamagedJournal => {
+                "start the broker, which replays the rest. Without other replicas, have the \
+                 producers send their last records again"
+            }
             Self::Journal => {
                 "keep the file, and start the broker before you read or copy single segments"
             }
@@ -235,6 +241,10 @@ impl fmt::Display for FindingKind {
             Self::Storage(error) => error.fmt(f),
             Self::InUse => f.write_str("a broker has the directory open"),
             Self::Unclean => f.write_str("the directory was not shut down cleanly"),
+            Self::DamagedJournal => f.write_str(
+                "the journal is damaged, so after a power loss the logs may lack acknowledged \
+                 records",
+            ),
             Self::Journal => f.write_str(
                 "after a power loss, the newest records are only in this journal until a start",
             ),

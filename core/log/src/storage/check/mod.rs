@@ -20,7 +20,7 @@ pub(crate) use corruption::{LogCorruption, find_corruption};
 pub use finding::{Finding, FindingKind, Severity};
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::dir::{BootRecord, CLEAN_SHUTDOWN, LOCK, read_checkpoint};
+use super::dir::{BootRecord, CLEAN_SHUTDOWN, LOCK, is_journal_intact, read_checkpoint};
 use super::names::{self, DirKind, METADATA_LOG_DIR};
 use super::{Checkpoint, Disk, LogDir, MetaProperties, StorageError};
 
@@ -137,10 +137,14 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
         checked.add(Severity::Note, path, FindingKind::Unclean);
     }
     let has_rebooted = BootRecord::read(disk, path).has_changed();
-    let has_journal = !clean && entries.iter().any(|entry| entry.name == names::JOURNAL);
-    if has_journal && !in_use {
+    let journal = path.join(names::JOURNAL);
+    let has_journal = !clean && !in_use && entries.iter().any(|it| it.name == names::JOURNAL);
+    let awaits_replay = has_journal && is_journal_intact(disk, &journal);
+    if awaits_replay {
         let severity = if has_rebooted { Severity::Warning } else { Severity::Note };
-        checked.add(severity, &path.join(names::JOURNAL), FindingKind::Journal);
+        checked.add(severity, &journal, FindingKind::Journal);
+    } else if has_journal {
+        checked.add(Severity::Error, &journal, FindingKind::DamagedJournal);
     }
     let partition = TopicPartition::new("", 0);
     // `checkpoints` reports a file that cannot be read.
@@ -159,7 +163,7 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
         checked.partitions.push(partition);
     }
     // The checkpointed offsets also cover the records in the journal.
-    if has_journal && !in_use {
+    if awaits_replay {
         ends.clear();
     }
     checkpoints(&context, path, &ends, &mut checked);

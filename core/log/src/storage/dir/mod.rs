@@ -36,6 +36,7 @@ pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 use generation::Generation;
 pub use incarnation::{Incarnation, RunState};
 pub use journal::JournalWritten;
+pub(super) use journal::is_journal_intact;
 use journal::{Journal, JournalContents};
 pub(super) use layout::{has_segments, read_text, write_unsynced};
 pub use layout::{

@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use ottla_wire::base::{Bug, Offset, TopicId, TopicPartition, may_block};
 use parking_lot::Mutex;
 pub(super) use replay::JournalContents;
+pub(in crate::storage) use replay::is_journal_intact;
 
 use self::file::{JournalFile, WriteError};
 use self::format::{BLOCK, GROUP_HEADER_BYTES, GroupBuilder, Place};

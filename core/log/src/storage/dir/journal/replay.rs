@@ -55,22 +55,25 @@ impl JournalContents {
         if exists(disk, &dir.join(CLEAN_SHUTDOWN))? {
             return remove_if_present(disk, dir, &path).map(|()| None);
         }
-        let failed = |error| StorageError::io("read", &path, error);
-        let file = match disk.open(&path, OpenMode::Read) {
+        let contents = match Self::read(disk, &path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(failed)?,
+            read => read.map_err(|error| StorageError::io("read", &path, error))?,
         };
-        let len = file.len().map_err(failed)?.min(MAX_BYTES);
-        let contents = Self::decode(&read_range(&*file, 0, len as usize).map_err(failed)?);
         if contents.is_damaged {
             tracing::error!(
                 path = %path.display(),
-                "the journal is damaged, so the logs of its directory may lack records. They are \
-                 recovered as after a power loss, from other replicas if there are any"
+                "the journal is damaged. After a power loss, the logs of its directory may lack \
+                 their newest records. Other replicas supply those; without any, they are lost, \
+                 and their producers have to send them again"
             );
             boot::record_failure(disk, dir);
         }
         Ok(Some(contents))
+    }
+
+    fn read(disk: &dyn Disk, path: &Path) -> io::Result<Self> {
+        let file = disk.open(path, OpenMode::Read)?;
+        Ok(Self::decode(&read_range(&*file, 0, file.len()?.min(MAX_BYTES) as usize)?))
     }
 
     fn decode(journal: &[u8]) -> Self {
@@ -108,6 +111,11 @@ impl JournalContents {
             }
         }
     }
+}
+
+/// Whether a start would replay all of the journal at `path`.
+pub(in crate::storage) fn is_journal_intact(disk: &dyn Disk, path: &Path) -> bool {
+    JournalContents::read(disk, path).is_ok_and(|contents| !contents.is_damaged)
 }
 
 impl Run {

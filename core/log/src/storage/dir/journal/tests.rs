@@ -331,6 +331,9 @@ fn only_damage_before_the_last_group_makes_the_logs_incomplete() {
         let values = numbered(3);
         values[1..].iter().for_each(|value| rig.commit_to_all(value).unwrap());
         rig.damage_block(block);
+        let findings = check_dir(&rig.disk.copy(Survival::Written), Path::new(ROOT)).findings;
+        let is_found = findings.iter().any(|it| matches!(it.kind, FindingKind::DamagedJournal));
+        assert_eq!(is_found, is_damage, "block {block}");
         let killed = Rig::open(&rig.disk.copy(Survival::Written)).unwrap();
         assert_eq!(killed.dir.lost_power(), is_damage, "block {block}");
         let mut recovered = rig.restart(Survival::Synced);
