@@ -167,6 +167,11 @@ impl SimDisk {
         copy
     }
 
+    /// Returns a snapshot with what is certain to survive a power loss and the next replay.
+    pub(crate) fn after_power_loss(&self) -> Self {
+        Self { disk: self.disk.copy(Survival::Synced), ..Self::new(self.trace.clone()) }.replayed()
+    }
+
     /// Returns the segments of replicas that a broker has truncated since the last call.
     pub(crate) fn take_truncated(&self) -> Vec<PathBuf> {
         std::mem::take(&mut self.truncated.lock())

@@ -32,6 +32,8 @@ pub(crate) struct RunConfig {
     pub(crate) polls_offsets: bool,
     /// Whether the disks are read around each commit, which makes a run slower.
     pub(crate) inspects_commits: bool,
+    /// Whether the disks are read after some acknowledgements, which makes a run slower.
+    pub(crate) inspects_acknowledgements: bool,
     pub(crate) workloads: Vec<Workload>,
     /// Whether the balancer is on.
     pub(crate) balances: bool,
@@ -124,6 +126,7 @@ impl RunConfig {
             fetchers,
             polls_offsets,
             inspects_commits: rng.u8(..4) == 0 && machines > 1,
+            inspects_acknowledgements: options.is_swarm,
             workloads: options.workloads.clone(),
             balances: machines > 1 && options.workloads.contains(&Workload::Balancer),
             tombstone_ms,

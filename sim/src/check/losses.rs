@@ -182,6 +182,11 @@ impl Losses {
         }
     }
 
+    /// Whether every acknowledged record must be in the synced files of a replica.
+    pub(crate) fn has_synced_copies(&self) -> bool {
+        self.has_synced_copies
+    }
+
     /// Records that the operator is about to ask for only `copies` copies of acknowledged records.
     pub(crate) fn lower_guarantee(&mut self, copies: usize) {
         self.fewest_copies = self.fewest_copies.min(copies);

@@ -10,7 +10,7 @@
 //! | `tenants` | the records of topics that are deleted and created again |
 //! | `epochs` | the table of leader epochs of each replica, against its batches |
 //! | `replica` | the contents of each replica, read from its disk |
-//! | `journal` | what a replay would write, against the truncations |
+//! | `durability` | what a power loss would leave after an acknowledgement or a truncation |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
 //! | `panics` | the assertions and state validators of brokers and clients |
@@ -24,11 +24,11 @@
 pub(crate) mod admin;
 pub(crate) mod availability;
 pub(crate) mod compaction;
+pub(crate) mod durability;
 pub(crate) mod epochs;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod jobs;
-pub(crate) mod journal;
 pub(crate) mod ledger;
 pub(crate) mod losses;
 pub(crate) mod observer;

@@ -235,7 +235,7 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
             observer.check_partitions(&env.topology)?;
             observer.check_complete_replicas(&mut env.history.borrow_mut());
         }
-        super::journal::check_truncations(&observer)?;
+        super::durability::check_truncations(&observer)?;
         env.losses.borrow_mut().review(&observer, env);
     }
 }

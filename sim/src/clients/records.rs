@@ -40,11 +40,16 @@ impl Clients {
                 record.partition = Some(partition);
                 // nothing to record: a record that `send` rejects never reached a broker
                 let Ok(delivery) = client.send(record).await else { continue };
-                let history = Rc::clone(&self.env.history);
+                let env = Rc::clone(&self.env);
                 waiting.push(actix_rt::spawn(async move {
                     if let Ok(stored) = delivery.await {
                         let offset = Some(stored.offset.0).filter(|offset| *offset >= 0);
-                        history.borrow_mut().acknowledge(id, partition, offset);
+                        env.history.borrow_mut().acknowledge(id, partition, offset);
+                        crate::check::durability::check_acknowledged(
+                            &env,
+                            partition,
+                            stored.offset.0,
+                        );
                     }
                 }));
             }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{NewRecord, Producer, ProducerConfig};
-use ottla_log::storage::crash::Survival;
 use ottla_metadata::{MetadataImage, PartitionImage};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::time::{Instant, sleep};
@@ -156,7 +155,7 @@ impl<'a> Driver<'a> {
 
     /// The batches of a replica that would survive any power loss.
     pub(super) fn synced(&self, node: HostId, partition: &TopicPartition) -> Batches {
-        self.disk(node).backup().restart(Survival::Synced).replayed().batches(partition)
+        self.disk(node).after_power_loss().batches(partition)
     }
 
     /// The offset that the checkpoint file `name` on `node` has for [`Self::partition`].
