@@ -181,9 +181,9 @@ fn lead(bug: Bug) -> Option<(Lead, u64)> {
         Bug::SelfFencedObserverPolls => (Lead::Fault(Fault::ControllerOnly), 74),
         Bug::SuccessorRenewsSession => (Lead::Outage(Outage::SlowStart), 160),
         Bug::SettingParsedTwice => (Lead::Fault(Fault::Restart), 173),
-        Bug::CommitBeforeFlush => (Lead::Fault(Fault::SlowDisk), 0),
-        Bug::ReplayAfterTruncation => (Lead::Fault(Fault::Cut), 0),
-        Bug::JournalReusedEarly => (Lead::Fault(Fault::Restart), 0),
+        Bug::CommitBeforeFlush => (Lead::Fault(Fault::SlowDisk), 47),
+        Bug::ReplayAfterTruncation => (Lead::Fault(Fault::Cut), 516),
+        Bug::JournalReusedEarly => (Lead::Fault(Fault::Restart), 15),
         _ => return None,
     })
 }
