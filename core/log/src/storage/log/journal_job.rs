@@ -52,7 +52,7 @@ impl Log {
         (self.config.fsync && base_offset == self.active.base_offset() && is_small).then_some(bytes)
     }
 
-    /// Whether [`Self::take_journal_job`] would return a job.
+    /// Whether the unflushed records qualify for the journal.
     #[must_use]
     pub fn can_use_journal(&self) -> bool {
         self.journalable_bytes().is_some() && self.active.is_open()
