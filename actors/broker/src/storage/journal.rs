@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture, fut};
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use ottla_log::storage::{Flushed, JournalJob, StorageError};
 use ottla_runtime::{
     Child, ExitNotice, InFlight, LastResort, ReplyPort, Route, Supervisor, blocking, random,
@@ -71,8 +71,7 @@ impl Handler<FlushToJournal> for JournalActor {
         self.jobs.push((msg.topic_id, msg.job));
         self.replies.push(msg.reply);
         if !std::mem::replace(&mut self.is_writing, true) {
-            // A spawned future runs when the mailbox is empty, so the group takes all its jobs.
-            ctx.spawn(fut::ready(()).map(|(), actor: &mut Self, ctx| actor.write_group(ctx)));
+            self.gather_group(ctx);
         }
     }
 }
@@ -86,6 +85,17 @@ impl Handler<MaintainJournal> for JournalActor {
 }
 
 impl JournalActor {
+    /// Lets the thread's other actors run once before the next group is formed. A log that has just
+    /// been answered may have more records, which would otherwise wait for a further fsync.
+    fn gather_group(&mut self, ctx: &mut Context<Self>) {
+        ctx.spawn(tokio::task::yield_now().into_actor(self).map(|(), actor, ctx| {
+            actor.is_writing = !actor.jobs.is_empty();
+            if actor.is_writing {
+                actor.write_group(ctx);
+            }
+        }));
+    }
+
     fn write_group(&mut self, ctx: &mut Context<Self>) {
         let (jobs, replies) = (std::mem::take(&mut self.jobs), std::mem::take(&mut self.replies));
         let log_dir = Arc::clone(self.dir.log_dir());
@@ -93,10 +103,8 @@ impl JournalActor {
         let written = blocking(move || log_dir.write_journal(jobs));
         ctx.spawn(written.into_actor(self).map(move |written, actor, ctx| {
             drop(watched);
-            actor.is_writing = !actor.jobs.is_empty();
-            if actor.is_writing {
-                actor.write_group(ctx);
-            }
+            // The spawned future first runs after the replies below have been sent.
+            actor.gather_group(ctx);
             let Ok(written) = written else { return actor.job_panicked() };
             replies.into_iter().zip(written.flushed).for_each(|(reply, done)| reply.send(done));
             if written.needs_maintenance {
