@@ -260,6 +260,9 @@ impl Losses {
             cut.retain(|base, bytes| !kept.contains(&(*base, bytes.slice(EPOCH_END..))));
             if *partition.topic == *TOPIC {
                 cut = cut.split_off(&history.deleted_before(partition.partition));
+            } else if is_compacted(partition) {
+                // a slow start may already have fetched those offsets from a cleaned log
+                cut = cut.split_off(&disk.log_end(partition).unwrap_or(0));
             }
             // a replica that was reassigned meanwhile has no files
             if let Some(base) = cut.keys().next().filter(|_| !files.is_empty()) {
