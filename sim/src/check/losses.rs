@@ -262,7 +262,10 @@ impl Losses {
                 cut = cut.split_off(&history.deleted_before(partition.partition));
             } else if is_compacted(partition) {
                 // a slow start may already have fetched those offsets from a cleaned log
-                cut = cut.split_off(&disk.log_end(partition).unwrap_or(0));
+                let log = disk.batches(partition);
+                cut.retain(|&base, bytes| {
+                    !Batch { base, bytes: bytes.clone(), gap_start: Some(base) }.is_in(&log)
+                });
             }
             // a replica that was reassigned meanwhile has no files
             if let Some(base) = cut.keys().next().filter(|_| !files.is_empty()) {
