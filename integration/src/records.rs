@@ -4,8 +4,11 @@ use std::io;
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{BrokerId, DeleteTopicsRequest, FetchRequest, ProduceRequest};
+use kafka_protocol::messages::{
+    BrokerId, DeleteTopicsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest,
+};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
@@ -68,6 +71,7 @@ pub fn produce(
 /// If the broker rejects a fetch or its response does not parse.
 #[track_caller]
 pub fn read_all(client: &mut RawClient, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
+    wait_for_flush(client, topic, partition);
     let mut all: Vec<(i64, Bytes)> = Vec::new();
     loop {
         let from = all.last().map_or(0, |(offset, _)| offset + 1);
@@ -89,6 +93,19 @@ pub fn read_all(client: &mut RawClient, topic: &str, partition: i32) -> Vec<(i64
             return all;
         }
     }
+}
+
+/// Asks for the end offset, as a client does that reads to the end. A write with `acks=1` is
+/// answered before its fsync, and of the reading requests only this one waits for that.
+#[track_caller]
+fn wait_for_flush(client: &mut RawClient, topic: &str, partition: i32) {
+    const LATEST: i64 = -1;
+    let partition =
+        ListOffsetsPartition::default().with_partition_index(partition).with_timestamp(LATEST);
+    let topic = ListOffsetsTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
+    let request =
+        ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
+    client.call(7, &request).expect("list offsets is answered");
 }
 
 #[track_caller]
