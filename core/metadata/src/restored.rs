@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
+use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId};
 use uuid::Uuid;
 
-use super::image::{MetadataImage, ResourceType};
+use super::image::{ConfigResource, MetadataImage, ResourceType};
 use super::mirror::{Mirror, MirrorRecord, MirrorState};
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord};
 use super::{CORDONED_LOG_DIRS, Timeline, cluster_defaults, skip_producer_ids};
@@ -29,6 +29,11 @@ pub const ABANDONED_TIMELINES_TAG: i32 = 1_005;
 
 /// The dynamic broker settings that describe the former machines.
 const MACHINE_SETTINGS: [&str; 3] = ["listeners", "advertised.listeners", CORDONED_LOG_DIRS];
+
+/// The resource that notes when a restored node last started for the first time. Its name is no
+/// broker id, so no broker applies it.
+const RESTORE_RESOURCE: &str = "restore";
+const RESTORE_TIME: &str = "time.ms";
 
 /// How the metadata of a restore point is continued.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +75,33 @@ impl MetadataImage {
     pub fn awaits_restore_of(&self, node: BrokerId) -> bool {
         let id = self.timeline().restore_id();
         !id.is_nil() && self.broker(node).is_some_and(|it| it.incarnation_id == id)
+    }
+
+    /// Returns the record of the time of a restore, if `node` is about to register for the first
+    /// time since then.
+    #[must_use]
+    pub fn note_restore(&self, node: BrokerId, wall_ms: i64) -> Option<MetadataRecord> {
+        self.awaits_restore_of(node).then(|| {
+            MetadataRecord::Config(ConfigRecord {
+                resource_type: ResourceType::Broker.code(),
+                resource_name: RESTORE_RESOURCE.to_owned(),
+                name: RESTORE_TIME.to_owned(),
+                value: Some(wall_ms.to_string()),
+            })
+        })
+    }
+
+    /// When the topic's logs on `node` last came back from the backup, by a restore or a recovery;
+    /// `i64::MAX` until that has finished.
+    #[must_use]
+    pub fn restored_ms(&self, topic: TopicId, node: BrokerId) -> Option<i64> {
+        if self.awaits_restore_of(node) || self.is_being_recovered(topic) {
+            return Some(i64::MAX);
+        }
+        let resource =
+            ConfigResource { kind: ResourceType::Broker, name: RESTORE_RESOURCE.to_owned() };
+        let restored = self.config(&resource).and_then(|it| it.get(RESTORE_TIME)?.parse().ok());
+        restored.max(self.recovered_ms(topic))
     }
 }
 
@@ -187,6 +219,20 @@ mod tests {
         let timeline = Timeline { restored_point: 7, ..Timeline::default() };
         let restore = MetadataRestore { timeline, abandoned_timelines, single_node };
         MetadataImage::default().apply(&restore.records(&saved).unwrap()).unwrap().0
+    }
+
+    #[test]
+    fn the_time_of_a_restore_is_that_of_the_first_registration() {
+        let broker_id = BrokerId(9);
+        let image = restore(1, Some(broker_id));
+        assert_eq!(image.restored_ms(TOPIC, broker_id), Some(i64::MAX));
+        let registration = RegisterBrokerRecord { broker_id, ..Default::default() };
+        let noted = image.note_restore(broker_id, 70).unwrap();
+        let (image, _) =
+            image.apply(&[MetadataRecord::RegisterBroker(registration), noted]).unwrap();
+        assert_eq!(image.restored_ms(TOPIC, broker_id), Some(70));
+        assert!(image.note_restore(broker_id, 80).is_none());
+        assert_eq!(cluster(1).restored_ms(TOPIC, BrokerId(1)), None);
     }
 
     #[test]

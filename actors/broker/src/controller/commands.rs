@@ -194,6 +194,7 @@ impl Command {
                 records.extend(skip_past_producer_ids(image, record.broker_id, now().wall_ms));
                 records.extend(initial_balancer_mode(image));
                 records.extend(rules.keep_restored_settings(image, record.broker_id));
+                records.extend(image.note_restore(record.broker_id, now().wall_ms));
                 confirm(records)
             }
             Self::CreateBootstrapUsers => confirm(bootstrap_scram(image, bootstrap_users)),

@@ -145,6 +145,7 @@ impl PartitionSpec {
         log.tiered = Some(range);
         log.retention_ms = config.local_retention_ms;
         log.retention_bytes = config.local_retention_bytes;
+        log.restored_ms = None;
         // The brokers' default policy may have changed since the topic's settings were validated.
         log.compact = false;
     }
@@ -183,6 +184,7 @@ fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
         index_interval_bytes: size(topic.index_interval_bytes),
         retention_ms: topic.retention_ms,
         retention_bytes: topic.retention_bytes,
+        restored_ms: None,
         tiered: None,
         file_delete_delay_ms: positive(topic.file_delete_delay_ms),
         flush_messages: positive(topic.flush_messages),

@@ -185,6 +185,9 @@ impl Planner<'_> {
             log.retention_ms = applied("retention.ms", log.retention_ms);
             log.retention_bytes = applied("retention.bytes", log.retention_bytes);
         }
+        if let Some(restored_ms) = self.image.restored_ms(topic.id, self.broker) {
+            Arc::make_mut(&mut spec.log).restored_ms = Some(restored_ms);
+        }
         spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
         if self.image.is_merging(topic.id, index)
             || self.image.truncating_adoption(topic.id).is_some()

@@ -9,7 +9,7 @@ use ottla_bucket::tiering::{Retention, Wait, Waiting, next_range};
 use ottla_bucket::{LogKey, SavedLog};
 use ottla_config::{TieringConfig, topic_config};
 use ottla_log::partition::PartitionError;
-use ottla_log::storage::LocalTier;
+use ottla_log::storage::{LocalTier, age_limit};
 use ottla_metadata::{
     MetadataImage, MetadataLevel, TieredChange, TieredRange, TopicImage, is_internal_topic,
 };
@@ -150,7 +150,11 @@ async fn review_topic(
         copies && !config.cleanup_policy.compact && image.metadata_level() >= MetadataLevel::BUCKET;
     let retention = match applies_retention && config.cleanup_policy.delete {
         true => Retention {
-            ms: image.applied_retention(topic.id, "retention.ms", config.retention_ms),
+            ms: age_limit(
+                image.applied_retention(topic.id, "retention.ms", config.retention_ms),
+                image.restored_ms(topic.id, handles.broker_id),
+                now().wall_ms,
+            ),
             bytes: image.applied_retention(topic.id, "retention.bytes", config.retention_bytes),
         },
         false => Retention { ms: -1, bytes: -1 },

@@ -180,7 +180,7 @@ fn saved_topic(
     })
 }
 
-/// Points out records that retention will delete again.
+/// Points out records that have expired, and so stay for only one more retention period.
 fn expiry(settings: &Settings, catalog: &Catalog, plan: &SavedTopic) -> Option<String> {
     let config = topic_config(settings, &plan.settings);
     let retention_ms = config.retention_ms;
@@ -190,8 +190,8 @@ fn expiry(settings: &Settings, catalog: &Catalog, plan: &SavedTopic) -> Option<S
     let has_expired = oldest.any(|extent| expired.contains(&extent.max_timestamp));
     (config.cleanup_policy.delete && retention_ms >= 0 && has_expired).then(|| {
         format!(
-            "the next retention check may delete the records that are older than \
-             retention.ms={retention_ms}: raise that at once, or read them in a restore drill"
+            "some records are older than retention.ms={retention_ms}, and are deleted that long \
+             after the recovery: to keep them, raise that setting before then"
         )
     })
 }

@@ -19,6 +19,8 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// `retention.bytes`: how many bytes are retained; -1 means no limit.
     pub retention_bytes: i64,
+    /// When the log came back from a backup. Its records count as no older than that.
+    pub restored_ms: Option<i64>,
     /// The tiered range. With one, the two retention settings are the local ones, and delete
     /// nothing beyond its end.
     pub tiered: Option<TieredRange>,
@@ -46,6 +48,15 @@ pub struct LogConfig {
     pub min_cleanable_dirty_ratio: f64,
 }
 
+/// The limit by age that applies at `now_ms` to a log that came back from a backup at
+/// `restored_ms`: none for the first `retention_ms`, because getting expired records back is a
+/// purpose of backups.
+#[must_use]
+pub fn age_limit(retention_ms: i64, restored_ms: Option<i64>, now_ms: i64) -> i64 {
+    let is_held = restored_ms.is_some_and(|it| now_ms.saturating_sub(retention_ms) <= it);
+    if is_held { -1 } else { retention_ms }
+}
+
 impl LogConfig {
     /// Whether the log is fsynced without a request: by `ottla.fsync.enable`, `flush.messages` or
     /// `flush.ms`. Kafka's default for the last two is `i64::MAX`.
@@ -65,6 +76,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: 604_800_000,
             retention_bytes: -1,
+            restored_ms: None,
             tiered: None,
             file_delete_delay_ms: 60_000,
             flush_messages: u64::MAX,

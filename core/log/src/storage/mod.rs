@@ -85,7 +85,7 @@ mod tail;
 mod unsynced;
 
 pub use buffer_pool::{BufferPool, PooledBuffer};
-pub use config::LogConfig;
+pub use config::{LogConfig, age_limit};
 pub use dir::{
     Checkpoint, CleanerState, DirOrigin, Incarnation, JournalWritten, LogDir, MetaProperties,
     Owner, ReplicaEvidence, ReplicaHistory, RestoreTarget, RunState, ScrubPosition, Trust,

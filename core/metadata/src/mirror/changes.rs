@@ -253,7 +253,7 @@ pub fn change_mirror(
             }
         }
         MirrorChange::FinishRecovery { topic_id, epochs } => {
-            Ok(recovered::finish(image, *topic_id, epochs))
+            Ok(recovered::finish(image, *topic_id, epochs, wall_ms))
         }
         MirrorChange::CancelRecovery(name) => recovered::cancel(image, name),
         MirrorChange::Remove(name) => {

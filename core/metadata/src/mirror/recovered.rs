@@ -80,6 +80,11 @@ impl MetadataImage {
         self.mirrors.topics.get(&self.topic(name)?.id).filter(|it| it.backup.is_some())
     }
 
+    /// When the recovery that has created a topic finished or, until then, began.
+    pub(crate) fn recovered_ms(&self, id: TopicId) -> Option<i64> {
+        self.mirrors.topics.get(&id).filter(|it| it.backup.is_some()).map(|it| it.since_ms)
+    }
+
     /// Whether a topic named `name` may have been deleted since `earlier`, an image from the same
     /// history. The names of topics that were also created since are unknown.
     #[must_use]
@@ -176,6 +181,7 @@ pub(super) fn finish(
     image: &MetadataImage,
     id: TopicId,
     epochs: &[LeaderEpoch],
+    wall_ms: i64,
 ) -> Vec<MetadataRecord> {
     let partitions = image.topic_by_id(id).into_iter().flat_map(|it| &it.partitions);
     let is_current = partitions.map(|it| &it.leader_epoch).eq(epochs);
@@ -183,7 +189,8 @@ pub(super) fn finish(
     else {
         return Vec::new();
     };
-    let promoted = MirroredTopic { state: TopicState::Promoted, ..MirroredTopic::clone(entry) };
+    let state = TopicState::Promoted;
+    let promoted = MirroredTopic { state, since_ms: wall_ms, ..MirroredTopic::clone(entry) };
     let mut records = vec![promoted.into()];
     for (epoch, index) in epochs.iter().zip(0..) {
         records.extend(raise_leader_epoch(image, id, index, *epoch));

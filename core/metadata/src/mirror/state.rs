@@ -140,7 +140,8 @@ pub struct MirroredTopic {
     pub source_id: TopicId,
     /// Its state.
     pub state: TopicState,
-    /// When it was created, or last resumed by name, in milliseconds since the Unix epoch.
+    /// When it was created, last resumed by name, or recovered, in milliseconds since the Unix
+    /// epoch.
     pub since_ms: i64,
     /// Why it is stopped; or while it is copied, the first records that it has missed.
     pub reason: Option<String>,

@@ -130,11 +130,18 @@ impl Log {
             // Local retention loses no record, so a wrong date must not stop it (KAFKA-20609).
             let ignores_future = self.config.tiered.is_some();
             let (too_old, checked) =
-                self.count_too_old(now, self.config.retention_ms, high_watermark, ignores_future);
+                self.count_too_old(now, self.age_limit(now), high_watermark, ignores_future);
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
             checked?;
         }
         Ok(retired)
+    }
+
+    /// The `retention.ms` that applies now. Restored records that have expired give way on a full
+    /// disk, because the backup still has them.
+    fn age_limit(&self, now: Tick) -> i64 {
+        let restored_ms = self.config.restored_ms.filter(|_| !self.env.health.is_rejecting());
+        crate::storage::age_limit(self.config.retention_ms, restored_ms, now.wall_ms)
     }
 
     /// The offset at which a step of retention that begins at `from` ends; `None` if one step
@@ -155,7 +162,7 @@ impl Log {
             .is_ok_and(|bytes| self.size_in_bytes() - u64::from(first.size) >= bytes);
         first.end_offset <= start
             || self.config.delete
-                && (is_over_size || self.may_be_too_old(now, self.config.retention_ms, limit))
+                && (is_over_size || self.may_be_too_old(now, self.age_limit(now), limit))
     }
 
     /// Whether the first segment may be older than `retention_ms`, as far as memory shows.

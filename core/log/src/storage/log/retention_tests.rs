@@ -208,3 +208,19 @@ fn a_step_of_retention_counts_segments_from_an_offset() {
     assert!(!log.may_retire(now.plus_ms(MINUTE), Offset::ZERO));
     assert!(log.may_retire(now.plus_ms(MINUTE), Offset(70)));
 }
+
+#[test]
+fn restored_records_stay_for_one_more_retention_period() {
+    let dir = tempfile::tempdir().unwrap();
+    let restored = Tick::at(9_000_000);
+    let restored_ms = Some(restored.wall_ms);
+    let config = LogConfig { retention_ms: 1_000, restored_ms, ..LogConfig::default() };
+    let (mut log, _) = five(dir.path(), config);
+    let end = log.log_end_offset();
+    for (elapsed_ms, start) in [(1_000, Offset::ZERO), (1_001, end)] {
+        let now = restored.plus_ms(elapsed_ms);
+        assert_eq!(log.may_retire(now, end), start == end);
+        log.apply_retention(now, end).unwrap();
+        assert_eq!(log.log_start_offset(), start);
+    }
+}
