@@ -32,6 +32,15 @@ pub enum Release {
     Later,
 }
 
+/// The whole keys that converters and transforms have noted.
+#[derive(Default)]
+struct Noted {
+    /// Those that they understand.
+    known: BTreeSet<String>,
+    /// Those that they were given, and do not understand.
+    unknown: BTreeSet<String>,
+}
+
 /// Checked settings, with their defaults and without placeholders.
 #[derive(Clone, Default)]
 pub struct Config {
@@ -42,8 +51,8 @@ pub struct Config {
     pub(crate) allowed: Option<Arc<Allowed>>,
     /// What must not appear in a message.
     pub(crate) secrets: Vec<String>,
-    /// The keys that their converter or transform does not know. All sections share them.
-    unknown: Arc<Mutex<BTreeSet<String>>>,
+    /// All sections share this.
+    noted: Arc<Mutex<Noted>>,
     /// The release that created the connector.
     #[doc(hidden)]
     pub created_by: Release,
@@ -65,8 +74,7 @@ impl Config {
     pub(crate) fn define(&mut self, settings: &[Setting]) -> Vec<Problem> {
         let mut problems = Vec::new();
         for setting in settings {
-            let mut names = [&setting.name].into_iter().chain(setting.aliases);
-            let key = *names.find(|it| self.get(it).is_some()).unwrap_or(&setting.name);
+            let key = setting.names().find(|it| self.get(it).is_some()).unwrap_or(setting.name);
             let value = self.get(key).or(setting.default).map(|value| {
                 let value = if setting.kind == Kind::Password { value } else { value.trim() };
                 let choice = setting.choices.iter().find(|it| it.eq_ignore_ascii_case(value));
@@ -93,7 +101,7 @@ impl Config {
             prefix: self.prefix.clone() + &prefix,
             allowed,
             secrets: Vec::new(),
-            unknown: Arc::clone(&self.unknown),
+            noted: Arc::clone(&self.noted),
             created_by: self.created_by,
         }
     }
@@ -104,18 +112,26 @@ impl Config {
     }
 
     /// Notes the keys of this section that are not in `settings` and have none of `prefixes`.
-    pub(crate) fn note_unknown(&self, settings: &[Setting], prefixes: &[&str]) {
-        let Ok(mut unknown) = self.unknown.lock() else { return };
+    pub(crate) fn note_unknown(&self, settings: &[Setting], prefixes: &[&'static str]) {
+        let Ok(mut noted) = self.noted.lock() else { return };
+        let whole = prefixes.iter().copied().filter(|it| !it.ends_with('.'));
+        let known = settings.iter().flat_map(Setting::names).chain(whole);
+        noted.known.extend(known.map(|key| self.prefix.clone() + key));
         for key in self.values.keys() {
             if !Setting::is_among(settings, key) && !prefixes.iter().any(|it| key.starts_with(it)) {
-                unknown.insert(self.prefix.clone() + key);
+                noted.unknown.insert(self.prefix.clone() + key);
             }
         }
     }
 
     /// What [`Self::note_unknown`] has found in all sections.
     pub(crate) fn unknown_keys(&self) -> BTreeSet<String> {
-        self.unknown.lock().map(|keys| keys.clone()).unwrap_or_default()
+        self.noted.lock().map(|it| it.unknown.clone()).unwrap_or_default()
+    }
+
+    /// The keys that [`Self::note_unknown`] was told of, in all sections.
+    pub(crate) fn section_keys(&self) -> BTreeSet<String> {
+        self.noted.lock().map(|it| it.known.clone()).unwrap_or_default()
     }
 
     pub(crate) fn problem(&self, key: &str, message: impl fmt::Display) -> Problem {

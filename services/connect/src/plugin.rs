@@ -22,6 +22,7 @@ pub(crate) enum Code {
 pub(crate) struct Plugin {
     classes: &'static [&'static str],
     pub(crate) settings: &'static [Setting],
+    pub(crate) other_keys: &'static [&'static str],
     pub(crate) uses_setting: fn(&Config, &str) -> bool,
     pub(crate) validate: fn(&Config) -> LocalBoxFuture<'_, Vec<Problem>>,
     pub(crate) planned_resources: fn(&Config) -> Call<'_, Vec<String>>,
@@ -72,6 +73,7 @@ impl Plugins {
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
             uses_setting: S::uses_setting,
+            other_keys: &[],
             verify: Some(|request| Box::pin(S::verify_copy(request))),
             planned_resources: |config| Box::pin(S::planned_resources(config)),
             remove_resources: |config, has_offsets| {
@@ -90,6 +92,7 @@ impl Plugins {
             settings: S::SETTINGS,
             validate: |config| Box::pin(S::validate(config)),
             uses_setting: S::uses_setting,
+            other_keys: S::OTHER_KEYS,
             verify: None,
             planned_resources: |_| Box::pin(async { Ok(Vec::new()) }),
             remove_resources: |_, _| Box::pin(async { Ok(Vec::new()) }),

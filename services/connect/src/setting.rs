@@ -110,7 +110,12 @@ impl Setting {
     }
 
     pub(crate) fn is_called(&self, key: &str) -> bool {
-        self.name == key || self.aliases.contains(&key)
+        self.names().any(|name| name == key)
+    }
+
+    /// The name, and then the aliases.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        [self.name].into_iter().chain(self.aliases.iter().copied())
     }
 
     /// Says what is wrong with a value.

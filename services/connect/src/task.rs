@@ -87,9 +87,15 @@ const OVERRIDES: [(&str, &str); 3] = [
     ("admin.override", ""),
 ];
 
-/// Whether a connector may set `key`, such as `producer.override.linger.ms`.
+/// The overrides that a connector may set, such as `producer.override.linger.ms`.
+pub(crate) fn overrides() -> impl Iterator<Item = String> {
+    OVERRIDES
+        .into_iter()
+        .flat_map(|(prefix, keys)| keys.split_whitespace().map(move |it| format!("{prefix}.{it}")))
+}
+
 pub(crate) fn is_override(key: &str) -> bool {
-    OVERRIDES.iter().any(|(prefix, keys)| keys.split(' ').any(|it| key == format!("{prefix}.{it}")))
+    overrides().any(|it| it == key)
 }
 
 /// The consumer group and the topics of a set of workers.

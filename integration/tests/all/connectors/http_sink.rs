@@ -87,13 +87,13 @@ fn retry_settings_are_obeyed_and_those_without_an_effect_are_listed() {
         "connector.class": "HttpSink", "topics": "events", "max.retries": 1,
         "http.api.url": format!("http://{}", listener.local_addr().unwrap()),
         "batch.suffix": "!", "connection.user": "ann", "retry.on.status.codes": "500-",
-        "transforms.unlisted.type": "Filter", "value.converter.schema.enable": false,
+        "transforms.unlisted.type": "Filter", "value.converter.schemas.cache.size": 9,
     });
     let ignored = [
         "connection.user",
         "retry.on.status.codes",
         "transforms.unlisted.type",
-        "value.converter.schema.enable",
+        "value.converter.schemas.cache.size",
     ];
     let (_, created) = rest.call("PUT", "/connectors/web/config", &config);
     assert_eq!(created["ignored_settings"], json!(ignored), "{created}");

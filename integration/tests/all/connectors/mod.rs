@@ -5,6 +5,7 @@ mod default_port;
 mod embedded;
 mod files;
 mod http_sink;
+mod misspelt;
 mod nginx;
 mod positions;
 mod rest;

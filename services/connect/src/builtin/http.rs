@@ -15,7 +15,6 @@ use super::http_request::{BodyFormat, Target};
 use crate::{Config, Error, Offsets, Problem, Result, Setting, Sink, SinkRecord};
 
 const URL: &str = "http.api.url";
-pub(crate) const RETRY_LIMIT: &str = "ottla.retry.limit.enable";
 /// A longer response is not read to its end. Its status still counts.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -124,13 +123,13 @@ impl Sink for HttpSink {
         Setting::string("behavior.on.error", "What happens after those retries.")
             .one_of(&["fail", "ignore", "log"])
             .formerly_ignored(),
-        Setting::boolean(RETRY_LIMIT, "Whether those two apply."),
     ];
+    const OTHER_KEYS: &[&str] = &["batch.prefix", "batch.separator", "batch.suffix"];
 
     fn uses_setting(config: &Config, key: &str) -> bool {
         let is_json = config.string("request.body.format") == "json";
         match key {
-            "batch.prefix" | "batch.separator" | "batch.suffix" => !is_json,
+            _ if Self::OTHER_KEYS.contains(&key) => !is_json,
             "batch.json.as.array" => is_json,
             "batch.max.size" => config.get("batching.enabled") != Some("false"),
             "connection.user" | "connection.password" => config.string("auth.type") == "BASIC",

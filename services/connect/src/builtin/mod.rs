@@ -11,4 +11,4 @@ mod tail;
 mod tail_tests;
 
 pub(crate) use file::{FileSink, FileSource};
-pub(crate) use http::{HttpSink, RETRY_LIMIT};
+pub(crate) use http::HttpSink;

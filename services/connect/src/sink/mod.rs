@@ -25,7 +25,7 @@ const ACKNOWLEDGED: &str = "ottla.warnings.acknowledged";
 pub(crate) const SETTINGS: &[Setting] = &[
     Setting::list("topics", "The topics to read."),
     Setting::string("topics.regex", "A pattern for the whole names of the topics to read."),
-    Setting::int(ACKNOWLEDGED, "Ends the warnings about lost positions up to this timestamp."),
+    Setting::int(ACKNOWLEDGED, "Accepts the gaps and lost positions found up to this timestamp."),
 ];
 
 /// The next offset to read, by topic and partition. A sink sees each topic as `NAME@ID`, so that
@@ -65,6 +65,9 @@ pub trait Sink: Sized + 'static {
     const CLASSES: &'static [&'static str];
     /// The connector's own settings.
     const SETTINGS: &'static [Setting];
+    /// Keys that it reads without a definition, and whose misspellings are refused too.
+    #[doc(hidden)]
+    const OTHER_KEYS: &'static [&'static str] = &[];
 
     /// Whether a key that is not the runtime's has an effect. If not, it is reported as ignored.
     #[doc(hidden)]

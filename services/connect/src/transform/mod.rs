@@ -71,8 +71,8 @@ const UNSUPPORTED: [&str; 3] =
 /// Checks the settings of a transform. Kafka ignores unknown keys, and published configurations
 /// have some. A misspelled key is refused, because `exlude` would let a private field through.
 fn checked(config: Config, settings: &[Setting]) -> Result<Config, Problem> {
-    let own = settings.iter().flat_map(|it| [&it.name].into_iter().chain(it.aliases));
-    let known = Vec::from_iter(own.chain(COMMON).copied());
+    let own = settings.iter().flat_map(Setting::names);
+    let known = Vec::from_iter(own.chain(COMMON.iter().copied()));
     for (key, _) in config.iter().filter(|(key, _)| !known.contains(key)) {
         if UNSUPPORTED.iter().any(|prefix| key.starts_with(prefix)) {
             return Err(config.problem(key, "not supported: remove it"));

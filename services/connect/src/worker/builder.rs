@@ -9,7 +9,8 @@ use super::host::{Remote, TaskClients};
 use super::shared::Shared;
 use super::{Creator, Host, Worker};
 use crate::allowed::{self, Allowed};
-use crate::task::Storage;
+use crate::misspelt::{Known, given};
+use crate::task::{Storage, overrides};
 use crate::{Config, Plugins, Problem, Properties, SECRET_KEY, Setting, new_secret_key};
 
 const SETTINGS: &[Setting] = &[
@@ -20,6 +21,19 @@ const SETTINGS: &[Setting] = &[
     Setting::int("offset.storage.replication.factor", "").range(-1, i16::MAX as i64),
     Setting::int("status.storage.replication.factor", "").range(-1, i16::MAX as i64),
 ];
+
+/// The other keys of a worker, including those that only the worker commands read.
+const KEYS: &str = "\
+    bootstrap.servers config.providers config.storage.topic offset.storage.topic \
+    offset.storage.file.filename status.storage.topic key.converter value.converter \
+    connector.client.config.override.policy listeners rest.host.name rest.port \
+    rest.advertised.host.name rest.extension.classes super.users ottla.worker \
+    ottla.http.read.only ottla.http.allowed.hosts";
+/// The keys that protect a connection, which also count after each of [`SECURITY_PREFIXES`].
+const SECURITY_KEYS: &str = "\
+    security.protocol sasl.mechanism sasl.mechanisms sasl.jaas.config ssl.client.auth \
+    ssl.keystore.location ssl.truststore.location ssl.enabled.protocols ssl.cipher.suites";
+const SECURITY_PREFIXES: [&str; 4] = ["", "producer.", "consumer.", "listeners.https."];
 
 /// Builds a [`Worker`].
 #[must_use]
@@ -43,6 +57,25 @@ impl Worker {
 }
 
 impl WorkerBuilder {
+    /// Refuses a worker's key that is probably misspelt.
+    #[doc(hidden)]
+    pub fn check_keys(properties: &Properties) -> Result<(), Problem> {
+        let security = SECURITY_PREFIXES.into_iter().flat_map(|prefix| {
+            SECURITY_KEYS.split_whitespace().map(move |key| format!("{prefix}{key}"))
+        });
+        let json = ["key.converter", "value.converter"]
+            .into_iter()
+            .filter(|key| properties.get(*key).is_none_or(|class| class.contains("JsonConverter")));
+        let known = Known::default()
+            .with_settings(SETTINGS)
+            .with_keys(KEYS.split_whitespace())
+            .with_keys([allowed::PATHS, allowed::VARIABLES, SECRET_KEY])
+            .with_keys(security)
+            .with_keys(json.map(|converter| format!("{converter}.schemas.enable")))
+            .with_keys(overrides().map(|key| key.replacen(".override", "", 1)));
+        given(properties).find_map(|key| known.refusal(key, properties)).map_or(Ok(()), Err)
+    }
+
     /// Sets a worker property, such as `value.converter` or `ottla.connect.allowed.paths`.
     pub fn set(mut self, key: &str, value: impl ToString) -> Self {
         self.properties.insert(key.to_owned(), value.to_string());
@@ -80,6 +113,7 @@ impl WorkerBuilder {
     }
 
     fn settings(&self) -> Result<Config, Problem> {
+        Self::check_keys(&self.properties)?;
         let resolve = |(key, text): (&String, &String)| {
             let value = allowed::resolve(text, &self.properties, None, &mut Vec::new());
             value.map(|it| (key.clone(), it.trim().to_owned())).map_err(|it| Problem::new(key, it))
@@ -122,5 +156,29 @@ impl WorkerBuilder {
             outage,
             monitors,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_key_of_a_worker_is_refused() {
+        let check = |keys: &str| {
+            let properties = keys.split_whitespace().map(|key| (key.into(), "x".into())).collect();
+            WorkerBuilder::check_keys(&properties)
+        };
+        for (key, meant) in [
+            ("ottla.http.readonly", "ottla.http.read.only"),
+            ("super.user", "super.users"),
+            ("listeners.https.ssl.client.auht", "listeners.https.ssl.client.auth"),
+            ("consumer.isolation.levle", "consumer.isolation.level"),
+        ] {
+            assert!(check(key).unwrap_err().message.contains(meant), "{key}");
+        }
+        let real = "plugin.path offset.flush.interval.ms internal.key.converter sasl.mechanisms \
+                    rest.advertised.listener admin.listeners offset.storage.partitions port";
+        assert_eq!(check(real), Ok(()));
     }
 }

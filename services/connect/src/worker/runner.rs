@@ -19,7 +19,7 @@ use crate::sink::Session;
 use crate::source::{self, offsets};
 use crate::status::Monitor;
 use crate::task::{self, ErrorSettings, STOP_GRACE};
-use crate::{Config, Error, ErrorKind, Result, State, ignored};
+use crate::{Config, Error, ErrorKind, Result, State, ignored, misspelt_protection};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// An attempt that has run this long ends a series of failures.
@@ -162,8 +162,15 @@ impl Runner {
         if !self.confirm(stop).await? {
             return Ok(());
         }
-        let prepared = (self.target == State::Running)
-            .then(|| shared.task(stored, monitor.clone(), stop.clone()));
+        let misspelt = misspelt_protection(&stored.properties);
+        let prepared = match (self.target, misspelt) {
+            (State::Running, Some(problem)) => Some(Err(problem.into())),
+            (State::Running, None) => Some(shared.task(stored, monitor.clone(), stop.clone())),
+            (_, problem) => {
+                monitor.update(|it| it.warning = problem.as_ref().map(ToString::to_string));
+                None
+            }
+        };
         let Some(Ok((plugin, task))) = prepared else {
             // A predecessor may have died in a transaction, which blocks consumers until it ends.
             if !stored.is_sink() {

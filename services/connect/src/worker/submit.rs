@@ -9,9 +9,8 @@ use super::handle::Reply;
 use super::shared::{CREATOR_PASSWORD, Shared};
 use super::tables::{CONNECTOR, Stored};
 use super::{Creator, Submission, Worker, WorkerError};
-use crate::builtin::RETRY_LIMIT;
 use crate::status::Monitor;
-use crate::{Problem, Properties, SECRET_KEY, State, ignored, secret};
+use crate::{Config, Problem, Properties, SECRET_KEY, State, ignored, misspelt, secret};
 
 const MAX_NAME_BYTES: usize = 200;
 
@@ -74,7 +73,7 @@ impl Worker {
         let _guard = self.begin_change().await?;
         let old = existing()?;
         let mut new = self.seal(&properties, creator).await?;
-        ignored.extend(self.kept_ignored(old.as_ref(), &new));
+        ignored.extend(old.iter().flat_map(|old| self.kept_ignored(old, &new)));
         new.ignored = Some(ignored);
         new.created_by = Some(old.as_ref().map(Stored::created_by).unwrap_or_default());
         match &old {
@@ -94,22 +93,12 @@ impl Worker {
         Ok(old.is_none())
     }
 
-    /// The formerly ignored settings that `new` may only have carried over from an earlier release.
-    fn kept_ignored(&self, old: Option<&Stored>, new: &Stored) -> BTreeSet<String> {
-        let mut keys = self.shared.still_ignored(new);
-        let is_carried_over = match old {
-            Some(old) => {
-                self.shared.still_ignored(old) == keys
-                    && keys.iter().all(|key| old.get(key) == new.get(key))
-            }
-            // The files of a standalone worker do not tell for which release they were written.
-            None => self.shared.is_standalone && new.creator.is_none(),
-        };
-        let choice = new.get(RETRY_LIMIT).to_lowercase().parse();
-        if choice.unwrap_or(!is_carried_over) {
-            keys.clear();
-        }
-        keys
+    /// The settings that `old` has ignored, unless `new` changes one of them.
+    fn kept_ignored(&self, old: &Stored, new: &Stored) -> BTreeSet<String> {
+        let keys = self.shared.still_ignored(new);
+        let is_carried_over = self.shared.still_ignored(old) == keys
+            && keys.iter().all(|key| old.get(key) == new.get(key));
+        if is_carried_over { keys } else { BTreeSet::new() }
     }
 
     /// Builds the record for the config topic, in which secrets are encrypted.
@@ -160,12 +149,23 @@ impl Worker {
         // Another class could show what this one treats as a secret.
         let class = |it: &Properties| it.get("connector.class").cloned();
         let old = old.filter(|it| class(&it.properties) == class(properties)).unwrap_or_default();
-        let secrets = self.shared.decrypt(&old).unwrap_or_default().properties;
-        secret::unmask(properties, &self.shared.masked(&old.properties), &secrets)?;
+        let stored = self.shared.decrypt(&old).unwrap_or_default().properties;
+        secret::unmask(properties, &self.shared.masked(&old.properties), &stored)?;
         let properties = properties.clone();
         let validate = async move |shared: Arc<Shared>, stop| {
-            let (plugin, task) =
-                shared.prepare(&properties, creator.as_ref(), Monitor::default(), stop)?;
+            let plugin = shared.plugin(&properties).map_err(|problem| vec![problem])?;
+            let prepared = shared.prepare(&properties, creator.as_ref(), Monitor::default(), stop);
+            // A misspelt key may be why another is missing, so both are reported.
+            let unchecked = Config::new(&[], &properties);
+            let config = prepared.as_ref().map_or(&unchecked, |(_, task)| &task.config);
+            let mut refused = misspelt::find(&plugin, config, &properties, &stored);
+            let task = match prepared {
+                Ok((_, task)) if refused.is_empty() => task,
+                other => {
+                    refused.extend(other.err().into_iter().flatten());
+                    return Err(refused);
+                }
+            };
             let mut problems = (plugin.validate)(&task.config).await;
             problems.iter_mut().for_each(|it| it.message = task.config.scrub(&it.message));
             if !problems.is_empty() {

@@ -337,6 +337,13 @@ impl Sink for PostgresSink {
         "io.aiven.connect.jdbc.JdbcSinkConnector",
     ];
     const SETTINGS: &'static [Setting] = settings::SETTINGS;
+    const OTHER_KEYS: &'static [&'static str] = &[
+        review::TABLES,
+        "connection.sslmode",
+        "connection.sslrootcert",
+        "connection.sslcert",
+        "connection.sslkey",
+    ];
 
     fn uses_setting(_: &Config, key: &str) -> bool {
         Setting::is_among(Self::SETTINGS, key)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ottla_broker::broker::HttpTls;
 use ottla_client::{Client, ClientConfig, Security};
 use ottla_config::{Settings, read_properties};
-use ottla_connect::{Creator, Properties, Submission, Worker};
+use ottla_connect::{Creator, Properties, Submission, Worker, WorkerBuilder};
 use ottla_http::{Api, Node, Options, Server, handshakes};
 use ottla_tools::kit::{Action, Kind, ParsedArgs, Spec, Stop, Tool};
 use ottla_wire::base::Principal;
@@ -80,6 +80,9 @@ fn run(given: &ParsedArgs, is_standalone: bool) -> Result<(), Stop> {
         resolved: ottla_client::Properties::file(path)?,
         is_standalone,
     };
+    // Before the first connection, whose address or protection a misspelt key may have lost.
+    file.http_options()?;
+    WorkerBuilder::check_keys(&file.properties).map_err(|problem| failed(path, problem))?;
     let port_file = given.value("port-file")?.map(PathBuf::from);
     if given.has("daemon") {
         let command = if is_standalone { "connect-standalone" } else { "connect-distributed" };
