@@ -149,6 +149,28 @@ fn a_target_from_a_dump_is_filled_with_a_warning_of_its_foreign_key() {
 
 #[test]
 #[ignore = "gate"]
+fn what_the_target_would_lose_is_an_obstacle() {
+    let target =
+        "CREATE TABLE orders (id int PRIMARY KEY, own text); INSERT INTO orders VALUES (7);
+        CREATE TRIGGER idle BEFORE UPDATE ON orders
+        FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()";
+    let pair = Pair::start("CREATE TABLE orders (id int PRIMARY KEY)", target);
+    let names = ["[rows:public.orders]", "[columns:public.orders]", "[triggers:public.orders]"];
+    for option in ["--dry-run", "--no-wait"] {
+        assert_says(&pair.copy(option), &names);
+    }
+    assert_says(&pair.copy("--no-wait --ignore rows,columns"), &names[2..]);
+    assert_says(&pair.0.printed_by("list"), &["There are no connectors"]);
+    let created = pair.copy("--no-wait --ignore rows:public.orders,columns,triggers");
+    assert_says(&created, &["Created connector shop-copy"]);
+    pair.assert_follows("INSERT INTO orders VALUES (1)", "SELECT id FROM orders WHERE id = 1");
+    // The sink's own rows are no obstacle when the command is repeated.
+    let repeated = pair.copy("--dry-run --ignore columns,triggers");
+    assert!(!repeated.contains("[rows"), "{repeated}");
+}
+
+#[test]
+#[ignore = "gate"]
 fn a_compacted_topic_gets_no_definitions() {
     let rig = Rig::start();
     rig.db.sql(&format!("{SCHEMA} INSERT INTO orders VALUES (1)"));

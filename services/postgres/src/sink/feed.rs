@@ -21,6 +21,7 @@ use crate::cutoff::{Cutoff, Stamp};
 
 const LOAD: &str =
     "SELECT owner FROM {offsets} WHERE (connector, topic, partition) = ($1, $2, -1) FOR SHARE";
+const EXISTS: &str = "SELECT FROM {offsets} WHERE (connector, topic, partition) = ($1, $2, -1)";
 const CREATE: &str = "INSERT INTO {offsets} (connector, topic, partition, owner) \
      VALUES ($1, $2, -1, $3) \
      ON CONFLICT DO NOTHING";
@@ -89,6 +90,21 @@ pub(super) async fn warnings(db: &mut Connection, store: &OffsetStore) -> Result
     Ok((!lines.is_empty()).then(|| lines.join("\n")))
 }
 
+fn name_of(table: &Table, topic: &str) -> String {
+    format!("{} <- {topic}", table.quoted)
+}
+
+/// Whether the connector has written `topic` to `table` before.
+pub(super) async fn exists(
+    db: &mut Connection,
+    store: &OffsetStore,
+    table: &Table,
+    topic: &str,
+) -> Result<bool> {
+    Ok(store.table.oid != 0
+        && !store.query(db, EXISTS, &[&name_of(table, topic)]).await?.is_empty())
+}
+
 /// Different addresses can lead to one database, whose own table the sink must never empty.
 async fn refuse_loop(db: &mut Connection, table: &Table, change: &Change<'_>) -> Result<()> {
     let prefix = change.prefix();
@@ -111,7 +127,7 @@ impl Feed {
         change: &Change<'_>,
     ) -> Result<Self> {
         let topic = change.record.topic.clone();
-        let name = format!("{} <- {topic}", context.writer.table.quoted);
+        let name = name_of(&context.writer.table, &topic);
         finish_part(context.db).await?;
         let mut rows = context.store.query(context.db, LOAD, &[&name]).await?;
         let is_new = rows.is_empty();

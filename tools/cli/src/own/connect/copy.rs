@@ -10,6 +10,9 @@ use super::{New, Outcome};
 
 const VALIDATE_SINK: &str = "/connector-plugins/JdbcSinkConnector/config/validate";
 
+/// The kinds of obstacle that the sink reports.
+const OBSTACLES: [&str; 3] = ["rows", "columns", "triggers"];
+
 /// What a source needs so that its events describe their tables, and a gap is repaired.
 const SOURCE_SETTINGS: [(&str, &str); 10] = [
     ("key.converter.schemas.enable", "true"),
@@ -57,11 +60,25 @@ fn sink_settings(source: &Properties, url: &str) -> Result<Properties, String> {
     Ok(settings)
 }
 
-/// Has the sink compare the source's tables with those that its database already has.
-async fn compare_definitions(rest: &Rest, source: &Properties, mut sink: Properties) {
+/// Checks the name of an obstacle, as `--ignore` takes it.
+pub(super) fn obstacle_name(text: &str) -> Result<String, String> {
+    match OBSTACLES.contains(&text.split_once(':').map_or(text, |(kind, _)| kind)) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("write KIND or KIND:SCHEMA.TABLE, with {}", OBSTACLES.join(" or "))),
+    }
+}
+
+/// Has the sink compare the source's tables with those that its database already has, and fails
+/// for the obstacles that are not `ignored`.
+async fn compare_definitions(
+    rest: &Rest,
+    source: &Properties,
+    mut sink: Properties,
+    ignored: &[String],
+) -> Result<(), String> {
     let tables = &review_source(rest, source).await["tables"];
     if items(tables).is_empty() {
-        return;
+        return Ok(());
     }
     // A name must not pass for a placeholder.
     sink.insert("ottla.review.tables".to_owned(), tables.to_string().replace('$', "\\u0024"));
@@ -70,10 +87,30 @@ async fn compare_definitions(rest: &Rest, source: &Properties, mut sink: Propert
         Err(reason) => json!({"warnings": [format!("the tables were not compared: {reason}")]}),
     };
     eprint!("{}", printable(&warnings(&review)));
+    let mut refusal = String::new();
+    for obstacle in items(&review["obstacles"]) {
+        let [name, reason] = ["name", "reason"].map(|it| obstacle[it].as_str().unwrap_or_default());
+        if !ignored.iter().any(|it| it == name || name.split(':').next() == Some(it)) {
+            refusal += &format!("  [{name}] {reason}\n");
+        }
+    }
+    match refusal.is_empty() {
+        true => Ok(()),
+        false => Err(format!(
+            "nothing was created, because of what the copy's database holds:\n{refusal}\
+             To copy despite an obstacle, give its [name] or its kind to --ignore."
+        )),
+    }
 }
 
 /// Creates the source, and a sink that writes to `url`.
-pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: &New) -> Outcome {
+pub(super) async fn create(
+    rest: &Rest,
+    mut source: Properties,
+    url: &str,
+    ignored: &[String],
+    new: &New,
+) -> Outcome {
     source.extend(SOURCE_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     source.extend(new.set.iter().cloned());
     ottla_postgres::request_definitions(&mut source);
@@ -85,7 +122,7 @@ pub(super) async fn create(rest: &Rest, mut source: Properties, url: &str, new: 
     {
         return Err(format!("--copy-to: {errors}"));
     }
-    compare_definitions(rest, &source, sink.clone()).await;
+    compare_definitions(rest, &source, sink.clone(), ignored).await?;
     let name = source.get("name").cloned().unwrap_or_default();
     let options = New { name: None, set: Vec::new(), no_wait: true, ..new.clone() };
     let submission = |properties| Submission { properties, ..Submission::default() };

@@ -43,7 +43,7 @@ enum Action {
     },
     /// Capture every change of a PostgreSQL database
     Postgres {
-        /// postgres://USER:PASSWORD@HOST:PORT/DATABASE; PGPASSWORD may hold the password
+        /// postgres://USER@HOST:PORT/DATABASE. Put the password in PGPASSWORD: ps shows a URL
         #[arg(value_name = "URL")]
         database: String,
         /// Only these tables, as TABLE or SCHEMA.TABLE
@@ -52,6 +52,10 @@ enum Action {
         /// Also keep a copy of the tables in this database, with the sink NAME-copy
         #[arg(long, value_name = "URL")]
         copy_to: Option<String>,
+        /// Copy despite an obstacle, as in rows or rows:public.orders
+        #[arg(long, value_name = "OBSTACLE", value_delimiter = ',', requires = "copy_to")]
+        #[arg(value_parser = copy::obstacle_name)]
+        ignore: Vec<String>,
         #[command(flatten)]
         new: New,
     },
@@ -168,8 +172,9 @@ async fn act(rest: &Rest, action: &Action) -> Outcome {
             };
             create(rest, file.as_deref().map(read).transpose()?.unwrap_or_default(), new).await
         }
-        Action::Postgres { database, table, copy_to: Some(url), new } => {
-            copy::create(rest, postgres(database, table, new.name.as_deref())?, url, new).await
+        Action::Postgres { database, table, copy_to: Some(url), ignore, new } => {
+            let source = postgres(database, table, new.name.as_deref())?;
+            copy::create(rest, source, url, ignore, new).await
         }
         Action::Verify(arguments) => copy::verify(rest, arguments).await,
         Action::Postgres { database, table, new, .. } => {
