@@ -4,11 +4,11 @@ use std::process::Command;
 
 use ottla::connect::{Config, Offsets, Result, Setting, Sink, SinkRecord, Worker, plugins};
 use ottla_client::Client;
-use ottla_integration::{OttlaProcess, binary, wait_for};
+use ottla_integration::{OttlaProcess, binary, tools, wait_for};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::rig::{Rest, WAIT, content, expect, file_sink, options, produce, quick};
+use super::rig::{Rest, WAIT, content, expect, file_sink, options, produce, quick, with};
 
 #[track_caller]
 fn ottla(line: &str) {
@@ -16,39 +16,112 @@ fn ottla(line: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
+/// A paused sink of the topic `t`, which has written its only record, `a`.
+struct PausedSink {
+    broker: OttlaProcess,
+    rest: Rest,
+    directory: tempfile::TempDir,
+}
+
+impl PausedSink {
+    fn start(more: Value) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let broker = options(directory.path()).start();
+        let sink = Self { rest: Rest(broker.http().url()), broker, directory };
+        // The transaction's marker takes the offset 1.
+        let mut kcat = tools::kcat();
+        kcat.args(["-P", "-t", "t", "-Xtransactional.id=t", "-b", &sink.broker.bootstrap()]);
+        let input = sink.directory.path().join("in");
+        std::fs::write(&input, "a").unwrap();
+        assert!(kcat.arg(input).status().unwrap().success());
+        sink.rest.create("out", &with(file_sink(&sink.directory.path().join("out"), "t"), more));
+        sink.expect("a\n");
+        wait_for("the marker", WAIT, || (sink.offset() == 2).then_some(()));
+        sink.rest.call("PUT", "/connectors/out/pause", &Value::Null);
+        sink.rest.wait_for("out", "PAUSED");
+        sink
+    }
+
+    fn offset(&self) -> Value {
+        let (_, found) = self.rest.call("GET", "/connectors/out/offsets", &Value::Null);
+        found["offsets"][0]["offset"]["kafka_offset"].clone()
+    }
+
+    /// Writes `lines`, deletes what precedes `start`, and lets the sink run.
+    fn resume_after(&self, lines: &str, start: i64) {
+        let bootstrap = self.broker.bootstrap();
+        produce(&bootstrap, "t", lines);
+        ottla(&format!("trim t --offset {start} --yes -b {bootstrap}"));
+        self.rest.call("PUT", "/connectors/out/resume", &Value::Null);
+    }
+
+    #[track_caller]
+    fn expect(&self, written: &str) {
+        expect(written, || content(&self.directory.path().join("out")));
+    }
+
+    /// Waits until the task's `field` has `words`, and returns its text.
+    #[track_caller]
+    fn says(&self, field: &str, words: &str) -> String {
+        let text = || self.rest.task("out")[field].as_str().map(str::to_owned);
+        wait_for(words, WAIT, || text().filter(|it| it.contains(words)))
+    }
+
+    /// Does what the command at the end of `text` does.
+    fn acknowledge(&self, text: &str) {
+        let time = text.trim_end_matches('`').rsplit('=').next();
+        let change = json!({"ottla.warnings.acknowledged": time});
+        assert_eq!(self.rest.call("PATCH", "/connectors/out/config", &change).0, 200);
+    }
+}
+
 #[test]
 #[ignore = "gate"]
-fn a_gap_is_reported_until_it_is_acknowledged() {
-    let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("out");
-    let broker = options(directory.path()).start();
-    let bootstrap = broker.bootstrap();
-    let rest = Rest(broker.http().url());
-    produce(&bootstrap, "t", "a\n");
-    rest.create("out", &file_sink(&file, "t"));
-    expect("a\n", || content(&file));
-    rest.call("PUT", "/connectors/out/pause", &Value::Null);
-    rest.wait_for("out", "PAUSED");
-    produce(&bootstrap, "t", "b\nc\nd\n");
-    ottla(&format!("trim t --offset 3 --yes -b {bootstrap}"));
-    rest.call("PUT", "/connectors/out/resume", &Value::Null);
-    expect("a\nd\n", || content(&file));
-
-    rest.call("POST", "/connectors/out/restart", &Value::Null);
-    let warning = || rest.task("out")["warning"].as_str().map(str::to_owned);
-    let text = wait_for("the warning", WAIT, warning);
-    assert!(text.contains("t-0 from 1 to 2"), "{text}");
+fn a_sink_stays_at_a_gap_until_all_of_it_is_acknowledged() {
+    let sink = PausedSink::start(json!({}));
+    sink.resume_after("b\nc\nd\n", 4);
+    let first = sink.says("trace", "t-0 from 1 to 3");
+    sink.rest.call("POST", "/connectors/out/restart", &Value::Null);
+    assert_eq!(sink.rest.wait_for("out", "FAILED")["trace"], first);
     wait_for("doctor's finding", WAIT, || {
-        let output = Command::new(binary::ottla()).args(["doctor", "-b", &bootstrap]).output();
+        let mut doctor = Command::new(binary::ottla());
+        let output = doctor.args(["doctor", "-b", &sink.broker.bootstrap()]).output();
         String::from_utf8_lossy(&output.unwrap().stdout).contains("may lack").then_some(())
     });
-    let time = text.trim_end_matches('`').rsplit('=').next();
-    rest.call("PATCH", "/connectors/out/config", &json!({"ottla.warnings.acknowledged": time}));
+
+    sink.resume_after("e\n", 5);
+    sink.acknowledge(&first);
+    let second = sink.says("trace", "t-0 from 1 to 4");
+    assert_eq!(sink.offset(), 2);
+    sink.acknowledge(&second);
+    sink.expect("a\ne\n");
+    assert_eq!(sink.rest.wait_for("out", "RUNNING")["warning"], Value::Null);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_sink_with_a_reset_policy_passes_a_gap_and_warns_until_it_is_acknowledged() {
+    let sink = PausedSink::start(json!({"consumer.override.auto.offset.reset": "earliest"}));
+    sink.resume_after("b\nc\nd\n", 4);
+    sink.expect("a\nd\n");
+    sink.rest.call("POST", "/connectors/out/restart", &Value::Null);
+    sink.acknowledge(&sink.says("warning", "t-0 from 1 to 3"));
     wait_for("a record of the new task", WAIT, || {
-        produce(&bootstrap, "t", "e\n");
-        (rest.task("out")["records"] != 0).then_some(())
+        produce(&sink.broker.bootstrap(), "t", "e\n");
+        (sink.rest.task("out")["records"] != 0).then_some(())
     });
-    assert_eq!(warning(), None);
+    assert_eq!(sink.rest.task("out")["warning"], Value::Null);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_deleted_marker_is_no_gap_and_a_new_sink_has_none() {
+    let sink = PausedSink::start(json!({}));
+    sink.resume_after("b\n", 2);
+    sink.expect("a\nb\n");
+    let file = sink.directory.path().join("new");
+    sink.rest.create("new", &file_sink(&file, "t"));
+    expect("b\n", || content(&file));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! A backup and a mirror copy the metadata with the offset. So a task learns from it in which
 //! history of the log its predecessor ran, and a warning lasts through restarts and rebalances.
 
+use std::ops::Range;
+
 use ottla_client::consumer::OffsetAndMetadata;
 use ottla_client::{LeaderEpoch, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -110,6 +112,16 @@ impl Checkpoint {
             leader_epoch: LeaderEpoch(if self.committed == self.offset { self.epoch } else { -1 }),
             metadata: format!("{PREFIX}{}", serde_json::to_string(self).unwrap_or_default()),
         }
+    }
+
+    /// When a gap was found that includes all of `offsets`, if one was.
+    pub(super) fn gap_time(&self, offsets: Range<i64>) -> Option<i64> {
+        self.warnings.iter().find_map(|it| match it.mismatch {
+            Mismatch::Gap(from, to) if from <= offsets.start && offsets.end <= to => {
+                Some(it.time_ms)
+            }
+            _ => None,
+        })
     }
 
     pub(super) fn warn(&mut self, mismatch: Mismatch, time_ms: i64) {

@@ -19,12 +19,16 @@ use crate::{Error, Result};
 
 /// The most warnings that a status spells out.
 const MAX_WARNINGS: usize = 5;
+/// Unless this is set, a sink passes no deleted records by itself.
+const OFFSET_RESET: &str = "consumer.override.auto.offset.reset";
 
 #[derive(Default)]
 pub(super) struct Positions {
     checkpoints: BTreeMap<TopicPartition, Checkpoint>,
     /// Whether a partition is paused, because it has no leader or its mirror is behind the sink.
     pub(super) is_incomplete: bool,
+    /// Whether a partition stays at a gap, because nobody has acknowledged that.
+    is_at_gap: bool,
 }
 
 impl Positions {
@@ -69,6 +73,8 @@ impl Positions {
                 Some(mut checkpoint) => {
                     checkpoint.topic_id = topic_id;
                     checkpoint.cluster_id.clone_from(&delivery.ids.cluster_id);
+                    self.is_at_gap |=
+                        logs.get(partition).is_some_and(|it| checkpoint.offset < it.start);
                     rewind_target(delivery, partition, &mut checkpoint).await?;
                     self.checkpoints.insert(partition.clone(), checkpoint);
                 }
@@ -89,9 +95,8 @@ impl Positions {
         })
     }
 
-    /// Notes a delivery, and returns what to commit. `drained` is the consumer if all records that
-    /// it has returned are delivered.
-    pub(super) fn advance(&mut self, delivered: Delivered, drained: Option<&Consumer>) -> Commits {
+    /// Notes a delivery, and returns what to commit.
+    pub(super) fn advance(&mut self, delivered: Delivered) -> Commits {
         let mut commits = Commits::new();
         for (partition, stored) in delivered {
             let Some(checkpoint) = self.checkpoints.get_mut(&partition) else { continue };
@@ -99,19 +104,29 @@ impl Positions {
             checkpoint.committed = stored.offset;
             checkpoint.epoch = checkpoint.epoch.max(stored.epoch.unwrap_or(-1));
             checkpoint.stored = Some(stored);
-            if let Some(consumer) = drained {
-                pass_markers(consumer, &partition, checkpoint);
-            }
             commits.insert(partition, checkpoint.to_commit());
         }
         commits
     }
 
-    /// What to commit when all records that `consumer` has returned are delivered.
-    pub(super) fn refresh(&mut self, consumer: &Consumer) -> Commits {
+    /// Moves past the transaction markers that `consumer` has read, which would otherwise show as
+    /// lag, and as a gap once they have expired. All records that it has returned must be
+    /// delivered. Returns what to commit.
+    pub(super) fn pass_markers(&mut self, consumer: &Consumer) -> Commits {
+        let mut commits = Commits::new();
         for (partition, checkpoint) in &mut self.checkpoints {
-            pass_markers(consumer, partition, checkpoint);
+            if let Some(Ok(position)) = consumer.position(partition).now_or_never()
+                && position.0 > checkpoint.committed
+            {
+                checkpoint.committed = position.0;
+                commits.insert(partition.clone(), checkpoint.to_commit());
+            }
         }
+        commits
+    }
+
+    /// What an idle task commits again from time to time.
+    pub(super) fn refresh(&self, consumer: &Consumer) -> Commits {
         let owned = consumer.assignment();
         let mut commits = self.commits();
         commits.retain(|partition, _| owned.contains(partition));
@@ -131,29 +146,26 @@ impl Positions {
     }
 
     /// The warnings of all partitions, and how to end them.
-    pub(super) fn warning(&self, connector: &str) -> Option<String> {
+    ///
+    /// # Errors
+    /// The same text, if the task must not go on before they are acknowledged.
+    pub(super) fn check(&self, connector: &str) -> Result<Option<String>> {
         let all = self.checkpoints.iter().flat_map(|(partition, checkpoint)| {
             checkpoint.warnings.iter().map(move |warning| (partition, warning))
         });
-        let latest = all.clone().map(|(_, warning)| warning.time_ms).max()?;
+        let Some(latest) = all.clone().map(|(_, it)| it.time_ms).max() else { return Ok(None) };
         let shown = all.clone().take(MAX_WARNINGS);
         let mut parts =
             Vec::from_iter(shown.map(|(partition, it)| it.mismatch.describe(partition)));
         if let more @ 1.. = all.count() - parts.len() {
             parts.push(format!("the worker's log has {more} more"));
         }
-        Some(format!(
-            "{}. Check the target, then end this warning with `ottla connect set {connector} \
-             {ACKNOWLEDGED}={latest}`",
-            parts.join("; ")
-        ))
-    }
-}
-
-/// Transaction markers would otherwise show as lag, and as a gap once they have expired.
-fn pass_markers(consumer: &Consumer, partition: &TopicPartition, checkpoint: &mut Checkpoint) {
-    if let Some(Ok(position)) = consumer.position(partition).now_or_never() {
-        checkpoint.committed = checkpoint.committed.max(position.0);
+        let found = parts.join("; ");
+        let command = format!("`ottla connect set {connector} {ACKNOWLEDGED}={latest}`");
+        if self.is_at_gap {
+            return Err(Error::fatal(format!("{found}. To go on without them, run {command}")));
+        }
+        Ok(Some(format!("{found}. Check the target, then end this warning with {command}")))
     }
 }
 
@@ -246,7 +258,8 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    /// Returns `None` if the partition must wait.
+    /// Returns `None` if the partition must wait, and a checkpoint before the log's start if it
+    /// must stay at a gap.
     async fn find(&self, evidence: Evidence) -> Result<Option<Checkpoint>> {
         let Self { task, partition, log, .. } = *self;
         let mut mismatches = Vec::new();
@@ -274,10 +287,19 @@ impl Start<'_> {
                 )));
             }
         };
-        if offset < log.start {
+        let acknowledged = task.config.int(ACKNOWLEDGED);
+        if offset < log.start && task.config.get(OFFSET_RESET).is_some() {
             let next = self.reset(&format!("no longer has offset {offset}")).await?;
             mismatches.push(Mismatch::Gap(offset, next));
             offset = next;
+        } else if offset < log.start {
+            let known = evidence.checkpoint.as_ref().and_then(|it| it.gap_time(offset..log.start));
+            match known {
+                Some(time_ms) if time_ms <= acknowledged => offset = log.start,
+                // A restart keeps the time, and so the command that the status has given.
+                Some(_) => {}
+                None => mismatches.push(Mismatch::Gap(offset, log.start)),
+            }
         }
         if evidence.may_repeat(log, offset) || evidence.may_skip(log, offset) {
             mismatches.push(Mismatch::Unverified(offset));
@@ -290,12 +312,11 @@ impl Start<'_> {
         checkpoint.epoch = log.epoch;
         checkpoint.stored = evidence.stored;
         checkpoint.is_settled = log.is_mirrored;
-        let acknowledged = task.config.int(ACKNOWLEDGED);
         checkpoint.warnings.retain(|it| it.time_ms > acknowledged);
         // No acknowledgement covers a later mismatch, whatever the clocks say.
         let time_ms = ottla_runtime::now().wall_ms.max(acknowledged.saturating_add(1));
         for mismatch in mismatches {
-            tracing::warn!(resumes_at = offset, "{}", mismatch.describe(partition));
+            tracing::warn!(offset, "{}", mismatch.describe(partition));
             checkpoint.warn(mismatch, time_ms);
         }
         Ok(Some(checkpoint))
@@ -316,8 +337,7 @@ impl Start<'_> {
             }
             ResetPolicy::None => {
                 return Err(Error::fatal(format!(
-                    "{partition} {reason}: set the sink's offsets, or set \
-                     consumer.override.auto.offset.reset=earliest"
+                    "{partition} {reason}: set the sink's offsets, or set {OFFSET_RESET}=earliest"
                 )));
             }
         }

@@ -85,7 +85,11 @@ impl Session {
         loop {
             let polled = tokio::select! {
                 biased;
-                () = task.stop.requested() => return Ok(()),
+                () = task.stop.requested() => {
+                    // The last commit has them.
+                    self.positions.pass_markers(consumer);
+                    return Ok(());
+                }
                 polled = consumer.poll(IDLE_INTERVAL) => polled,
             };
             let records = match polled {
@@ -111,7 +115,7 @@ impl Session {
                     sleep(REOPEN_BACKOFF).await;
                     continue;
                 }
-                delivery.warning = self.positions.warning(task.config.name());
+                delivery.warning = self.positions.check(task.config.name())?;
                 delivery.show_warnings();
                 idle_polls = 0;
                 opened_at = Instant::now();
@@ -122,17 +126,21 @@ impl Session {
                 if idle_polls > 1 && consumer.group_metadata().is_some() {
                     task.monitor.enter(State::Running);
                 }
+                let mut commits = self.positions.pass_markers(consumer);
                 if idle_polls % 30 == 2 {
-                    commit(task, consumer, self.positions.refresh(consumer)).await?;
+                    commits = self.positions.refresh(consumer);
                 }
+                commit(task, consumer, commits).await?;
                 continue;
             }
             idle_polls = 1;
             let mut done = Delivered::new();
             let result = delivery.deliver(&records, &mut self.retries, &mut done).await;
             let result = result.map(|count| consumer.rewind(&records[count..]));
-            let is_drained = result.is_ok() && !reassigned.load(Ordering::SeqCst);
-            let commits = self.positions.advance(done, is_drained.then_some(consumer));
+            let mut commits = self.positions.advance(done);
+            if result.is_ok() && !reassigned.load(Ordering::SeqCst) {
+                commits.extend(self.positions.pass_markers(consumer));
+            }
             // A failure of this commit only means that records may be read again.
             commit(task, consumer, commits).await?;
             self.is_resumable = result.is_err();
