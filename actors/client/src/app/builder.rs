@@ -15,6 +15,8 @@ pub(super) struct Settings {
     pub(super) producer: ProducerConfig,
     /// Has a group, whose id each consumer replaces.
     pub(super) consumer: ConsumerConfig,
+    /// Whether the program has set an `auto.offset.reset` that passes over deleted records.
+    pub(super) skips_deleted_records: bool,
     pub(super) protocol: GroupProtocol,
     pub(super) transaction_timeout: Duration,
 }
@@ -40,6 +42,7 @@ impl Settings {
         Self {
             producer,
             consumer,
+            skips_deleted_records: false,
             protocol: GroupProtocol::Classic,
             transaction_timeout: Duration::from_secs(10),
         }
@@ -49,6 +52,9 @@ impl Settings {
     pub(super) fn apply(&mut self, properties: &Properties) -> Result<(), PropertyError> {
         properties.producer_only(&mut self.producer)?;
         properties.consumer(&mut self.consumer)?;
+        if properties.get("auto.offset.reset").is_some() {
+            self.skips_deleted_records = self.consumer.fetching.reset != ResetPolicy::None;
+        }
         self.protocol = properties.group_protocol_or(self.protocol.clone())?;
         if let Some(ms) = properties.number("transaction.timeout.ms")? {
             self.transaction_timeout = Duration::from_millis(ms);

@@ -307,6 +307,13 @@ impl Client {
         self.0.settings.transaction_timeout
     }
 
+    /// Whether the program has set an `auto.offset.reset` that passes over deleted records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skips_deleted_records(&self) -> bool {
+        self.0.settings.skips_deleted_records
+    }
+
     pub(super) fn check_open(&self) -> Result<(), Error> {
         if *self.0.is_closed.borrow() { Err(Error::Closed) } else { Ok(()) }
     }

@@ -1,5 +1,6 @@
 //! The error of the application API.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -50,6 +51,14 @@ pub enum Error {
         /// A [`CodecError`], the handler's error, or [`Error::Panic`].
         cause: Arc<dyn std::error::Error + Send + Sync>,
     },
+    /// Retention or a deletion has removed records that a group had not processed.
+    #[non_exhaustive]
+    RecordsDeleted {
+        /// The group, or the id of the stream application.
+        group: String,
+        /// The offsets from the group's position up to the first that each partition still has.
+        gaps: Vec<(TopicPartition, Range<Offset>)>,
+    },
     /// A request failed.
     Request(ClientError),
     /// Fetching, committing or joining the group failed.
@@ -92,6 +101,7 @@ impl Error {
             | Self::UnknownTopic(_)
             | Self::Encode(_)
             | Self::Record { .. }
+            | Self::RecordsDeleted { .. }
             | Self::Consume(ConsumerError::Group(ResponseError::GroupIdNotFound))
             | Self::Closed => false,
             Self::Panic(_) | Self::TableBehind { .. } | Self::Thread(_) => true,
@@ -168,6 +178,7 @@ impl fmt::Display for Error {
             Self::Record { partition: TopicPartition { topic, partition }, offset, cause } => {
                 write!(f, "topic {topic}, partition {partition}, offset {offset}: {cause}")
             }
+            Self::RecordsDeleted { group, gaps } => describe_gaps(f, group, gaps),
             Self::Request(error) => error.fmt(f),
             Self::Consume(error) => error.fmt(f),
             Self::Transaction(error) => error.fmt(f),
@@ -181,6 +192,25 @@ impl fmt::Display for Error {
             Self::Closed => f.write_str("the client is closed, or the consumer has stopped"),
         }
     }
+}
+
+fn describe_gaps(
+    f: &mut fmt::Formatter<'_>,
+    group: &str,
+    gaps: &[(TopicPartition, Range<Offset>)],
+) -> fmt::Result {
+    let ranges = gaps.iter().map(|(at, it)| format!("{} to {} of {at}", it.start, it.end.plus(-1)));
+    write!(
+        f,
+        "the offsets {} were deleted before {group} processed them; to continue without them, stop \
+         all its instances and run: ottla consumer-groups --reset-offsets --group {group}",
+        Vec::from_iter(ranges).join(", ")
+    )?;
+    for of_topic in gaps.chunk_by(|a, b| a.0.topic == b.0.topic) {
+        let indexes = Vec::from_iter(of_topic.iter().map(|it| it.0.partition.to_string()));
+        write!(f, " --topic {}:{}", of_topic[0].0.topic, indexes.join(","))?;
+    }
+    f.write_str(" --to-earliest --execute")
 }
 
 impl std::error::Error for Error {}

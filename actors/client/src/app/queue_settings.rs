@@ -4,22 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::{
-    DescribeConfigsRequest, MetadataRequest, ShareGroupDescribeRequest,
-};
+use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
 use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use tokio::time::{sleep, timeout};
 
 use crate::admin::{ConfigChange, ConfigSource, NewTopic, Refusal, ResourceKind};
 use crate::consumer::outputs::text;
-use crate::{
-    BrokerId, Client, ClientError, Error, FetcherConfig, IsolationLevel, ResetPolicy, Route,
-};
+use crate::{BrokerId, Client, ClientError, Error, Route};
 
 /// How long a change waits for a broker that does not show it. One that is down never does.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The topic setting that makes retention wait for unfinished jobs and for dead letters.
+const QUEUE: &str = "ottla.queue";
+
+/// The group setting for how often a record is delivered.
+pub(super) const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 
 type Values = BTreeMap<String, String>;
 
@@ -52,7 +53,7 @@ impl QueueSettings {
 
     /// Sets how often a record is delivered before the group gives up on it.
     pub fn delivery_limit(self, deliveries: u16) -> Self {
-        self.set("share.delivery.count.limit", deliveries)
+        self.set(DELIVERY_LIMIT, deliveries)
     }
 
     /// Sets the delay before a record is delivered again, which doubles from `initial` up to `max`.
@@ -67,7 +68,8 @@ impl QueueSettings {
     }
 
     /// Makes the broker copy a record that is rejected or reaches the delivery limit to `topic`,
-    /// which is created unless it exists. By default its name must start with `dlq.`.
+    /// which is created unless it exists. By default its name must start with `dlq.`. Without this,
+    /// a queue worker sets up `dlq.GROUP`; with an empty name, the group drops such records.
     pub fn dead_letters(self, topic: &str) -> Self {
         self.set(DEAD_LETTER_TOPIC, topic).set("errors.deadletterqueue.copy.record.enable", true)
     }
@@ -108,52 +110,47 @@ impl Client {
         }
     }
 
-    /// Makes a new share group read what a consumer with `fetching` would, unless its settings say
-    /// otherwise. The brokers' defaults would skip all records that are already waiting.
-    pub(super) async fn prepare_queue(
-        &self,
-        group: &str,
-        fetching: &FetcherConfig,
-    ) -> Result<(), Error> {
-        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![text(group).into()]);
-        let (admin, route) = (self.admin().await?, Route::Coordinator(group.to_owned()));
-        let described = admin.request_with(
-            route,
-            1,
-            move |_| request.clone(),
-            |response| response.groups.first().map_or(0, |it| it.error_code),
-        );
-        let code = described.await?.groups.first().map_or(0, |it| it.error_code);
-        if code != ResponseError::GroupIdNotFound.code() {
-            return Ok(ClientError::check(code)?);
+    /// Creates a topic for jobs or dead letters unless it exists. Retention waits for its records,
+    /// unless the broker refuses that setting.
+    #[doc(hidden)]
+    pub async fn ensure_queue_topic(&self, new: NewTopic) -> Result<(), Error> {
+        let mut marked = new.clone();
+        marked.configs.insert(QUEUE.to_owned(), true.to_string());
+        match self.ensure_topic(marked).await {
+            Err(Error::Topic { cause, .. }) if !cause.error.is_retriable() => {
+                self.ensure_topic(new).await
+            }
+            result => result,
         }
-        let mut wanted = QueueSettings::new();
-        let start = match fetching.reset {
-            ResetPolicy::Earliest => Some("earliest".to_owned()),
-            ResetPolicy::ByDuration(ms) => Some(format!("by_duration:PT{}S", ms.div_ceil(1000))),
-            ResetPolicy::Latest | ResetPolicy::None => None,
-        };
-        wanted.values.extend(start.map(|it| ("share.auto.offset.reset".to_owned(), it)));
-        if fetching.isolation == IsolationLevel::ReadCommitted {
-            wanted = wanted.set("share.isolation.level", "read_committed");
-        }
-        if !wanted.values.is_empty() {
-            let own = self.own_values(Route::Any, ResourceKind::Group, group).await?;
-            wanted.values.retain(|key, _| !own.contains_key(key));
-        }
-        self.configure_queue(group, wanted).await
     }
 
-    /// Creates a topic unless it exists, and turns on its setting `flag`.
+    /// Makes retention wait for the records of an existing topic, unless the topic has its own
+    /// value of that setting or the broker refuses.
+    pub(super) async fn mark_as_queue(&self, topic: &str) -> Result<(), Error> {
+        match self.own_values(Route::Any, ResourceKind::Topic, topic).await {
+            Ok(own) if !own.contains_key(QUEUE) => {
+                let wanted = Values::from([(QUEUE.to_owned(), true.to_string())]);
+                self.set_values(ResourceKind::Topic, topic, &wanted).await.map(drop)
+            }
+            Err(error) if error.is_retriable() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Creates a topic for jobs or dead letters unless it exists, and turns on its setting `flag`.
     pub(super) async fn ensure_topic_with(&self, new: NewTopic, flag: &str) -> Result<(), Error> {
         self.try_ensure_topic_with(new, flag).await?.map_err(as_config_error)
     }
 
-    async fn try_ensure_topic_with(&self, mut new: NewTopic, flag: &str) -> Altered {
+    pub(super) async fn try_ensure_topic_with(&self, mut new: NewTopic, flag: &str) -> Altered {
         new.configs.insert(flag.to_owned(), true.to_string());
         let (name, wanted) = (new.name.clone(), new.configs.clone());
-        self.ensure_topic(new).await?;
-        self.set_values(ResourceKind::Topic, &name, &wanted).await
+        self.ensure_queue_topic(new).await?;
+        let altered = self.set_values(ResourceKind::Topic, &name, &wanted).await?;
+        if altered.is_ok() {
+            self.mark_as_queue(&name).await?;
+        }
+        Ok(altered)
     }
 
     /// Sets values and waits until the brokers have them. It looks first, which needs fewer rights.

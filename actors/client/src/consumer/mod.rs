@@ -7,6 +7,7 @@ mod close;
 mod commit;
 mod config;
 mod error;
+mod gaps;
 mod group;
 mod grouped;
 mod handle;

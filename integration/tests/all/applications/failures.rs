@@ -54,6 +54,35 @@ pub(super) async fn each_error_policy_accounts_for_a_bad_record(client: Client) 
     Ok(())
 }
 
+pub(super) async fn a_consumer_stops_at_deleted_records(client: Client) -> HandlerResult {
+    let topic = client.topic::<(), i32>("app.gap").create(1).await?;
+    let start = |it: ConsumerBuilder<(), i32>| it.for_each(async |_, _| Ok(()));
+    let handled = async |builder| {
+        let consumer: ConsumerHandle = start(builder).await?;
+        consumer.caught_up().await?;
+        consumer.stop().await.map(|()| consumer.status().handled)
+    };
+    topic.send((), 0).await?;
+    for group in ["app.gap", "app.gap.reset"] {
+        handled(topic.consume(group)).await?;
+    }
+    topic.send_all((1..5).map(|n| ((), n))).await?;
+    let (admin, first) = (client.admin().await?, TopicPartition::new("app.gap", 0));
+    let starts = [(first.clone(), Offset(3))].into();
+    admin.delete_records_of(&starts).await?;
+
+    let error = handled(topic.consume("app.gap").on_error(ErrorPolicy::Skip)).await.unwrap_err();
+    let Error::RecordsDeleted { gaps, .. } = &error else { panic!("{error}") };
+    assert_eq!(gaps, &[(first, Offset(1)..Offset(3))]);
+    assert_eq!(committed(&client, "app.gap").await?, [Offset(1)]);
+    admin.alter_group_offsets("app.gap", &starts).await?;
+    let explicit = topic.consume("app.gap.reset").set("auto.offset.reset", "earliest");
+    for builder in [topic.consume("app.gap"), topic.consume("app.gap.new"), explicit] {
+        assert_eq!(handled(builder).await?, 2);
+    }
+    Ok(())
+}
+
 /// Copies three records, and panics at the fourth.
 struct Copier {
     to: TopicHandle<(), i32>,

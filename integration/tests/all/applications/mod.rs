@@ -57,6 +57,7 @@ pub(crate) async fn suite(client: Client) {
         queues::an_error_policy_still_applies,
         queues::mistakes_are_named,
         failures::each_error_policy_accounts_for_a_bad_record,
+        failures::a_consumer_stops_at_deleted_records,
         failures::an_actor_is_rebuilt_after_a_panic,
         failures::an_actor_that_ends_between_records_skips_none,
         failures::a_stuck_handler_is_reported_and_not_committed,

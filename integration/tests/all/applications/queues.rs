@@ -1,5 +1,6 @@
 //! The cases for share consumers and queue workers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -47,7 +48,7 @@ pub(super) async fn each_acknowledgement_has_its_effect(client: Client) -> Handl
 pub(super) async fn failures_are_released_or_rejected(client: Client) -> HandlerResult {
     let jobs = client.topic::<i32, ()>("app.jobs").create(3).await?;
     let done = client.topic::<i32, u16>("app.done").create(1).await?;
-    jobs.send_all((0..30).map(|n| (n, ()))).await?;
+    jobs.send_all((0..=30).map(|n| (n, ()))).await?;
     client.topic::<String, ()>("app.jobs").send("no number", ()).await?;
     let results = done.clone();
     let worker =
@@ -55,7 +56,7 @@ pub(super) async fn failures_are_released_or_rejected(client: Client) -> Handler
             output.send(&results, job.key, job.delivery_count)?;
             match (job.key, job.delivery_count) {
                 (0, _) => Err(Permanent::error("hopeless")),
-                (1, 1) => Err("later".into()),
+                (1, 1) | (30, _) => Err("later".into()),
                 (2, 1) => panic!("planted"),
                 _ => Ok(()),
             }
@@ -64,7 +65,14 @@ pub(super) async fn failures_are_released_or_rejected(client: Client) -> Handler
     worker.caught_up().await?;
     worker.stop().await?;
     let status = worker.status();
-    assert_eq!((status.handled, status.failed, status.restarts), (29, 2, 1));
+    // On Kafka it is the worker that gives up on the job that never succeeds.
+    assert!(
+        matches!((status.handled, status.failed, status.restarts), (29, 2 | 3, 1)),
+        "{status:?}"
+    );
+    let letters = read_all(&client.topic::<Vec<u8>, ()>("dlq.app.jobs")).await?;
+    let keys = BTreeSet::from_iter(letters.iter().map(|it| it.key.as_slice()));
+    assert_eq!(keys, [&[0, 0, 0, 0], &[0, 0, 0, 30], &b"no number"[..]].into());
     let mut written: Vec<_> = read_all(&done).await?.iter().map(|it| (it.key, it.value)).collect();
     written.sort_unstable();
     assert_eq!(written, Vec::from_iter((1..30).map(|n| (n, if n < 3 { 2 } else { 1 }))));
@@ -130,10 +138,44 @@ pub(super) async fn mistakes_are_named(client: Client) -> HandlerResult {
         let error = start(builder).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
-    let early = topic.send_after((), (), LIMIT).await.unwrap_err().to_string();
+    let plain = client.topic::<(), ()>("app.undelayed").create(1).await?;
+    let early = plain.send_after((), (), LIMIT).await.unwrap_err().to_string();
     assert!(early.contains("would deliver the record at once"), "{early}");
     let refused = client.configure_queue("app.mixed.queue", QueueSettings::new().delivery_limit(0));
     assert!(refused.await.unwrap_err().to_string().contains("share.delivery.count.limit"));
+    Ok(())
+}
+
+async fn is_queue(client: &Client, topic: &str) -> HandlerResult<bool> {
+    let (admin, topics) = (client.admin().await?, [topic.to_owned()]);
+    let found =
+        admin.describe_configs(admin::ResourceKind::Topic, &topics, false).await?.remove(0)?;
+    Ok(found.iter().any(|it| it.name == "ottla.queue" && it.value.as_deref() == Some("true")))
+}
+
+#[actix::test]
+async fn a_worker_writes_the_dead_letters_that_its_broker_refuses_to() -> HandlerResult {
+    let engine = Engine::ephemeral().without_listener();
+    let engine = engine.config("errors.deadletterqueue.topic.name.prefix", "x.").start().await?;
+    let client = engine.client();
+    let jobs = client.topic::<(), i32>("jobs").create(1).await?;
+    jobs.send_all([((), 1), ((), 2)]).await?;
+    client.configure_queue("my workers", QueueSettings::new().delivery_limit(2)).await?;
+    let worker = jobs.consume("my workers").queue().for_each(async |job, _| match job.value {
+        1 => Err(Permanent::error("hopeless")),
+        _ => Err(format!("attempt {}", job.delivery_count).into()),
+    });
+    timeout(LIMIT, worker.await?.caught_up()).await??;
+    let letters = read_all(&client.topic::<(), i32>("dlq.my_workers")).await?;
+    let errors =
+        BTreeSet::from_iter(letters.iter().filter_map(|it| it.header("ottla.error.message")));
+    assert_eq!(errors, [&b"attempt 2"[..], b"hopeless"].into());
+    assert!(is_queue(&client, "jobs").await? && is_queue(&client, "dlq.my_workers").await?);
+
+    let reader = jobs.consume("readers").dead_letters("failed").for_each(async |_, _| Ok(()));
+    reader.await?.stop().await?;
+    assert!(is_queue(&client, "failed").await?);
+    engine.stop().await;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use actix::{Actor, Context, Handler};
 
 use super::actor::ActorHandler;
 use super::handler::Closure;
+use super::queue_setup::OwnDeadLetters;
 use super::{ConsumerHandle, HandlerResult, Output, Record, RecordHandler, worker};
 use crate::app::builder::{Settings, reject_unused};
 use crate::task::Backoff;
@@ -38,6 +39,7 @@ pub(super) struct Options {
     pub(super) backoff: Backoff,
     pub(super) policy: Option<ErrorPolicy>,
     pub(super) is_queue: bool,
+    pub(super) own_dead_letters: Option<OwnDeadLetters>,
     pub(super) concurrency: usize,
     /// Whether all records of a key go to the same handler.
     pub(super) has_key_affinity: bool,
@@ -119,6 +121,7 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
             backoff: Backoff::default(),
             policy: None,
             is_queue: false,
+            own_dead_letters: None,
             concurrency: 1,
             has_key_affinity: true,
             is_exactly_once: false,
@@ -136,9 +139,10 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
     ///
     /// An error or a panic releases the record for another delivery, and a
     /// [`Permanent`](crate::Permanent) error or a record that does not decode rejects it. The
-    /// group's [`QueueSettings`](crate::QueueSettings) say what follows. With
-    /// [`retries`](Self::retries) the worker first retries on its own, and with an
-    /// [error policy](Self::on_error) it treats failures as any other consumer does.
+    /// group's [`QueueSettings`](crate::QueueSettings) say what follows; if they name no
+    /// dead-letter topic, the worker sets up `dlq.GROUP`. With [`retries`](Self::retries) it first
+    /// retries on its own, and with an [error policy](Self::on_error) it treats failures as any
+    /// other consumer does.
     pub fn queue(mut self) -> Self {
         self.options.is_queue = true;
         self
@@ -215,7 +219,9 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
         self
     }
 
-    /// Sets a consumer property by Kafka's name, or a producer property for the output.
+    /// Sets a consumer property by Kafka's name, or a producer property for the output. With
+    /// `auto.offset.reset`, the consumer passes over records that were deleted before it read them,
+    /// instead of failing with [`Error::RecordsDeleted`].
     pub fn set(mut self, key: &str, value: impl ToString) -> Self {
         self.properties.set(key, &value.to_string());
         self
@@ -226,8 +232,8 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
     /// `auto.offset.reset=earliest`, it does not wait for the session of a killed member to expire.
     ///
     /// # Errors
-    /// An option is invalid, the topic does not exist, no broker can be reached, or the group or
-    /// the transactional id is refused.
+    /// An option is invalid, the topic does not exist, no broker can be reached, the group or the
+    /// transactional id is refused, or a queue cannot be set up to keep its jobs.
     pub async fn start<H: RecordHandler<K, V>>(
         self,
         factory: impl Fn() -> H + Send + 'static,

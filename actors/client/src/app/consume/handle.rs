@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::builder::Options;
 use super::status::Status;
 use super::worker::WorkerFactory;
-use super::{ConsumerStatus, session};
+use super::{ConsumerStatus, queue_setup, session};
 use crate::admin::{NewTopic, OffsetSpec};
 use crate::task::{self, TaskHandle};
 use crate::{Error, ErrorPolicy, ResetPolicy};
@@ -31,28 +31,18 @@ pub struct ConsumerHandle {
 
 impl ConsumerHandle {
     pub(super) async fn start(
-        options: Options,
+        mut options: Options,
         workers: Box<dyn FnOnce() -> WorkerFactory + Send>,
     ) -> Result<Self, Error> {
         let client = options.client.clone();
         client.partition_count(&options.topic).await?;
         if let Some(ErrorPolicy::DeadLetter(topic)) = &options.policy {
-            client.ensure_topic(NewTopic::new(topic, -1)).await?;
+            client.ensure_queue_topic(NewTopic::new(topic, -1)).await?;
+        }
+        if options.is_queue {
+            options.own_dead_letters = Box::pin(queue_setup::prepare(&options)).await?;
         }
         let status = Arc::new(Status::new(options));
-        let Options { group, settings, is_queue, .. } = &status.options;
-        if *is_queue
-            && let Err(error) = client.prepare_queue(group, &settings.consumer.fetching).await
-        {
-            if error.is_retriable() {
-                return Err(error);
-            }
-            // A worker may lack the right to its group's settings, which an operator then makes.
-            status.report(
-                error,
-                "a new queue starts at the end unless share.auto.offset.reset is set",
-            );
-        }
         let (of_task, of_monitor) = (Arc::clone(&status), Arc::clone(&status));
         let run = move |stop| session::supervise(of_task, workers(), stop);
         let task = Arc::new(task::spawn(&client, &status.options.group, run)?);

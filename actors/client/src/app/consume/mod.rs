@@ -20,6 +20,7 @@ mod committer;
 mod handle;
 mod handler;
 mod queue;
+mod queue_setup;
 mod session;
 mod status;
 mod window;

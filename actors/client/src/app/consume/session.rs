@@ -21,8 +21,8 @@ use super::worker::{TIME_SLICE_MS, Work, Worker, WorkerFactory};
 use crate::consumer::{Offsets, Rebalance, RebalanceListener};
 use crate::task::{self, Backoff, StopSignal, TransactionalId, catch_panic};
 use crate::{
-    ClientError, Consumer, ConsumerRecord, Error, Offset, Partitions, ResetPolicy, TaskState,
-    TopicPartition,
+    ClientError, Consumer, ConsumerError, ConsumerRecord, Error, FetchError, Offset, Partitions,
+    ResetPolicy, TaskState, TopicPartition,
 };
 
 /// The default time between commits.
@@ -127,6 +127,8 @@ struct Session<'a> {
     /// Whether the start positions must be committed before any record is handled. A reset policy
     /// that depends on the time would otherwise skip the input of a failed first commit.
     must_commit_start: bool,
+    /// A partition whose next records have been deleted.
+    gap: Option<i32>,
 }
 
 impl<'a> Session<'a> {
@@ -153,18 +155,32 @@ impl<'a> Session<'a> {
             topic_tag: None,
             failed_commits: 0,
             must_commit_start: false,
+            gap: None,
         }
     }
 
     async fn run(mut self) -> Result<(), Error> {
         let (consumer, stop, work) = (self.consumer, self.stop, Rc::clone(&self.work));
         self.start_committer().await?;
+        let settings = &self.status.options.settings;
+        let stops_at_gaps = !settings.skips_deleted_records
+            && settings.consumer.fetching.reset != ResetPolicy::None;
+        if stops_at_gaps {
+            consumer.stop_at_gaps();
+        }
         let (listener, mut changes) = mpsc::channel(1);
         consumer.subscribe_with(&[&self.status.options.topic], Listener(listener))?;
         let mut yielded = Instant::now();
         while !stop.is_requested() && work.failure.borrow().is_none() {
             if !self.is_same_topic(consumer.topic_tag()) {
                 self.rebalance(Change::Assigned).await?;
+            }
+            // The records before a gap are deleted too, so those in memory are handled first.
+            if self
+                .gap
+                .is_some_and(|it| !work.window.borrow().unfinished_partitions().contains(&it))
+            {
+                self.check_gaps().await?;
             }
             self.dispatch();
             let wait = self.commit_if_due();
@@ -184,6 +200,8 @@ impl<'a> Session<'a> {
                         true => self.accept(records),
                         false => self.rebalance(Change::Assigned).await?,
                     },
+                    Err(ConsumerError::Fetch(FetchError::OffsetOutOfRange { partition, .. }))
+                        if stops_at_gaps => self.gap = Some(partition.partition),
                     Err(error) => _ = work.failure.replace(Some(error.into())),
                 },
                 Some(worker) = self.running.next() => self.idle.push(worker),
@@ -197,6 +215,14 @@ impl<'a> Session<'a> {
         }
         let drained = self.drain().await;
         work.failure.take().map_or(drained, Err)
+    }
+
+    /// Commits, and fails if the group has missed records. Otherwise it reads on from its offsets.
+    async fn check_gaps(&mut self) -> Result<(), Error> {
+        self.rebalance(Change::Revoked).await?;
+        let options = &self.status.options;
+        let partitions = options.client.partitions(&options.topic).await?;
+        self.consumer.check_gaps(&options.client, partitions).await
     }
 
     /// Starts a committer, unless the consumer is stopped first.
@@ -380,7 +406,7 @@ impl<'a> Session<'a> {
         let options = &self.status.options;
         self.work.window.replace(Window::new(options.concurrency, options.has_key_affinity));
         self.committed.clear();
-        self.topic_tag = None;
+        (self.topic_tag, self.gap) = (None, None);
         Ok(self.consumer.seek_to_committed()?)
     }
 

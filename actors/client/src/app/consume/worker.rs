@@ -170,7 +170,9 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
                 }
                 Err(cause) if attempts > self.work.status.options.retries() => {
                     let status = &self.work.status;
-                    if status.options.leaves_failures_to_queue() {
+                    let own = status.options.own_dead_letters.as_ref();
+                    let is_last = own.is_some_and(|it| delivery_count >= it.last_delivery);
+                    if status.options.leaves_failures_to_queue() && !is_last {
                         status.report(Error::of_record(raw, cause), "releasing a record");
                         return None;
                     }
@@ -295,7 +297,8 @@ impl Work {
         attempts: u32,
     ) -> Option<Verdict> {
         let options = &self.status.options;
-        let passed = match &options.policy {
+        let of_queue = options.own_dead_letters.as_ref().map(|it| &it.policy);
+        let passed = match options.policy.as_ref().or(of_queue) {
             _ if is_fatal(&cause) => None,
             None if options.is_queue => Some((Vec::new(), "rejecting a record")),
             None | Some(ErrorPolicy::Stop) => None,

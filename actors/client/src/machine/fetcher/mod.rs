@@ -143,6 +143,8 @@ struct Node {
 pub(crate) struct Fetcher {
     config: FetcherConfig,
     pub(crate) limits: Option<Arc<DecompressionLimits>>,
+    /// Whether a reset that would skip deleted records is reported as an error instead.
+    pub(crate) stops_at_gaps: bool,
     partitions: BTreeMap<TopicPartition, Partition>,
     nodes: BTreeMap<BrokerId, Node>,
     /// Fetched data that is not consumed yet, in arrival order.
@@ -164,6 +166,7 @@ impl Fetcher {
         Self {
             config,
             limits: None,
+            stops_at_gaps: false,
             partitions: BTreeMap::new(),
             nodes: BTreeMap::new(),
             fetched: VecDeque::new(),

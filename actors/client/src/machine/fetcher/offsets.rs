@@ -274,7 +274,14 @@ impl Fetcher {
                 }
                 if let Some(Offset(from)) = state.out_of_range {
                     let to = found.offset;
-                    if to > from {
+                    if to > from && self.stops_at_gaps {
+                        state.reset(Phase::NoPosition, version);
+                        // A group without an offset here begins again at the new log start.
+                        state.start = None;
+                        let offset = Offset(from);
+                        self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset });
+                        continue;
+                    } else if to > from {
                         state.count_expired(Offset(from), Offset(to));
                         let message = "skipping offsets, because unread records were deleted";
                         tracing::warn!(%partition, from, to, "{message}");
@@ -350,7 +357,10 @@ impl Fetcher {
                 state.start = start;
                 state.position.epoch = LeaderEpoch(epoch);
             }
-            (true, false) => state.reset(Phase::Policy, version),
+            (true, false) => {
+                state.reset(Phase::Policy, version);
+                state.out_of_range = Some(offset);
+            }
             (false, _) => {
                 state.reset(Phase::NoPosition, version);
                 let (partition, diverges_at) = (partition.clone(), known.then_some(end));

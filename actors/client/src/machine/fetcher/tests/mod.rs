@@ -319,6 +319,19 @@ fn seek_below_log_start(fetcher: &mut Fetcher, leaders: &Metadata, log_start: i6
 }
 
 #[test]
+fn a_fetcher_that_stops_at_gaps_skips_nothing_but_still_moves_back() {
+    let leaders = metadata(&[(1, 1)]);
+    let mut fetcher = fetcher(ResetPolicy::Earliest);
+    fetcher.stops_at_gaps = true;
+    fetcher.assign(&set(&[0]), false);
+    seek_below_log_start(&mut fetcher, &leaders, 8);
+    let gap = FetchError::OffsetOutOfRange { partition: tp(0), offset: Offset(5) };
+    assert_eq!((fetcher.take(1), fetcher.position(&tp(0))), (Err(gap), None));
+    seek_below_log_start(&mut fetcher, &leaders, 2);
+    assert_eq!(fetcher.position(&tp(0)).unwrap().offset, Offset(2));
+}
+
+#[test]
 fn an_expired_offset_is_counted_once() {
     let (leaders, recreated) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
     let expired = |fetcher: &mut Fetcher| fetcher.take_batches(&tp(0), 1).unwrap().unwrap().expired;
